@@ -52,6 +52,7 @@ pub mod client;
 mod compat;
 pub mod config;
 pub mod consensus;
+mod diagnosis;
 pub mod domain;
 mod forward_auth;
 #[cfg(test)]

@@ -19,6 +19,8 @@ pub(crate) mod policies;
 pub(crate) mod presence;
 pub(crate) mod revocations;
 pub(crate) mod settings;
+pub(crate) mod streams;
 pub(crate) mod topics;
+pub(crate) mod users;
 
 pub(crate) use self::json::{Object, Open, if_readable};

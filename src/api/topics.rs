@@ -85,6 +85,10 @@ pub(crate) struct TopicBody {
     pub(crate) next_seq: u64,
     /// Streams of the topic on this node.
     pub(crate) subscribers: usize,
+    /// Streams of the topic on all nodes. Only with `count=cluster`, for admins and those who may read the topic, and if all
+    /// nodes have answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_subscribers: Option<u64>,
     #[serde(deserialize_with = "TolerantRetention::deserialize")]
     pub(crate) retention: RetentionBody,
     /// Whether the topic has presence.

@@ -133,17 +133,27 @@ impl Claims {
         self.aud.is_some()
     }
 
-    /// Checks the claims, and returns what they allow.
-    pub(super) fn accept(self, policy: &TokenPolicy, now: Timestamp) -> Result<Credential, ClaimError> {
-        let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
+    /// The subject, unless the token has another issuer or audience.
+    pub(super) fn into_subject(self, policy: &TokenPolicy) -> Option<String> {
+        self.check_parties(policy).ok().and(self.sub)
+    }
+
+    fn check_parties(&self, policy: &TokenPolicy) -> Result<(), ClaimError> {
         if let Some(required) = &policy.audience
-            && !self.aud.is_some_and(|audience| audience.includes(required))
+            && !self.aud.as_ref().is_some_and(|audience| audience.includes(required))
         {
             return Err(ClaimError::Audience);
         }
         if policy.issuer.is_some() && self.iss != policy.issuer {
             return Err(ClaimError::Issuer);
         }
+        Ok(())
+    }
+
+    /// Checks the claims, and returns what they allow.
+    pub(super) fn accept(self, policy: &TokenPolicy, now: Timestamp) -> Result<Credential, ClaimError> {
+        let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
+        self.check_parties(policy)?;
         for (claim, name) in [("sub", &self.sub), ("jti", &self.jti)] {
             if name.as_deref().is_some_and(|name| !is_valid_identifier(name)) {
                 return Err(ClaimError::Name { claim });

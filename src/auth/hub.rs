@@ -47,6 +47,11 @@ pub(crate) enum HubTokenError {
 }
 
 impl HubTokenError {
+    /// Whether the token's signature is valid, and it wasn't refused for being meant for others.
+    pub(crate) fn is_for_this_hub(&self) -> bool {
+        !matches!(self, Self::Token(_) | Self::Audience(_))
+    }
+
     /// The error in one word, for metrics.
     pub(crate) fn reason(&self) -> &'static str {
         match self {

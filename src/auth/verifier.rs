@@ -268,6 +268,19 @@ impl TokenVerifier {
         Ok(credential)
     }
 
+    /// The subject of a token that may be expired or otherwise unusable, if its signature is valid. `None` for another issuer or
+    /// audience: where tenants share a provider's keys, each can sign any name.
+    pub(crate) fn signed_subject(&self, token: &str) -> Option<String> {
+        let cached_keys = self.keys_for(token).ok()?;
+        if let Some(cached) = cached_keys.verified.get(Fingerprint::of(token)) {
+            return cached.principal.bearer.subject.clone();
+        }
+        let (mut raw, _) = claims::<RawClaims>(&cached_keys.keys, &header(token).ok()?, token).ok()?;
+        // Its rights may be what can't be read.
+        raw.remove("repl");
+        Claims::read(&raw, &self.subject_claim).ok()?.into_subject(&self.policy)
+    }
+
     /// Accepts the claims in the application's forward-auth response. `None`: nobody is signed in.
     pub(crate) fn accept_session(
         &self,

@@ -31,7 +31,7 @@ const CLIENT_ONLY: Option<&str> = Some("it connects to a server as a client (--s
 
 /// Commands that don't use the global settings, so that their help doesn't list them. Those listed with a reason also
 /// reject these settings.
-const WITHOUT_GLOBAL: [(&str, Option<&str>); 13] = [
+const WITHOUT_GLOBAL: [(&str, Option<&str>); 15] = [
     ("completion", None),
     ("version", None),
     ("dev", Some("its nodes have temporary directories")),
@@ -43,6 +43,8 @@ const WITHOUT_GLOBAL: [(&str, Option<&str>); 13] = [
     ("policy", CLIENT_ONLY),
     ("presence", CLIENT_ONLY),
     ("revocation", CLIENT_ONLY),
+    ("user", CLIENT_ONLY),
+    ("streams", CLIENT_ONLY),
     ("top", CLIENT_ONLY),
     ("check", CLIENT_ONLY),
 ];

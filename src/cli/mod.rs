@@ -91,9 +91,11 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
         Some(("completion", matches)) => Ok(completion::run(matches)),
         Some(("version", matches)) => Ok(version::run(matches)),
         Some(("dev", matches)) => dev::run(matches).map(CommandOutput::from),
-        Some((name @ ("pub" | "sub" | "topic" | "policy" | "presence" | "revocation" | "top" | "check"), matches)) => {
-            remote::run(name, matches, environment)
-        }
+        Some((
+            name @ ("pub" | "sub" | "topic" | "policy" | "presence" | "revocation" | "user" | "streams" | "top"
+            | "check"),
+            matches,
+        )) => remote::run(name, matches, environment),
         _ => {
             let served = serve::serve(&matches, environment);
             logging::flush();

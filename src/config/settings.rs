@@ -269,6 +269,8 @@ settings! {
         log_format: LogFormat = Value("auto");
         /// Log level: error, warn, info, debug or trace; or filter directives such as `info,openraft=debug`.
         log_level: String = Value("info");
+        /// Memory for what lately happened to users, which `repl user` shows: their streams, gaps and refusals. 0 keeps nothing.
+        user_history_bytes: Size = Value("16MiB");
         /// OpenTelemetry collector to send traces to, by OTLP over HTTP.
         otlp_endpoint: Option<CollectorUrl> = Unset("none: nothing is recorded");
         /// Share of requests to trace. Does not apply to requests whose traceparent carries a sampling decision.

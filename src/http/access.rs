@@ -20,9 +20,11 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
+use super::refusal::Attribution;
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin, path, query, session, ticket};
-use crate::auth::{Action, Credential, Principal, Refused, RefusedToken, TokenError, TokenVerifier};
+use crate::auth::{Action, ClaimError, Credential, Principal, Refused, RefusedToken, TokenError, TokenVerifier};
+use crate::diagnosis::{Name, RefusalReason};
 use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, TokenKey, TopicName, UserId};
 use crate::node::{PresenceTargets, PresenceUser, StreamAuth};
 use crate::state::log::Refusal;
@@ -64,7 +66,7 @@ impl Caller {
     async fn identify(app: &App, verifier: &TokenVerifier, parts: &Parts) -> Result<Self, Problem> {
         let mut rejections = Vec::new();
         if let Some(token) = credentials::bearer(&parts.headers)? {
-            match verify(app, verifier, token) {
+            match verify(app, verifier, parts, token) {
                 Ok(credential) => return Ok(Self::Authenticated(credential)),
                 // A gateway may have added it for another application.
                 Err(error) if error.may_be_for_another_service() => rejections.push(error),
@@ -72,7 +74,7 @@ impl Caller {
             }
         }
         if let Some(text) = credentials::ticket(parts) {
-            return Box::pin(ticket::credential(app, verifier, &text)).await.map(Self::Authenticated);
+            return Box::pin(ticket::credential(app, verifier, parts, &text)).await.map(Self::Authenticated);
         }
         let has_token = !rejections.is_empty();
         match Self::by_cookies(app, verifier, parts, rejections).await {
@@ -98,14 +100,14 @@ impl Caller {
         // Another host of the same site, or an earlier visit, may have left another cookie beside the valid one.
         let mut valid = Vec::new();
         for token in cookies {
-            match verify(app, verifier, token) {
+            match verify(app, verifier, parts, token) {
                 Ok(credential) => valid.push(credential),
                 Err(error) => rejections.push(error),
             }
         }
         let Some(newest) = valid.iter().max_by_key(|credential| credential.principal.expires_at) else {
             if let Some(user) = session::user(app, parts).await? {
-                check_revocation(app, &user.principal.bearer).map_err(|revoked| revoked.reject(app))?;
+                check_revocation(app, parts, &user.principal.bearer).map_err(|revoked| revoked.reject(app))?;
                 return Ok(Self::Authenticated(user));
             }
             // Prefer the error of a token that may still turn out to be valid.
@@ -118,6 +120,7 @@ impl Caller {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::new(Code::InvalidToken, detail));
         }
+        Attribution::set(parts, newest.principal.bearer.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))
     }
 
@@ -363,7 +366,14 @@ impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let name = path::parameter(parts, TopicName::parse, Code::InvalidTopicName).await?;
-        Caller::from_request_parts(parts, app).await?.check(R::ACTION, &name)?;
+        let caller = Caller::from_request_parts(parts, app).await?;
+        caller.check(R::ACTION, &name).inspect_err(|_| {
+            // The client may only be told that there is no such topic.
+            if let Caller::Authenticated(credential) = &caller {
+                let reason = RefusalReason::Forbidden(Name::Topic(name.clone()));
+                Attribution::set(parts, credential.principal.bearer.subject.as_deref(), Some(reason));
+            }
+        })?;
         Ok(Self { name, permission: PhantomData })
     }
 }
@@ -418,13 +428,22 @@ fn retry_if_stream(problem: Problem, parts: &Parts) -> Problem {
     if problem.code() == Code::NotReady && credentials::is_for_stream(parts) { Problem::retry_later() } else { problem }
 }
 
-fn verify(app: &App, verifier: &TokenVerifier, token: &str) -> Result<Arc<Credential>, TokenRejection> {
-    let credential = verifier.credential(token, Timestamp::now()).map_err(TokenRejection::Token)?;
-    check_revocation(app, &credential.principal.bearer).map(|()| credential)
+fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Result<Arc<Credential>, TokenRejection> {
+    let credential = verifier.credential(token, Timestamp::now()).map_err(|refused| {
+        if matches!(refused, RefusedToken::Claims(_) | RefusedToken::Token(TokenError::Claim(_))) {
+            let reason = (*refused.error() == TokenError::Claim(ClaimError::Expired)).then_some(RefusalReason::Expired);
+            Attribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
+        }
+        TokenRejection::Token(refused)
+    })?;
+    check_revocation(app, parts, &credential.principal.bearer).map(|()| credential)
 }
 
-pub(super) fn check_revocation(app: &App, identity: &TokenIdentity) -> Result<(), TokenRejection> {
-    if !app.node.is_revoked(identity) {
+/// The last check of a verified credential, to whose subject it attributes the request.
+pub(super) fn check_revocation(app: &App, parts: &Parts, identity: &TokenIdentity) -> Result<(), TokenRejection> {
+    let is_revoked = app.node.is_revoked(identity);
+    Attribution::set(parts, identity.subject.as_deref(), is_revoked.then_some(RefusalReason::Revoked));
+    if !is_revoked {
         return Ok(());
     }
     let if_new = TokenIdentity { issued_at: Some(Timestamp::MAX), ..identity.clone() };

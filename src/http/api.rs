@@ -23,6 +23,7 @@ use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
 use super::path::HadUnescapedSlashes;
+use super::refusal::Attribution;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
@@ -89,8 +90,12 @@ impl Api {
         if let Some(new_cookies) = &new_cookies {
             request.extensions_mut().insert(new_cookies.clone());
         }
+        let attribution = Attribution::default();
+        request.extensions_mut().insert(attribution.clone());
         let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
-        let mut response = span.scope(response.map(|response| response.unwrap_or_else(panicked).into_response())).await;
+        let response = response.map(|response| response.unwrap_or_else(panicked).into_response());
+        let response = response.inspect(|response| self.app.note_refusal(method, route, &uri, &attribution, response));
+        let mut response = span.scope(response).await;
         if route.starts_with("/.well-known/") {
             hub::adapt_cors(method, is_preflight, &mut response);
         }

@@ -32,6 +32,7 @@ mod origin;
 mod path;
 mod problem;
 mod query;
+mod refusal;
 mod requester;
 mod retry_later;
 mod routes;

@@ -88,12 +88,13 @@ mod tests {
             ("/topics/a/b/sse?after=now", "/topics/a%2Fb/sse?after=now"),
             ("/topics/a/sse/b/messages", "/topics/a%2Fsse%2Fb/messages"),
             ("/users/github/7/presence", "/users/github%2F7/presence"),
+            ("/users/github/7", "/users/github%2F7"),
             ("/policies/a/b:*", "/policies/a%2Fb:*"),
             ("http://localhost/topics/a/%25/c", "http://localhost/topics/a%2F%25%2Fc"),
         ] {
             assert_eq!(encoded(decoded).as_deref(), Some(path));
         }
-        for other in ["/", "/topic/a/b", "/topics//sse", "/topics/a//b", "/topics/a/b/", "/users/a/b"] {
+        for other in ["/", "/topic/a/b", "/topics//sse", "/topics/a//b", "/topics/a/b/", "/users//b"] {
             assert_eq!(encoded(other), None, "{other}");
         }
     }

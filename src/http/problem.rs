@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
 use serde_json::Value;
-use tracing::{debug, error};
+use tracing::error;
 
 use super::retry_later::retry_later;
 use super::{Code, ProblemType};
@@ -204,6 +204,15 @@ impl Problem {
         body
     }
 
+    pub(super) fn detail(&self) -> &str {
+        &self.detail
+    }
+
+    /// A text that was added [with](Self::with) this name.
+    pub(super) fn member(&self, name: &str) -> Option<&str> {
+        self.extras.iter().find(|(found, _)| *found == name)?.1.as_str()
+    }
+
     #[must_use]
     pub fn code(&self) -> Code {
         self.kind.nearest
@@ -231,7 +240,6 @@ impl IntoResponse for Problem {
             return retry_later();
         }
         let (kind, wait) = (*self.kind, self.wait);
-        debug!(code = kind.code, "sent an error response");
         // The trace id lets operators find the request in the log.
         let problem = match trace::current() {
             Some(context) => self.with("traceId", context.trace.to_string()),
@@ -239,7 +247,8 @@ impl IntoResponse for Problem {
         };
         let mut response = Response::new(Body::from(problem.body()));
         *response.status_mut() = kind.status;
-        // For the metrics, and for the hub.
+        // For the log, the metrics, and the hub.
+        response.extensions_mut().insert(problem);
         response.extensions_mut().insert(kind);
         response.extensions_mut().insert(kind.nearest);
         let headers = response.headers_mut();

@@ -29,7 +29,7 @@ pub(super) const STREAM_HEADERS: [(HeaderName, &str); 3] = [
 
 /// Marks a response that only says when to reconnect.
 #[derive(Clone, Copy, Debug)]
-struct RetryLater(Option<Limit>);
+pub(super) struct RetryLater(pub(super) Option<Limit>);
 
 /// Tells an `EventSource` to reconnect after a moment.
 pub(super) fn retry_later() -> Response {

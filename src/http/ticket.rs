@@ -4,8 +4,12 @@
 
 use std::sync::Arc;
 
+use axum::http::request::Parts;
+
+use super::refusal::Attribution;
 use super::{App, Code, Problem};
 use crate::auth::{Credential, Principal, Rights, TokenError, TokenVerifier};
+use crate::diagnosis::RefusalReason;
 use crate::domain::{TicketId, Timestamp, TokenIdentity, TokenKey};
 use crate::state::Ticket;
 
@@ -19,14 +23,22 @@ pub(super) fn new_text(key: Option<&TokenKey>) -> Result<String, Problem> {
 }
 
 /// What the ticket with this text allows.
-pub(super) async fn credential(app: &App, verifier: &TokenVerifier, text: &str) -> Result<Arc<Credential>, Problem> {
+pub(super) async fn credential(
+    app: &App,
+    verifier: &TokenVerifier,
+    parts: &Parts,
+    text: &str,
+) -> Result<Arc<Credential>, Problem> {
     let refuse = |detail| {
         app.metrics.token_refused("ticket");
         Problem::new(Code::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
     };
     let id = TicketId::of(text);
     let found = app.node.ticket(id).await.ok_or_else(Problem::retry_later)?;
-    let found = found.filter(|(_, expires_at)| *expires_at > Timestamp::now());
+    let is_expired = found.as_ref().is_some_and(|(_, expires_at)| *expires_at <= Timestamp::now());
+    let subject = found.as_ref().and_then(|(ticket, _)| ticket.bearer.subject.as_deref());
+    Attribution::set(parts, subject, is_expired.then_some(RefusalReason::Expired));
+    let found = found.filter(|_| !is_expired);
     let (ticket, expires_at) = found.ok_or_else(|| refuse("There is no such ticket, or it has expired"))?;
     let key = text.get(2 * RANDOM_BYTES..).and_then(|id| u64::from_str_radix(id, 16).ok());
     let key = key.map(|id| verifier.key(id, Timestamp::now())).transpose().map_err(|error| match error {

@@ -46,6 +46,11 @@ impl StreamFilter {
         1 + selectors.clone().count() / 16 + selectors.map(Selector::weight).sum::<usize>()
     }
 
+    /// The texts of the selectors that it subscribes to.
+    pub(crate) fn subscribed(&self) -> impl Iterator<Item = &str> {
+        self.subscribed.iter().map(Selector::as_str)
+    }
+
     /// What it subscribes to, and what it may read.
     pub(super) fn selectors(&self) -> [&[Selector]; 2] {
         [&self.subscribed, &self.readable]

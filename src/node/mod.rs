@@ -13,6 +13,7 @@
 //! | `housekeeping` | limits that take a command to enforce |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online, and when they leave |
+//! | `users` | what lately happened to a user, on all nodes |
 //! | `webhook` | how far the webhook has delivered |
 //! | `policies` | topic policies |
 //! | `tickets`, `revocations` | stream tickets, and token revocations |
@@ -39,6 +40,7 @@ mod startup;
 pub(crate) mod stream;
 mod tickets;
 mod topics;
+mod users;
 mod webhook;
 pub(crate) mod write;
 
@@ -83,6 +85,7 @@ pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{FrameCache, StreamRegistry};
 pub use self::stream::{NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView};
 pub use self::topics::SubscriberCount;
+pub(crate) use self::users::UserReports;
 use self::webhook::WebhookState;
 pub(crate) use self::webhook::{Stuck, WebhookLoss, WebhookStatus};
 pub use self::write::Stored;
@@ -97,6 +100,7 @@ pub use crate::consensus::{
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
+use crate::diagnosis::UserHistory;
 use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
 use crate::histogram::DurationHistogram;
 use crate::rpc::Endpoint;
@@ -119,6 +123,7 @@ struct Inner {
     /// The fan-out to this node's subscribers.
     broker: Broker,
     streams: Arc<StreamRegistry>,
+    user_history: parking_lot::Mutex<UserHistory>,
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
     peer_health: PeerHealth,

@@ -76,7 +76,7 @@ impl Node {
         self.inner.consensus.replica().read(Machine::all_revocations)
     }
 
-    fn revocation(&self, target: &RevocationTarget) -> Option<Revocation> {
+    pub(crate) fn revocation(&self, target: &RevocationTarget) -> Option<Revocation> {
         self.inner.consensus.replica().read(|machine| machine.revocation(target))
     }
 

@@ -57,6 +57,8 @@ pub(crate) struct NodeSettings {
     pub(crate) shared: BTreeMap<String, String>,
     /// How long a user counts as present after their last stream has ended. After a fault, it begins when clients can be back.
     pub(crate) presence_grace: Duration,
+    /// Memory for what lately happened to users. 0: nothing is remembered.
+    pub(crate) user_history_bytes: usize,
     /// A stream that is idle for this long is sent an SSE comment.
     pub(crate) keep_alive: Duration,
     /// The drain window: how long streams have to move to another node.

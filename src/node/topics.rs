@@ -1,12 +1,13 @@
 //! Topics, and how many streams read them.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::cluster::wire::CountSubscribers;
+use super::cluster::wire::{CountStreams, CountSubscribers};
 use super::stream::LEADER_TIMEOUT;
 use super::{Node, Payer};
 use crate::consensus::{ClusterNode, Role};
@@ -102,6 +103,24 @@ impl Node {
         }
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         peer.ask(&CountSubscribers { topic: topic.clone() }, COUNT_TIMEOUT).await.ok()
+    }
+
+    /// As [`Self::occupancy`], with one call for many topics. `None` unless all nodes answer.
+    pub(crate) async fn cluster_stream_counts(
+        &self,
+        topics: Vec<TopicName>,
+        payer: Payer,
+    ) -> Option<BTreeMap<TopicName, u64>> {
+        self.pace(payer, topics.len()).await;
+        let (mut sums, call) = (vec![0; topics.len()], CountStreams { topics });
+        for (_, counts) in self.ask_all(&call, async { self.local_stream_counts(&call) }).await {
+            sums.iter_mut().zip(counts?).for_each(|(sum, count)| *sum += count);
+        }
+        Some(call.topics.into_iter().zip(sums).collect())
+    }
+
+    pub(crate) fn local_stream_counts(&self, CountStreams { topics }: &CountStreams) -> Vec<u64> {
+        topics.iter().map(|topic| self.local_stream_count(topic) as u64).collect()
     }
 
     /// The number of open streams of a topic on this node.

@@ -108,6 +108,7 @@ pub(super) fn node_settings(
         policies: config.policies.clone(),
         sender_patterns: config.sender.clone(),
         shared: shared_settings(config),
+        user_history_bytes: count(config.user_history_bytes.bytes()),
         presence_grace: config.presence_grace,
         keep_alive: config.keep_alive,
         // How long streams have to move to another node.

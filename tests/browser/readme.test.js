@@ -101,6 +101,7 @@ const ELSEWHERE = [
   ['docs/reverse-proxy.md', 'HAProxy', 'haproxy', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'Caddy', 'caddyfile', 'proxies.test.js'],
   ...['sh', 'js', 'sql', 'yaml', 'nginx', 'haproxy', 'caddyfile'].map((language) => ['docs/production.md', undefined, language, 'tests/guides']),
+  ['docs/operations.md', "A message didn't arrive", 'sh', 'tests/it/users.rs'],
   ['CONTRIBUTING.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['clients/ts/README.md', '', 'sh', 'clients/ts/tests/package.test.ts, with what is installed already'],
   ['clients/ts/README.md', undefined, 'ts', 'clients/ts/tests/package.test.ts'],

@@ -294,7 +294,10 @@ async fn presence_is_shown_and_followed() {
     assert!(roster.contains(r#""count":1"#) && roster.contains(r#""id":"ada""#), "{roster}");
     let (_, status) = execute(&["presence", "--user", "ada"]).await;
     assert!(status.starts_with("ada has been online since ") && status.contains("\nroom\t"), "{status}");
-    assert_eq!(execute(&["presence", "--user", "bob"]).await, (Some(0), "bob is offline\n".to_owned()));
+    assert_eq!(
+        execute(&["presence", "--user", "bob"]).await,
+        (Some(0), "bob is in no topic with presence\n".to_owned())
+    );
     let (_, status) = execute(&["presence", "--user", "bob", "--output", "json"]).await;
     assert_eq!(status, "{\"id\":\"bob\",\"online\":false,\"topics\":[]}\n");
 

@@ -84,4 +84,5 @@ mod top;
 mod topic_policies;
 mod topics;
 mod traces;
+mod users;
 mod webhook;

@@ -1,5 +1,5 @@
 //! Commands that connect to a server as clients: `repl pub`, `sub`, `topic`, `policy`, `presence`, `revocation`,
-//! `top` and `check`.
+//! `user`, `streams`, `top` and `check`.
 
 mod answer;
 mod check;
@@ -11,10 +11,12 @@ mod presence;
 mod publish;
 mod revocation;
 mod settings;
+mod streams;
 mod subscribe;
 mod target;
 mod top;
 mod topic;
+mod user;
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -62,6 +64,8 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
         request_command(policy::command()),
         request_command(presence::command()),
         request_command(revocation::command()),
+        request_command(user::command()),
+        request_command(streams::command()),
         stream_command(top::command(), &codes),
         check,
     ]
@@ -110,6 +114,8 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
             "policy" => policy::run(matches, &client).await,
             "presence" => presence::run(matches, &client).await,
             "revocation" => revocation::run(matches, &client).await,
+            "user" => user::run(matches, &client).await,
+            "streams" => streams::run(matches, &client).await,
             "top" => top::run(matches, &client).await,
             _ => topic::run(matches, &client).await,
         }
@@ -147,6 +153,11 @@ pub(super) fn exit_code(error: &anyhow::Error) -> Option<u8> {
 /// Reads a response, or a part of one. `--output json` prints the JSON itself, which may have fields that `T` lacks.
 fn read<T: DeserializeOwned>(client: &Client, json: &Value) -> anyhow::Result<T> {
     T::deserialize(json).with_context(|| ClientError::Garbled(client.server()))
+}
+
+/// Those of these options that were given, as query parameters of the same names.
+fn given(matches: &ArgMatches, options: &[&'static str]) -> Vec<(&'static str, String)> {
+    options.iter().filter_map(|name| Some((*name, matches.get_one::<String>(name)?.clone()))).collect()
 }
 
 fn duration(text: &str) -> anyhow::Result<Duration> {

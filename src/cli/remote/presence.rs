@@ -22,6 +22,8 @@ Examples:
   repl presence room:1 --follow    # and who joins and leaves
   repl presence --user ada         # whether Ada is online, and in which topics
 
+A user who reads only other topics, or only patterns, has no presence. `repl user` shows all their streams.
+
 It takes no patterns. To follow many topics or all users, give the topics a --presence-log, and read that with `repl sub`.";
 
 pub(super) fn command() -> Command {
@@ -76,9 +78,9 @@ fn table(members: &[MemberBody]) -> String {
     columns::table(&columns::rows(["MEMBER", "SINCE", "DATA"], rows))
 }
 
-fn describe(UserBody { id, online, since, topics }: UserBody) -> String {
+pub(super) fn describe(UserBody { id, online, since, topics }: UserBody) -> String {
     if !online {
-        return format!("{id} is offline\n");
+        return format!("{id} is in no topic with presence\n");
     }
     let rows = topics.into_iter().map(|topic| [topic.topic, topic.since]);
     let table = columns::table(&columns::rows(["TOPIC", "SINCE"], rows));

@@ -9,7 +9,7 @@ use crate::api::topics::{BulkResult, NewTopic, SettingsPatch, TopicBody, TopicPa
 use crate::cli::arguments::{command_group, option};
 use crate::cli::report::notice;
 use crate::cli::{columns, output};
-use crate::client::{Client, Idempotent, Method};
+use crate::client::{Client, ClientError, Idempotent, Method};
 
 pub(super) fn command() -> Command {
     let name = || Arg::new("name").value_name("TOPIC").required(true).help("Name of the topic");
@@ -60,7 +60,10 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         }
         _ => client.send(Method::GET, &route(name()?), Idempotent::YES, |request| request).await?,
     };
-    let topic: TopicBody = read(client, &json)?;
+    let mut topic: TopicBody = read(client, &json)?;
+    if !output::is_json(matches) {
+        topic.cluster_subscribers = cluster_subscribers(&topic.name, client).await;
+    }
     settings::warn("topic", topic.warning.as_deref());
     Ok(output::choose(matches, &json, || table(&[topic])))
 }
@@ -100,8 +103,7 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     loop {
         let query: Vec<_> =
             [("prefix", prefix.to_owned())].into_iter().chain(after.map(|after| ("after", after))).collect();
-        let page = client.send(Method::GET, "/topics", Idempotent::YES, |request| request.query(&query)).await?;
-        let page: TopicPage<Value> = read(client, &page)?;
+        let page = page(&query, client).await?;
         topics.extend(page.topics);
         anonymous |= page.anonymous == Some(true);
         after = page.next;
@@ -117,9 +119,32 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     Ok(output::choose(matches, &json!({ "topics": topics }), || table(&bodies)))
 }
 
+/// A page of topics, with the subscribers of all nodes if the server can count them.
+async fn page(query: &[(&str, String)], client: &Client) -> anyhow::Result<TopicPage<Value>> {
+    let get = async |count: &[(&str, &str)]| {
+        client.send(Method::GET, "/topics", Idempotent::YES, |request| request.query(query).query(count)).await
+    };
+    let page = match get(&[("count", "cluster")]).await {
+        // An older node doesn't know the parameter.
+        Err(ClientError::Problem { status, .. }) if status.as_u16() == 400 => get(&[]).await,
+        page => page,
+    };
+    read(client, &page?)
+}
+
+/// Only lists have this count. A topic is the first whose name starts with its own.
+async fn cluster_subscribers(name: &str, client: &Client) -> Option<u64> {
+    let first = page(&[("prefix", name.to_owned()), ("limit", "1".to_owned())], client).await.ok()?.topics.pop()?;
+    read::<TopicBody>(client, &first).ok().filter(|topic| topic.name == name)?.cluster_subscribers
+}
+
 fn table(topics: &[TopicBody]) -> String {
+    if topics.iter().any(|topic| topic.cluster_subscribers.is_none()) {
+        notice("topic", "SUBSCRIBERS may be of one node only: a node didn't answer, or the token may not read a topic");
+    }
     let rows = topics.iter().map(|topic| {
-        let TopicBody { name, messages, bytes, next_seq, subscribers, .. } = topic;
+        let TopicBody { name, messages, bytes, next_seq, subscribers, cluster_subscribers, .. } = topic;
+        let subscribers = cluster_subscribers.unwrap_or(*subscribers as u64);
         let keeps = settings::of_topic(topic);
         [name.clone(), messages.to_string(), bytes.to_string(), next_seq.to_string(), subscribers.to_string(), keeps]
     });

@@ -169,6 +169,7 @@ impl Settings {
             total_bytes_max: None,
             erasure: Erasure::new(Duration::MAX),
             sender_patterns: Vec::new(),
+            user_history_bytes: 0,
             shared: BTreeMap::new(),
             policies: BTreeMap::new(),
             is_temporary: false,

@@ -38,6 +38,9 @@ pub(crate) mod kind {
     pub(crate) const READ_MESSAGES: u8 = 19; // To repair a damaged store.
     pub(crate) const STOPPING: u8 = 20;
     pub(crate) const WEBHOOK: u8 = 21;
+    pub(crate) const USER: u8 = 22;
+    pub(crate) const STREAMS: u8 = 23;
+    pub(crate) const STREAM_COUNTS: u8 = 24;
 }
 
 calls! {

@@ -11,8 +11,10 @@ use axum::response::{IntoResponse, Response};
 
 use super::{Hub, METADATA_PATH};
 use crate::auth::{Grants, HubTokenError, TokenError, TokenVerifier};
+use crate::diagnosis::RefusalReason;
 use crate::domain::Timestamp;
 use crate::http::access::check_revocation;
+use crate::http::refusal::Attribution;
 use crate::http::{App, Code, Problem, credentials, origin};
 use crate::mercure::{HubUrl, PATH};
 
@@ -53,7 +55,14 @@ impl HubContext {
         parts: &Parts,
     ) -> Result<Option<Arc<Grants>>, Problem> {
         let now = Timestamp::now();
-        let verify = |token: &str| verifier.verify_for_hub(token, &self.hub.policy, &self.url, now);
+        let verify = |token: &str| {
+            verifier.verify_for_hub(token, &self.hub.policy, &self.url, now).inspect_err(|error| {
+                if error.is_for_this_hub() {
+                    let reason = matches!(error, HubTokenError::Expired { .. }).then_some(RefusalReason::Expired);
+                    Attribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
+                }
+            })
+        };
         let is_stream = parts.method.is_safe() && parts.uri.path() == PATH;
         let accept = |verified: Result<Arc<Grants>, HubTokenError>, is_cookie: bool| {
             let grants = verified.map_err(|error| {
@@ -64,7 +73,7 @@ impl HubContext {
                 };
                 if is_temporary && is_stream { Problem::retry_later() } else { error.into() }
             })?;
-            check_revocation(app, &grants.identity).map_err(|revoked| revoked.reject(app))?;
+            check_revocation(app, parts, &grants.identity).map_err(|revoked| revoked.reject(app))?;
             Ok(Some(grants))
         };
         if let Some(token) = credentials::bearer(&parts.headers)? {

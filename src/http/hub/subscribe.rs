@@ -15,6 +15,7 @@ use crate::auth::Grants;
 use crate::broker::frame;
 use crate::domain::{MemberData, Timestamp, UserId};
 use crate::http::requester::Requester;
+use crate::http::routes::events::StreamRoute;
 use crate::http::routes::subscribe::stream_response;
 use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
@@ -78,7 +79,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
         app.node.wait_until_subscription_listed(&last).await;
     }
     // No `retry:` field: in Mercure, publishers set it.
-    let mut response = stream_response(app, opened, frame::COMMENT, false);
+    let mut response = stream_response(app, StreamRoute::Hub, None, opened, frame::COMMENT, false);
     if let Some(id) = resumed_after {
         response.headers_mut().extend([(LAST_EVENT_ID, id.clone()), (MERCURE_LAST_EVENT_ID, id)]);
     }

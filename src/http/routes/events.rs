@@ -4,17 +4,42 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio_util::sync::WaitForCancellationFutureOwned;
+use tracing::debug;
 
 use super::subscribe::Permits;
 use crate::broker::{Chunk, Cut, Sink};
+use crate::domain::UserId;
 use crate::http::App;
 use crate::http::gzip::{self, Encoded, Encoder};
 use crate::http::metrics::GaugeGuard;
-use crate::http::server::Chunks;
+use crate::http::server::{Chunks, CloseReason};
+use crate::mercure;
 use crate::node::Stream;
 
 /// Smaller amounts are added up before they are charged.
 const CHARGED_BYTES_MIN: usize = 4 * 1024;
+
+/// The routes that serve streams. A stream keeps this byte for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StreamRoute {
+    One,
+    Many,
+    Hub,
+}
+
+impl StreamRoute {
+    pub(crate) fn of(path: &str) -> Option<Self> {
+        [Self::One, Self::Many, Self::Hub].into_iter().find(|route| route.path() == path)
+    }
+
+    pub(crate) fn path(self) -> &'static str {
+        match self {
+            Self::One => "/topics/{topic}/sse",
+            Self::Many => "/sse",
+            Self::Hub => mercure::PATH,
+        }
+    }
+}
 
 /// Carries a stream through the router, which only handles bodies, as a response extension (hence `Clone`).
 #[derive(Clone, Debug)]
@@ -36,6 +61,7 @@ impl From<Events> for PendingEvents {
 pub(crate) struct Events {
     preamble: Option<Chunk>,
     stream: Stream,
+    route: StreamRoute,
     gzip: Option<Arc<Encoder>>,
     /// What the stream's task has compressed, and is still to be charged.
     compressed_bytes: usize,
@@ -46,10 +72,20 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(super) fn new(app: &Arc<App>, stream: Stream, permits: Permits, preamble: &str, is_gzip: bool) -> Self {
+    pub(super) fn new(
+        app: &Arc<App>,
+        route: StreamRoute,
+        stream: Stream,
+        permits: Permits,
+        preamble: &str,
+        is_gzip: bool,
+    ) -> Self {
+        let user = stream.user().map(UserId::as_str);
+        debug!(user, topic = stream.names().to_string(), route = route.path(), stream = stream.id(), "a stream opened");
         Self {
             preamble: Some(preamble.as_bytes().into()),
             stream,
+            route,
             gzip: is_gzip.then(Arc::default),
             compressed_bytes: 0,
             stop: Box::pin(app.stop.clone().cancelled_owned()),
@@ -84,6 +120,20 @@ impl Events {
     }
 }
 
+impl Drop for Events {
+    fn drop(&mut self) {
+        let reason = self.stream.remember_end();
+        debug!(
+            user = self.stream.user().map(UserId::as_str),
+            topic = self.stream.names().to_string(),
+            route = self.route.path(),
+            stream = self.stream.id(),
+            reason = reason.to_string(),
+            "a stream ended"
+        );
+    }
+}
+
 impl Chunks for Events {
     /// `None`: the stream has ended, the server stops, or the replay limit was reached. It ends between two
     /// events, unless it is broken. If the future is dropped, its events are lost.
@@ -102,5 +152,11 @@ impl Chunks for Events {
 
     fn is_broken(&self) -> bool {
         self.stream.is_within_event()
+    }
+
+    fn interrupt(&mut self, reason: CloseReason) {
+        if reason == CloseReason::Stalled {
+            self.stream.mark_stalled();
+        }
     }
 }

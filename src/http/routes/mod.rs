@@ -20,6 +20,7 @@ pub(crate) mod subscribe;
 pub(crate) mod tickets;
 pub(crate) mod topics;
 mod unknown_parameters;
+mod users;
 mod webhook;
 
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use axum::routing::{MethodRouter, get, post};
 use super::App;
 
 /// The routes of the API, without those of the console and the manual.
-pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 21] {
+pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 23] {
     [
         (
             "/topics",
@@ -43,6 +44,7 @@ pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 21] {
         ("/messages", post(messages::publish)),
         ("/policies", get(policies::list)),
         ("/policies/{pattern}", get(policies::get).put(policies::set).delete(policies::delete)),
+        ("/users/{user}", get(users::get)),
         ("/users/{user}/presence", get(presence::user_presence)),
         ("/sse", get(subscribe::many)),
         ("/cursor", get(cursor::get)),
@@ -51,6 +53,7 @@ pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 21] {
         ("/revocations", post(revocations::create).get(revocations::list).delete(revocations::lift)),
         ("/cluster", get(cluster::get)),
         ("/cluster/nodes", get(cluster::list)),
+        ("/cluster/streams", get(streams::list_all)),
         ("/livez", get(health::live)),
         ("/readyz", get(health::ready)),
         ("/metrics", get(metrics_page::page)),

@@ -19,7 +19,7 @@ use utoipa::openapi::{ContentBuilder, OpenApi, Ref, RefOr, ResponseBuilder};
 
 use super::{
     cluster, cursor, health, history, matching_topics, messages, metrics_page, policies, presence, publish,
-    revocations, streams, subscribe, tickets, topics,
+    revocations, streams, subscribe, tickets, topics, users,
 };
 use crate::http::body::JSON;
 use crate::http::credentials::{COOKIE_NAME, TICKET};
@@ -62,6 +62,8 @@ use crate::http::{Code, ProblemType};
         health::live,
         health::ready,
         streams::list,
+        streams::list_all,
+        users::get,
         metrics_page::page,
         document,
     )
@@ -93,6 +95,7 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
     Some(match operation {
         "listTopics" => vec![Code::InvalidQuery, Code::InvalidTopicName],
         "listNodes" | "listStreams" => vec![Code::InvalidQuery],
+        "listClusterStreams" | "getUser" => vec![Code::InvalidQuery, Code::InvalidUser, Code::InvalidTopicName],
         "createTopic" => {
             // `NotUpgraded`: some nodes still run an older version.
             [BODY, WRITE, CREATION, &[Code::InvalidTopicName, Code::TopicExists, Code::NotUpgraded]].concat()

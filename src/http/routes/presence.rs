@@ -106,11 +106,17 @@ pub(crate) async fn user_presence(
     caller: Caller,
     User(user): User,
 ) -> Result<Json<UserBody>, Problem> {
+    let presence = of_user(&app, &caller, user);
+    if !presence.online && has_wildcard(&presence.id) {
+        return Err(not_by_pattern(Code::InvalidUser, &presence.id));
+    }
+    Ok(Json(presence))
+}
+
+/// A user's presence, in the topics that the caller may read.
+pub(super) fn of_user(app: &App, caller: &Caller, user: UserId) -> UserBody {
     let Some(status) = app.node.user_status(&user) else {
-        if has_wildcard(user.as_str()) {
-            return Err(not_by_pattern(Code::InvalidUser, user.as_str()));
-        }
-        return Ok(Json(UserBody { id: user.into(), online: false, since: None, topics: Vec::new() }));
+        return UserBody { id: user.into(), online: false, since: None, topics: Vec::new() };
     };
     let topics = status.topics.into_iter().filter(|(topic, ..)| caller.check(Some(Action::Subscribe), topic).is_ok());
     let topics = topics.map(|(topic, since, nodes)| UserTopic {
@@ -119,7 +125,7 @@ pub(crate) async fn user_presence(
         nodes: caller.is_admin().then(|| nodes.into_iter().map(|node| node.get()).collect()),
     });
     let since = Some(status.since.to_string());
-    Ok(Json(UserBody { id: user.into(), online: true, since, topics: topics.collect() }))
+    UserBody { id: user.into(), online: true, since, topics: topics.collect() }
 }
 
 /// Whether a name was probably meant as a pattern.

@@ -85,20 +85,17 @@ pub(crate) async fn create(
 #[utoipa::path(get, path = "/revocations", operation_id = "listRevocations", tag = "access",
     responses((status = 200, description = "All revocations", body = RevocationList)))]
 pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Json<RevocationList> {
-    let listed = |Revocation { target, revoked_at, expires_at }| {
-        let (token, subject) = match target {
-            RevocationTarget::Token(token) => (Some(token), None),
-            RevocationTarget::Subject(subject) => (None, Some(subject)),
-            RevocationTarget::Ticket(_) => return None,
-        };
-        Some(ListedRevocation {
-            token,
-            subject,
-            revoked_at: revoked_at.to_string(),
-            expires_at: expires_at.to_string(),
-        })
-    };
     Json(RevocationList { revocations: app.node.all_revocations().into_iter().rev().filter_map(listed).collect() })
+}
+
+/// `None` for that of a ticket.
+pub(super) fn listed(Revocation { target, revoked_at, expires_at }: Revocation) -> Option<ListedRevocation> {
+    let (token, subject) = match target {
+        RevocationTarget::Token(token) => (Some(token), None),
+        RevocationTarget::Subject(subject) => (None, Some(subject)),
+        RevocationTarget::Ticket(_) => return None,
+    };
+    Some(ListedRevocation { token, subject, revoked_at: revoked_at.to_string(), expires_at: expires_at.to_string() })
 }
 
 /// Lift a revocation

@@ -1,4 +1,4 @@
-//! The open streams of this node, for admins.
+//! The open streams of this node or of all, for admins.
 
 #![expect(unused_qualifications, reason = "in code that utoipa generates")]
 
@@ -8,19 +8,20 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::api::Open;
+use crate::api::streams::{ClusterStreams, OpenStream, OpenStreamPhase};
+use crate::domain::{NodeId, TopicName, UserId};
 use crate::http::access::Admin;
 use crate::http::body::Json;
 use crate::http::limits::Remote;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::{App, Problem};
-use crate::node::{StreamPhase, StreamView};
+use crate::node::StreamPhase;
+use crate::node::stream::{ListStreams, StreamSummary};
 
 const PAGE_STREAMS_MAX: usize = 1_000;
 
 const PAGE_STREAMS_DEFAULT: usize = 100;
-
-/// Topics and patterns that are listed for each stream.
-const SELECTED_SHOWN_MAX: usize = 10;
 
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -46,50 +47,44 @@ impl FromParameters for StreamsQuery {
     }
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct OpenStream {
-    /// Unique on this node. Later streams have higher ids.
-    id: u64,
-    /// The client's address, or that of its proxy if that isn't trusted. With the port, if it is known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    address: Option<String>,
-    /// The `sub` of the token, or the `as` parameter if the node doesn't require tokens.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    user: Option<String>,
-    /// Its topics.
-    topics: Vec<String>,
-    /// Its patterns. At most 10 topics and patterns are listed.
-    #[serde(rename = "match")]
-    patterns: Vec<String>,
-    /// How many further topics and patterns it has.
-    more: usize,
-    /// The number of topics and users whose presence it reports.
-    watched: usize,
-    /// When it was opened. RFC 3339, with millisecond precision.
-    #[schema(format = DateTime)]
-    since: String,
-    phase: OpenStreamPhase,
-    /// Whether it fell behind what is in memory, or its client hasn't read for a second.
+#[derive(Debug, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ClusterStreamsQuery {
+    /// The `next` of the previous page.
+    #[param(value_type = Option<String>, pattern = "^[0-9]+-[0-9]+$")]
+    after: (NodeId, u64),
+    /// Streams per page.
+    #[param(required = false, minimum = 1, maximum = 1000, default = 100)]
+    limit: usize,
+    /// Only the streams of this node.
+    node: Option<u64>,
+    /// Only the streams of this user.
+    #[param(value_type = Option<String>)]
+    user: Option<UserId>,
+    /// Only streams that read this topic, by its name or by a pattern.
+    #[param(value_type = Option<String>)]
+    topic: Option<TopicName>,
+    /// Only slow streams.
+    #[param(required = false, default = false)]
     slow: bool,
-    /// Bytes of events sent.
-    bytes: u64,
-    /// How many messages the stream lags behind the cluster, counted across all topics. 0 if it is caught up.
-    behind: u64,
-    /// For how many milliseconds the client hasn't read what was sent. After 25,000 the stream is closed.
-    blocked_ms: u64,
 }
 
-/// `waiting` until this node has what the client has seen on another one; reading `history`; `catching-up` because it
-/// was too slow; or `live`.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = StreamPhase)]
-enum OpenStreamPhase {
-    Waiting,
-    History,
-    CatchingUp,
-    Live,
+impl FromParameters for ClusterStreamsQuery {
+    fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
+        let place = |text: String| {
+            let (node, stream) = text.split_once('-')?;
+            Some((NodeId::new(node.parse().ok()?), stream.parse().ok()?))
+        };
+        let after = parameters.one("after")?.map_or(Some(Default::default()), place);
+        Ok(Self {
+            after: after.ok_or_else(|| query::invalid("after", "the `next` of a page"))?,
+            limit: parameters.count("limit", PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_DEFAULT),
+            node: parameters.parsed("node", "the id of a node")?,
+            user: parameters.one("user")?.map(|user| UserId::parse(&user)).transpose()?,
+            topic: parameters.one("topic")?.map(|name| TopicName::parse(&name)).transpose()?,
+            slow: parameters.parsed("slow", "`true` or `false`")?.unwrap_or_default(),
+        })
+    }
 }
 
 /// A page of streams, oldest first.
@@ -114,39 +109,56 @@ pub(crate) async fn list(
 ) -> Json<StreamPage> {
     let mut streams = app.node.streams(query.after, query.limit + 1, query.slow);
     let next = query::truncate_page(&mut streams, query.limit).map(|stream| stream.id);
-    Json(StreamPage { streams: streams.into_iter().map(OpenStream::from).collect(), next })
+    Json(StreamPage { streams: streams.into_iter().map(StreamSummary::from).map(OpenStream::from).collect(), next })
 }
 
-impl From<StreamView> for OpenStream {
-    fn from(view: StreamView) -> Self {
-        let slow = view.is_slow();
-        let StreamView { id, profile: metadata, since, phase, bytes, behind, blocked } = view;
-        let selection = &metadata.selection;
-        let topics = selection.topics.iter().take(SELECTED_SHOWN_MAX).map(|name| name.as_str().to_owned());
-        let topics: Vec<_> = topics.collect();
-        let patterns = selection.patterns.iter().take(SELECTED_SHOWN_MAX - topics.len());
-        let patterns: Vec<_> = patterns.map(|pattern| pattern.as_str().to_owned()).collect();
+/// List the cluster's open streams
+///
+/// The streams on all nodes, for admins.
+#[utoipa::path(get, path = "/cluster/streams", operation_id = "listClusterStreams", tag = "operations",
+    params(ClusterStreamsQuery),
+    responses((status = 200, description = "A page of streams", body = ClusterStreams)))]
+pub(crate) async fn list_all(
+    State(app): State<Arc<App>>,
+    _: Admin,
+    QueryString(query): QueryString<ClusterStreamsQuery>,
+) -> Json<ClusterStreams> {
+    let ClusterStreamsQuery { after, limit, node, user, topic, slow } = query;
+    let list = ListStreams { after, limit: limit + 1, node: node.map(NodeId::new), user, topic, slow_only: slow };
+    let (mut streams, unanswered) = app.node.cluster_streams(&list).await;
+    let next = query::truncate_page(&mut streams, limit).map(|(node, stream)| format!("{node}-{}", stream.id));
+    let unanswered = unanswered.into_iter().map(NodeId::get).collect();
+    Json(ClusterStreams { streams: streams.into_iter().map(with_node).collect(), next, unanswered })
+}
+
+pub(super) fn with_node((node, stream): (NodeId, StreamSummary)) -> OpenStream {
+    OpenStream { node: Some(node.get()), ..stream.into() }
+}
+
+impl From<StreamSummary> for OpenStream {
+    fn from(stream: StreamSummary) -> Self {
         Self {
-            id,
-            address: metadata
+            node: None,
+            id: stream.id,
+            address: stream
                 .address
                 .map(|address| Remote { address, rate_limit_ip: None, is_proxied: false }.to_string()),
-            user: metadata.user.map(String::from),
-            more: selection.topics.len() + selection.patterns.len() - topics.len() - patterns.len(),
-            topics,
-            patterns,
-            watched: metadata.watched,
-            since: since.to_string(),
-            phase: match phase {
+            user: stream.user.map(String::from),
+            topics: stream.topics,
+            patterns: stream.patterns,
+            more: stream.more,
+            watched: stream.watched,
+            since: stream.since.to_string(),
+            phase: Open::Known(match stream.phase {
                 StreamPhase::Waiting => OpenStreamPhase::Waiting,
                 StreamPhase::History => OpenStreamPhase::History,
                 StreamPhase::CatchingUp => OpenStreamPhase::CatchingUp,
                 StreamPhase::Live => OpenStreamPhase::Live,
-            },
-            slow,
-            bytes,
-            behind,
-            blocked_ms: u64::try_from(blocked.as_millis()).unwrap_or(u64::MAX),
+            }),
+            slow: stream.is_slow,
+            bytes: stream.bytes,
+            behind: stream.behind,
+            blocked_ms: u64::try_from(stream.blocked.as_millis()).unwrap_or(u64::MAX),
         }
     }
 }

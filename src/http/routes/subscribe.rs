@@ -13,11 +13,12 @@ use thiserror::Error;
 use tracing::debug;
 use utoipa::IntoParams;
 
-use super::events::{Events, PendingEvents};
+use super::events::{Events, PendingEvents, StreamRoute};
 use super::presence::has_wildcard;
 use super::start_position::{self, LastEventId};
 use super::unknown_parameters;
 use crate::broker::Encoding;
+use crate::diagnosis::Names;
 use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::gzip::{self, AcceptsGzip};
@@ -178,7 +179,7 @@ pub(crate) async fn one(
             None => return Ok(retry_later()),
         }
     }
-    Ok(stream_response(&app, opened, &preamble(), is_gzip))
+    Ok(stream_response(&app, StreamRoute::One, None, opened, &preamble(), is_gzip))
 }
 
 /// Stream many topics
@@ -208,6 +209,7 @@ pub(crate) async fn many(
     app.check_presence_names(caller, &presence_targets).await?;
     caller.check_presence(&presence_targets)?;
     let selection = Selection { topics: topics.into_iter().collect(), patterns: patterns.into_iter().collect() };
+    let asked = Names::from(&selection);
     let selection = caller.readable(selection)?;
     for topic in selection.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
         if app.node.has_topic(topic).await == Some(false) {
@@ -219,7 +221,8 @@ pub(crate) async fn many(
         return Err(query::invalid("match", "too many patterns when combined with the token's; make it more specific"));
     }
     let request = query.request(selection, presence_targets, &resume, caller, &app.options)?;
-    Ok(stream_response(&app, app.open(request, &requester).await, &preamble(), is_gzip))
+    let opened = app.open(request, &requester).await;
+    Ok(stream_response(&app, StreamRoute::Many, Some(asked), opened, &preamble(), is_gzip))
 }
 
 impl StreamQuery {
@@ -286,9 +289,12 @@ impl App {
     }
 }
 
-/// The response to a request for a stream: its events, or that the client has to reconnect later.
+/// The response to a request for a stream: its events, or that the client has to reconnect later. `asked`: its selection
+/// before that was narrowed to the token's rights.
 pub(crate) fn stream_response(
     app: &Arc<App>,
+    route: StreamRoute,
+    asked: Option<Names>,
     opened: Result<Opened, OpenError>,
     preamble: &str,
     is_gzip: bool,
@@ -305,7 +311,8 @@ pub(crate) fn stream_response(
         Err(OpenError::NotServing(_)) => return retry_later(),
         Err(OpenError::Limit(limit)) => return refused_by(limit),
     };
-    let events = Events::new(app, stream, permits, preamble, is_gzip);
+    stream.remember_start(asked);
+    let events = Events::new(app, route, stream, permits, preamble, is_gzip);
     let encoding = is_gzip.then_some(AppendHeaders(gzip::HEADERS));
     (STREAM_HEADERS, encoding, Extension(PendingEvents::from(events)), ()).into_response()
 }

@@ -2,6 +2,7 @@
 
 #![expect(unused_qualifications, reason = "in code that utoipa generates")]
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -13,6 +14,7 @@ use utoipa::IntoParams;
 use crate::api::settings::{EndPermissionBody, expire_after_seconds};
 use crate::api::topics::{NewTopic, SettingsPatch, TopicBody, TopicPage};
 use crate::api::{Object, Open};
+use crate::auth::Action;
 use crate::domain::topic_settings::{SettingsChange, TopicSettings};
 use crate::domain::{EndPermission, EndingChange, Pattern, Selection, TopicName};
 use crate::http::access::{self, Caller, Topic};
@@ -39,6 +41,9 @@ pub(crate) struct TopicsQuery {
     /// Topics per page.
     #[param(required = false, minimum = 1, maximum = 1000, default = 1000)]
     limit: usize,
+    /// `cluster`: ask all nodes for their streams of these topics, for `clusterSubscribers`.
+    #[param(value_type = Option<String>, rename = "count", pattern = "^cluster$")]
+    counts_cluster: bool,
 }
 
 impl FromParameters for TopicsQuery {
@@ -47,6 +52,11 @@ impl FromParameters for TopicsQuery {
             prefix: parameters.one("prefix")?.unwrap_or_default(),
             after: parameters.one("after")?.map(|name| TopicName::parse(&name)).transpose()?,
             limit: parameters.count("limit", PAGE_TOPICS_MAX)?.unwrap_or(PAGE_TOPICS_MAX),
+            counts_cluster: match parameters.one("count")?.as_deref() {
+                None => false,
+                Some("cluster") => true,
+                Some(_) => return Err(query::invalid("count", "`cluster`, or leave it out")),
+            },
         })
     }
 }
@@ -65,7 +75,10 @@ pub(crate) async fn list(
     let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.payer()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
     let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::Unidentified(..)).then_some(true);
-    let topics = topics.into_iter().map(|topic| app.topic_body(topic)).collect();
+    let counts = if query.counts_cluster { app.count_subscribers(&requester, &topics).await } else { BTreeMap::new() };
+    let body =
+        |topic: TopicInfo| TopicBody { cluster_subscribers: counts.get(&topic.name).copied(), ..app.topic_body(topic) };
+    let topics = topics.into_iter().map(body).collect();
     Ok(Json(TopicPage { topics, next, anonymous }).into_response())
 }
 
@@ -144,6 +157,14 @@ pub(crate) async fn delete(State(app): State<Arc<App>>, topic: Topic<access::Man
 }
 
 impl App {
+    /// The streams on all nodes, of those topics for which `/occupancy` or `/streams` would tell the requester.
+    async fn count_subscribers(&self, requester: &Requester, topics: &[TopicInfo]) -> BTreeMap<TopicName, u64> {
+        let caller = &requester.caller;
+        let may_count = |name: &TopicName| caller.is_admin() || caller.check(Some(Action::Subscribe), name).is_ok();
+        let names = topics.iter().map(|topic| topic.name.clone()).filter(may_count).collect();
+        self.node.cluster_stream_counts(names, requester.payer()).await.unwrap_or_default()
+    }
+
     /// If a change names a presence log, checks that the requester may publish there, and creates it if a publish would.
     /// `changed`: the topics that the change is for.
     pub(super) async fn open_presence_log(
@@ -196,6 +217,7 @@ impl App {
             first_seq: info.first_seq.get(),
             next_seq: info.next_seq.get(),
             subscribers,
+            cluster_subscribers: None,
             retention: retention.into(),
             presence,
             expire_after_seconds: expire_after_seconds(expiry),

@@ -148,6 +148,9 @@ pub(super) trait Chunks: Send + 'static {
 
     /// After the end: whether the body is incomplete, so that the connection must break.
     fn is_broken(&self) -> bool;
+
+    /// Tells it why its connection takes no more, before it is dropped.
+    fn interrupt(&mut self, reason: CloseReason);
 }
 
 impl<S: Chunks> ServiceResponse<S> {

@@ -36,11 +36,11 @@ impl<T: Transport, S: Chunks> SseWriter<T, S> {
     pub(super) async fn run(&mut self) -> CloseReason {
         // Lets the broker write directly while this task waits.
         let sink: Arc<dyn Sink> = self.transport.clone();
-        loop {
+        let closed = loop {
             let chunk = tokio::select! {
                 biased;
                 chunk = self.stream.next(Some(&sink)) => chunk,
-                closed = poll_fn(|cx| self.transport.poll_closed(cx)) => return closed,
+                closed = poll_fn(|cx| self.transport.poll_closed(cx)) => break closed,
             };
             let Some(chunk) = chunk else {
                 let ended = Box::pin(self.abort.run_until_cancelled(self.transport.end())).await;
@@ -48,11 +48,13 @@ impl<T: Transport, S: Chunks> SseWriter<T, S> {
             };
             tokio::select! {
                 biased;
-                written = self.transport.write(&chunk) => if let Err(closed) = written { return closed },
+                written = self.transport.write(&chunk) => if let Err(closed) = written { break closed },
                 () = self.abort.cancelled() => return CloseReason::Stopped,
             }
             // Lets other streams run while this one catches up.
             consume_budget().await;
-        }
+        };
+        self.stream.interrupt(closed);
+        closed
     }
 }

@@ -78,6 +78,7 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         // Inboxes are the per-user topics `inbox:USER`.
         new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
         sender_patterns: Vec::new(),
+        user_history_bytes: 1024 * 1024,
         shared: BTreeMap::new(),
         policies: BTreeMap::new(),
         is_temporary: false,

@@ -17,6 +17,7 @@
 //! | `wire` | the calls between nodes that these need |
 
 pub(super) mod admin_command;
+mod ask_all;
 pub(super) mod backup;
 pub(super) mod balance;
 pub(super) mod bootstrap;

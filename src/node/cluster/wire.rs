@@ -15,6 +15,8 @@ use crate::consensus::wire::{Announce, AnnounceReply, CodecError, JoinReply, dec
 use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress, ProposeError};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
 use crate::node::WebhookStatus;
+use crate::node::stream::{ListStreams, StreamSummary};
+use crate::node::users::{AskUser, UserReply};
 use crate::state::{Digest, PackedRows, TopicDigest, TopicId};
 
 calls! {
@@ -33,6 +35,9 @@ calls! {
         kind::READ_MESSAGES => ReadMessages -> PackedRows,
         kind::STOPPING => Stopping -> (),
         kind::WEBHOOK => AskWebhook -> WebhookStatus,
+        kind::USER => AskUser -> UserReply,
+        kind::STREAMS => ListStreams -> Vec<StreamSummary>,
+        kind::STREAM_COUNTS => CountStreams -> Vec<u64>,
     }
 }
 
@@ -60,6 +65,12 @@ impl Body for Propose {
 
 /// The leader's response to [`Propose`].
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
+
+/// Asks for the number of a node's streams of each topic.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CountStreams {
+    pub(crate) topics: Vec<TopicName>,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct GetStatus;

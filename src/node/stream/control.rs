@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::{Phase, Stream, raw};
 use crate::broker::frame::{self, AuthReason, Control, GapReason};
+use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
 use crate::state::{Gap, Machine, Missed};
 
@@ -66,6 +67,7 @@ impl Stream {
     pub(super) fn announce_gap(&mut self, requested: Cursor, reason: GapReason, topics: &[TopicName], next: Position) {
         let first_available = Cursor { epoch: self.node.epoch(), position: next };
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
+        self.remember_gap(requested.position, reason, topics, next);
         self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
         self.is_concluded |= self.hub.as_ref().is_some_and(|hub| hub.ends_at_gap());
@@ -106,6 +108,10 @@ impl Stream {
 
     /// Ends a stream whose authorization has ended. Its client asks for a token at once, so it is told when a new one is valid.
     pub(super) async fn close_unauthorized(&mut self, reason: AuthReason) {
+        self.end_reason = Some(match reason {
+            AuthReason::Expired => EndReason::Expired,
+            AuthReason::Revoked => EndReason::Revoked,
+        });
         if let Some(subject) = self.auth.take().and_then(|auth| auth.identity.subject) {
             self.node.wait_until_new_tokens_are_valid(subject).await;
         }
@@ -126,6 +132,7 @@ impl Stream {
         let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
         self.end = migration.end();
+        self.end_reason = Some(EndReason::Moved);
         self.reset_timer();
         true
     }

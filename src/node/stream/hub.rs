@@ -28,7 +28,7 @@ pub(crate) struct HubStreamRequest {
 /// The Mercure-specific state of a stream.
 #[derive(Debug)]
 pub(super) struct HubStream {
-    filter: Arc<StreamFilter>,
+    pub(super) filter: Arc<StreamFilter>,
     pub(super) control_events: bool,
     /// Whether the client has an id, and takes what follows it for complete.
     pub(super) is_complete: bool,

@@ -15,7 +15,9 @@ mod cache;
 mod control;
 mod hub;
 mod join;
+mod listing;
 mod raw;
+mod records;
 mod registry;
 mod request;
 mod sink;
@@ -36,6 +38,7 @@ pub(super) use self::cache::FrameCache;
 use self::hub::HubStream;
 pub(crate) use self::hub::HubStreamRequest;
 use self::join::Join;
+pub(crate) use self::listing::{ListStreams, StreamSummary};
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
@@ -51,8 +54,9 @@ use super::{Node, NotReady, Payer};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::consensus::Progress;
+use crate::diagnosis::EndReason;
 use crate::domain::topic_settings::SettingsChange;
-use crate::domain::{Cursor, Position, Selection, TopicName};
+use crate::domain::{Cursor, Position, Selection, TopicName, UserId};
 use crate::rpc::Channel;
 use crate::state::{Gap, MessageRef, Unread};
 
@@ -116,6 +120,8 @@ pub struct Stream {
     is_concluded: bool,
     /// When the stream ends, if it is moving to another node or is no longer authorized.
     end: Option<Instant>,
+    /// Why the node ends it, if it does.
+    end_reason: Option<EndReason>,
 }
 
 #[derive(Debug)]
@@ -170,9 +176,10 @@ impl Node {
         let Subscriber { auth, key, address, payer } = subscriber;
         let from = subscription.start_position();
         let selection = Arc::new(selection);
+        let subject = || UserId::parse(auth.as_ref()?.bearer.subject.as_ref()?).ok();
         let metadata = StreamMetadata {
             address,
-            user: presence_user.as_ref().map(|presence_user| presence_user.user.clone()),
+            user: presence_user.as_ref().map(|presence_user| presence_user.user.clone()).or_else(subject),
             selection: Arc::clone(&selection),
             watched: presence_targets.topics.len() + presence_targets.users.len(),
         };
@@ -211,6 +218,7 @@ impl Node {
             join: None,
             is_concluded: false,
             end: None,
+            end_reason: None,
         };
         stream.reset_timer();
         stream.start(start, tail, from);
@@ -274,6 +282,7 @@ impl Stream {
     fn end_if_topic_ended(&mut self) {
         if self.has_topic_ended() {
             self.end = Some(Instant::now());
+            self.end_reason = Some(EndReason::TopicEnded);
         }
     }
 
@@ -287,6 +296,7 @@ impl Stream {
     pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         loop {
             if self.is_concluded {
+                self.record_concluded(EndReason::Cut);
                 return None;
             }
             if let Some(join) = self.join.as_deref().copied() {
@@ -326,6 +336,12 @@ impl Stream {
                 return self.conclude(&Cut::Unreadable);
             }
         }
+    }
+
+    /// Its last write has completed. The first reason to end it counts.
+    fn record_concluded(&mut self, reason: EndReason) {
+        self.registration.record_polled(self.stream_phase());
+        self.end_reason.get_or_insert(reason);
     }
 
     fn record_sent(&mut self, chunk: Chunk) -> Chunk {
@@ -415,6 +431,7 @@ impl Stream {
                     warn!(position = seen.get(), "a client's cursor is ahead of the cluster");
                     let cursor = self.cursor();
                     self.position = self.subscription.resubscribe();
+                    self.registration.record_start(self.position);
                     self.announce_gap(cursor, GapReason::Epoch, &[], self.position.next());
                     self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
                 } else {

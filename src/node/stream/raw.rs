@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{Phase, Stream};
 use crate::broker::frame::{self, Control};
 use crate::broker::{Chunk, Cut, Encoding};
+use crate::diagnosis::EndReason;
 use crate::domain::TopicName;
 
 /// The readers of raw streams know nothing of `--keep-alive`, and may give up soon: httpx after 5 s of silence.
@@ -24,6 +25,12 @@ impl Stream {
 
     /// The last chunk of a stream that ends for this reason, if it needs one.
     pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
+        self.record_concluded(match cut {
+            Cut::ReplayLimit => EndReason::ReplayLimit,
+            Cut::Unreadable => EndReason::Unreadable,
+            Cut::Stopping => EndReason::Stopping,
+            Cut::Gap | Cut::Deleted | Cut::Auth(_) | Cut::Ended { .. } => EndReason::Cut,
+        });
         let was_concluded = std::mem::replace(&mut self.is_concluded, true);
         // Before that, its position doesn't say what it has sent.
         let has_begun = matches!(self.phase, Phase::History { .. } | Phase::Live);
@@ -58,6 +65,9 @@ impl Stream {
         let events = chunk.sse_bytes();
         let Some(end) = Cut::end_in(&events) else { return chunk };
         self.is_concluded = true;
+        if end < events.len() {
+            self.registration.record_skips(self.position);
+        }
         events.slice(..end).as_ref().into()
     }
 }

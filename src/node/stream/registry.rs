@@ -3,16 +3,18 @@
 //! Each stream has a record of its own, which is updated with plain atomic stores as events are sent. Operators read the
 //! records without asking the streams, which may be stuck.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::domain::{Position, Selection, Timestamp, UserId};
+use crate::diagnosis::Coverage;
+use crate::domain::{Position, Selection, Timestamp, UserId, lookup_hash};
 use crate::node::Node;
 
 /// A stream counts as slow when its client has read nothing for this long. An unblocked write takes microseconds.
@@ -20,6 +22,9 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// Maximum records read per lock acquisition, since opening and closing streams wait for that lock.
 const LOOKUPS_PER_LOCK_MAX: usize = 1_000;
+
+/// In place of the position at which a stream starts, while that is looked up.
+const NOT_STARTED: u64 = u64::MAX;
 
 /// All open streams, numbered as they were opened, and some counters.
 #[derive(Debug, Default)]
@@ -34,11 +39,13 @@ pub(in crate::node) struct StreamRegistry {
 struct Entries {
     newest: u64,
     records: BTreeMap<u64, Arc<TrackedStream>>,
+    /// The hash of a user, and the number of one of their streams.
+    by_user: BTreeSet<(u64, u64)>,
 }
 
 #[derive(Debug)]
-pub(super) struct TrackedStream {
-    metadata: StreamMetadata,
+pub(in crate::node) struct TrackedStream {
+    pub(in crate::node) metadata: StreamMetadata,
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
@@ -47,6 +54,12 @@ pub(super) struct TrackedStream {
     bytes: AtomicU64,
     /// When the pending write began: 1 plus the milliseconds since `opened`. 0 if no write is pending.
     pending_since_ms: AtomicU64,
+    /// What `position` was before the pending write.
+    pending_after: AtomicU64,
+    /// This field and the next two are those of its [`Coverage`].
+    after: AtomicU64,
+    holes_until: AtomicU64,
+    skips: AtomicBool,
 }
 
 /// The metadata of a stream, fixed when it is opened.
@@ -63,7 +76,7 @@ pub struct StreamMetadata {
 }
 
 /// What a stream is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum StreamPhase {
     /// Waits for this node to apply what the client has seen on another node.
@@ -140,11 +153,16 @@ impl StreamRegistry {
             position: AtomicU64::new(position.get()),
             bytes: AtomicU64::default(),
             pending_since_ms: AtomicU64::default(),
+            pending_after: AtomicU64::default(),
+            after: AtomicU64::new(NOT_STARTED),
+            holes_until: AtomicU64::default(),
+            skips: AtomicBool::default(),
         });
         let mut entries = self.lock();
         entries.newest += 1;
         let id = entries.newest;
         entries.records.insert(id, Arc::clone(&record));
+        entries.by_user.extend(record.user_key(id));
         drop(entries);
         Registration { registry: Arc::clone(self), id, record }
     }
@@ -166,7 +184,16 @@ impl StreamRegistry {
         StreamStats { resumed_whole: resumed_without_gap, resumed_with_gap, slow }
     }
 
-    fn after(&self, id: u64) -> Vec<(u64, Arc<TrackedStream>)> {
+    /// As [`Self::after`], without looking at the streams of other users.
+    pub(in crate::node) fn of_user(&self, user: &UserId, after: u64) -> Vec<(u64, Arc<TrackedStream>)> {
+        let (hash, entries) = (lookup_hash(user), self.lock());
+        let keys = entries.by_user.range((Bound::Excluded((hash, after)), Bound::Included((hash, u64::MAX))));
+        let records = keys.filter_map(|(_, id)| Some((*id, Arc::clone(entries.records.get(id)?))));
+        records.filter(|(_, record)| record.metadata.user.as_ref() == Some(user)).take(LOOKUPS_PER_LOCK_MAX).collect()
+    }
+
+    /// The next streams with a number above `id`.
+    pub(super) fn after(&self, id: u64) -> Vec<(u64, Arc<TrackedStream>)> {
         let entries = self.lock();
         let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKUPS_PER_LOCK_MAX);
         later.map(|(id, record)| (*id, Arc::clone(record))).collect()
@@ -180,15 +207,48 @@ impl StreamRegistry {
 impl TrackedStream {
     /// Counts `bytes` of events, up to `position`.
     pub(super) fn count_sent(&self, bytes: usize, position: Position) {
-        self.position.store(position.get(), Ordering::Relaxed);
+        self.position.store(position.get(), Ordering::Release);
         // A stream has one writer at a time.
         self.bytes.store(self.bytes.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
     }
 
-    fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
+    /// The position after which it has begun to send.
+    pub(super) fn start(&self) -> Option<Position> {
+        Some(self.after.load(Ordering::Acquire)).filter(|after| *after != NOT_STARTED).map(Position::new)
+    }
+
+    /// Reads the fields in the opposite order of their writes, so that it never includes what isn't written.
+    pub(in crate::node) fn coverage(&self, id: u64) -> Coverage {
+        let read = |position: &AtomicU64| Position::new(position.load(Ordering::Acquire));
+        let (after, writing) = (self.start(), read(&self.position));
+        Coverage {
+            stream: id,
+            opened: self.since,
+            reads: self.metadata.selection.as_ref().into(),
+            after,
+            written: if self.pending_since().is_some() { read(&self.pending_after).min(writing) } else { writing },
+            writing,
+            holes_until: read(&self.holes_until),
+            skips: self.skips.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(in crate::node) fn is_stalled(&self) -> bool {
+        self.pending_since().is_some_and(|since| since.elapsed() >= SLOW_AFTER)
+    }
+
+    fn pending_since(&self) -> Option<Instant> {
+        self.pending_since_ms.load(Ordering::Relaxed).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms))
+    }
+
+    fn user_key(&self, id: u64) -> Option<(u64, u64)> {
+        self.metadata.user.as_ref().map(|user| (lookup_hash(user), id))
+    }
+
+    pub(in crate::node) fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let phase = StreamPhase::from_code(self.phase.load(Ordering::Relaxed));
-        let sent_at = read(&self.pending_since_ms).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms));
+        let sent_at = self.pending_since();
         let is_up_to_date = phase == StreamPhase::Waiting || phase == StreamPhase::Live && sent_at.is_none();
         StreamView {
             id,
@@ -213,11 +273,28 @@ impl StreamPhase {
 #[derive(Debug)]
 pub(super) struct Registration {
     registry: Arc<StreamRegistry>,
-    id: u64,
+    pub(super) id: u64,
     pub(super) record: Arc<TrackedStream>,
 }
 
 impl Registration {
+    /// Records that the stream sends the messages after this position.
+    pub(super) fn record_start(&self, after: Position) {
+        self.record.position.store(after.get(), Ordering::Relaxed);
+        self.record.after.store(after.get(), Ordering::Release);
+    }
+
+    /// Records that messages up to this position are left out if they are no longer kept.
+    pub(super) fn record_holes(&self, until: Position) {
+        self.record.holes_until.fetch_max(until.get(), Ordering::Relaxed);
+    }
+
+    /// Records that any message up to this position may be left out.
+    pub(super) fn record_skips(&self, until: Position) {
+        self.record.skips.store(true, Ordering::Relaxed);
+        self.record_holes(until);
+    }
+
     /// Records that the last write has completed, and that the stream is polled for more.
     pub(super) fn record_polled(&self, phase: StreamPhase) {
         self.record.phase.store(phase as u8, Ordering::Relaxed);
@@ -226,16 +303,21 @@ impl Registration {
 
     /// Records that `bytes` of events, up to `position`, were handed to the connection.
     pub(super) fn record_sent(&self, bytes: usize, position: Position, now: Instant) {
-        self.record.count_sent(bytes, position);
-        let TrackedStream { opened, pending_since_ms, .. } = &*self.record;
+        let TrackedStream { opened, pending_since_ms, pending_after, position: before, .. } = &*self.record;
         let ms = u64::try_from(now.duration_since(*opened).as_millis()).unwrap_or(u64::MAX);
+        pending_after.store(before.load(Ordering::Relaxed), Ordering::Relaxed);
         pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
+        self.record.count_sent(bytes, position);
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.registry.lock().records.remove(&self.id);
+        let mut entries = self.registry.lock();
+        entries.records.remove(&self.id);
+        if let Some(key) = self.record.user_key(self.id) {
+            entries.by_user.remove(&key);
+        }
     }
 }
 

@@ -21,13 +21,23 @@ impl Stream {
     /// `from`: where the subscription begins.
     pub(super) fn start(&mut self, start: Start, tail: Option<u64>, from: Position) {
         let (wanted, foreign) = match (start, tail) {
-            (Start::Now, None) => return self.go_live(),
-            (Start::Now, Some(count)) => (Wanted::Tail(count), None),
+            (Start::Now, None) => {
+                self.registration.record_start(from);
+                return self.go_live();
+            }
+            (Start::Now, Some(count)) => {
+                // The tail of one topic may begin before that of another.
+                if self.selection.topics.len() > 1 || !self.selection.patterns.is_empty() {
+                    self.registration.record_skips(from);
+                }
+                (Wanted::Tail(count), None)
+            }
             (Start::Earliest, _) => (Wanted::Retained, None),
             (Start::Since(time), _) => (Wanted::Since(time), None),
             (Start::Cursor(cursor), _) if cursor.epoch != self.node.epoch() => (Wanted::Retained, Some(cursor)),
             (Start::Cursor(Cursor { position, .. }), _) => {
                 self.position = position;
+                self.registration.record_start(position);
                 if position > from {
                     return self.begin_waiting();
                 }
@@ -60,6 +70,10 @@ impl Stream {
             ControlFlow::Break(Found { after, first, unread, gaps, has_unnamed_gap, truncated }) => {
                 let (gaps, truncated) = (gaps.into_vec(), truncated.into_vec());
                 (self.position, self.unread, self.phase) = (after, unread, Phase::History { upto, gap_reason });
+                if self.registration.record.start().is_none() {
+                    self.registration.record_holes(upto);
+                    self.registration.record_start(after);
+                }
                 let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
                 if let Some(cursor) = foreign {
                     self.announce_gap(cursor, GapReason::Epoch, &[], next);

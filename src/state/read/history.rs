@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::domain::{Message, Position, TopicName};
+use crate::domain::{Message, Position, Timestamp, TopicName};
 use crate::state::Machine;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 
@@ -88,6 +88,21 @@ impl Machine {
             (meta.position == *position).then_some((topic, meta))
         };
         self.page(refs.iter().filter_map(find), limit)
+    }
+
+    /// When a topic got the message at this position, if it retains that message or has evicted it last.
+    pub(crate) fn published_at(&self, name: &TopicName, position: Position) -> Option<Timestamp> {
+        let topic = self.topics.get(name)?;
+        if topic.evicted.position == position {
+            return Some(topic.evicted.created_at);
+        }
+        let meta = topic.retained.get(topic.seq_after(before(position)))?;
+        (meta.position == position).then_some(meta.created_at)
+    }
+
+    /// The topic of a message that is still in memory.
+    pub(crate) fn topic_of_recent(&self, position: Position) -> Option<TopicName> {
+        self.payloads.get(position).map(|message| message.topic.clone())
     }
 
     fn page<'a>(&self, messages: impl Iterator<Item = (&'a Topic, &'a MessageMeta)>, limit: PageLimit) -> Page {

@@ -21,14 +21,19 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     pub(crate) async fn to(target: &str) -> Self {
+        Self::round_robin(vec![target.to_owned()]).await
+    }
+
+    /// Forwards each connection to the next of the targets, as a load balancer does.
+    pub(crate) async fn round_robin(targets: Vec<String>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address").to_string();
         let (connected, is_connected) = watch::channel(true);
-        let target = target.to_owned();
         let received = Arc::<AtomicUsize>::default();
         let counter = Arc::clone(&received);
         let listening = tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            for target in targets.iter().cycle() {
+                let Ok((stream, _)) = listener.accept().await else { break };
                 tokio::spawn(forward(stream, target.clone(), Arc::clone(&counter), is_connected.clone()));
             }
         });

@@ -115,6 +115,8 @@ fn the_commands_page_is_up_to_date() {
         "topic set",
         "topic delete",
         "presence",
+        "user",
+        "streams",
         "top",
         "check",
         "cluster",

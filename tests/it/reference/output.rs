@@ -47,7 +47,7 @@ async fn the_json_output_page_is_up_to_date() {
     .await;
 
     // Each command with its extra arguments and its exit code.
-    let commands: [(&str, &[&str], i32); 28] = [
+    let commands: [(&str, &[&str], i32); 30] = [
         ("version", &[], 0),
         ("context list", &[], 0),
         ("context show", &[], 0),
@@ -64,6 +64,8 @@ async fn the_json_output_page_is_up_to_date() {
         ("topic create room --presence true", &[], 0),
         ("presence room", &[], 0),
         ("presence --user ada", &[], 0),
+        ("user ada --topic orders", &[], 0),
+        ("streams", &[], 0),
         ("check --nodes 2", &[], 1),
         ("top", &[], 0),
         ("cluster status", &["--data-dir", &node], 0),

@@ -125,7 +125,7 @@ fn topic_rows(topics: &[Topic]) -> Vec<[String; 5]> {
         let Topic { name, rate: per_second, messages, bytes, subscribers } = topic;
         [rate(*per_second), messages.to_string(), bytes.to_string(), subscribers.to_string(), name.clone()]
     };
-    columns::rows(["MSGS/S", "MESSAGES", "BYTES", "SUBSCRIBERS", "TOPIC"], topics.iter().map(row))
+    columns::rows(["MSGS/S", "MESSAGES", "BYTES", "SUBS (NODE)", "TOPIC"], topics.iter().map(row))
 }
 
 /// A rate, with a decimal place if it is below 10.
@@ -169,7 +169,7 @@ mod tests {
             "recover --help`.",
             "Node 2 (http://b:1) is down. Start it again.",
             "",
-            "MSGS/S  MESSAGES  BYTES    SUBSCRIBERS  TOPIC",
+            "MSGS/S  MESSAGES  BYTES    SUBS (NODE)  TOPIC",
             "100     300       3000     1            a",
             "0       5         1000000  2            b",
             "2 topics, by rate   q quit   ↑ ↓ scroll   ← → sort",

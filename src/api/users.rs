@@ -1,0 +1,70 @@
+//! What the cluster knows about one user.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::presence::UserBody;
+use super::revocations::ListedRevocation;
+use super::streams::OpenStream;
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UserReport {
+    pub(crate) id: String,
+    /// The user's open streams: at most 100 of each node.
+    pub(crate) streams: Vec<OpenStream>,
+    /// The user has at least this many further streams. `/cluster/streams` lists all.
+    pub(crate) more_streams: usize,
+    pub(crate) presence: UserBody,
+    /// The revocation of the user's subject, while it is in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) revocation: Option<ListedRevocation>,
+    /// What lately happened to the user, oldest first.
+    pub(crate) history: Vec<UserRecord>,
+    /// How far back the history of each node reaches.
+    pub(crate) nodes: Vec<AskedNode>,
+    /// Only with `message` or `topic`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) verdict: Option<VerdictBody>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct UserRecord {
+    /// By the node's clock. RFC 3339, with millisecond precision.
+    #[schema(format = DateTime)]
+    pub(crate) time: String,
+    pub(crate) node: u64,
+    /// `opened`, `gap`, `ended` or `refused`.
+    pub(crate) kind: String,
+    /// The id of the stream on its node. Absent for a refusal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stream: Option<u64>,
+    /// For people. Its wording may change.
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct AskedNode {
+    pub(crate) node: u64,
+    pub(crate) answered: bool,
+    /// It has all records of the user after this time. Absent if it didn't answer, or keeps none. RFC 3339.
+    #[schema(format = DateTime)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<String>,
+    /// For people. Its wording may change.
+    pub(crate) text: String,
+}
+
+/// Whether a node wrote a message to one of the user's streams. No node knows what the client did with it.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = Verdict)]
+pub(crate) struct VerdictBody {
+    /// `sent`, `not-sent` or `unknown`.
+    pub(crate) outcome: String,
+    /// Such as `narrowed` or `token-expired`. The manual's page on operations lists them; more may be added.
+    pub(crate) cause: String,
+    /// For people. Its wording may change.
+    pub(crate) text: String,
+}

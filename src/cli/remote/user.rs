@@ -1,0 +1,63 @@
+//! `repl user`: shows what happened to a user, and whether a message was sent to them.
+
+use anyhow::Context;
+use clap::{Arg, ArgMatches, Command};
+
+use super::{encoded, given, presence, read, streams};
+use crate::api::users::{UserRecord, UserReport};
+use crate::cli::arguments::option;
+use crate::cli::{columns, output};
+use crate::client::{Client, Idempotent, Method};
+
+const AFTER_HELP: &str = "\
+It asks all nodes, and needs the admin permission. With --message or --topic, the last line says whether a node wrote the
+message to one of the user's streams, or why not. No node knows what the client did with it.
+
+Examples:
+  repl user ada                            # her streams, and what lately happened to her
+  repl user ada --message 7k2m9x4q-1041    # whether this message was sent to her
+  repl user ada --topic orders:7           # the same for the topic's newest message";
+
+pub(super) fn command() -> Command {
+    Command::new("user")
+        .about("Show what happened to a user, and why a message didn't reach them")
+        .after_help(AFTER_HELP)
+        .arg(Arg::new("name").value_name("USER").required(true).help("Subject of the user's tokens"))
+        .arg(option("message", "ID", "Say whether the message with this id was sent to the user"))
+        .arg(option(
+            "topic",
+            "TOPIC",
+            "Say so for this topic's newest message, or name the topic of an expired --message",
+        ))
+        .arg(output::argument())
+}
+
+pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
+    let name = matches.get_one::<String>("name").filter(|name| !name.is_empty()).context("a user is required")?;
+    let (route, query) = (format!("/users/{}", encoded(name)), given(matches, &["message", "topic"]));
+    let json = client.send(Method::GET, &route, Idempotent::YES, |request| request.query(&query)).await?;
+    let report = read(client, &json)?;
+    Ok(output::choose(matches, &json, || describe(report)))
+}
+
+fn describe(report: UserReport) -> String {
+    let UserReport { id, streams, more_streams, presence, revocation, history, nodes, verdict } = report;
+    let at_least = if more_streams > 0 { "at least " } else { "" };
+    let count = output::pluralize(streams.len() + more_streams, "open stream");
+    let scope = if nodes.iter().all(|node| node.answered) { "" } else { " on the nodes that answered" };
+    let paragraphs = [
+        Some(format!("{id} has {at_least}{count}{scope}\n")),
+        (!streams.is_empty()).then(|| streams::table(&streams)),
+        Some(presence::describe(presence)),
+        revocation.map(|revocation| format!("The tokens that {id} got until {} are revoked\n", revocation.revoked_at)),
+        (!history.is_empty()).then(|| timeline(history)),
+        Some(nodes.into_iter().map(|node| node.text + "\n").collect()),
+        verdict.map(|verdict| verdict.text + "\n"),
+    ];
+    paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n")
+}
+
+fn timeline(history: Vec<UserRecord>) -> String {
+    let rows = history.into_iter().map(|record| [record.time, record.node.to_string(), record.text]);
+    columns::table(&columns::rows(["TIME", "NODE", "EVENT"], rows))
+}

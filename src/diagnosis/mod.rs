@@ -1,0 +1,25 @@
+//! Why a user did or didn't get a message. There is no I/O and no clock here.
+//!
+//! Each node keeps a [`UserHistory`] of [`Record`]s. Nothing is recorded for a message: a stream sends its topics in the
+//! cluster's one order, so a few positions, its [`Coverage`], say which messages it has sent. To answer an operator, one node
+//! collects a [`NodeReport`] from each, and [`verdict`] compares them with the message's position.
+//!
+//! Invariants:
+//! - A record holds no token, no address, and nothing of a message but its position.
+//! - "Sent" needs a stream that has written the message. "Not sent" needs records of all nodes that reach back to it.
+//!
+//! Reports travel between nodes as postcard, so a change of their types needs a new call.
+
+mod history;
+mod names;
+mod record;
+mod report;
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+pub(crate) use self::history::UserHistory;
+pub(crate) use self::names::{Name, Names};
+pub(crate) use self::record::{Coverage, EndReason, Event, Loss, Record, Refusal, RefusalReason};
+pub(crate) use self::report::{Horizon, NodeReport, OpenCoverage, Reports, describe_node};
+pub(crate) use self::verdict::{Lookup, Outcome, Published, Verdict, verdict};

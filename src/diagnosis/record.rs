@@ -1,0 +1,231 @@
+//! What happened to a user, and the sentence that says so.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Name, Names};
+use crate::domain::{Cursor, Epoch, Position, Timestamp, TopicName};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// By the clock of its node.
+    pub(crate) time: Timestamp,
+    pub(crate) event: Event,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Event {
+    Opened {
+        stream: u64,
+        asked: Names,
+        /// What it reads, if its token allows less than it has asked for.
+        narrowed: Option<Names>,
+        /// Where it starts, unless it has yet to look that up in history.
+        after: Option<Position>,
+    },
+    Gap {
+        stream: u64,
+        loss: Loss,
+        topics: Names,
+        after: Position,
+        /// For each of the topics, the position up to which its messages were certainly not sent.
+        up_to: Box<[Position]>,
+    },
+    Ended {
+        coverage: Coverage,
+        reason: EndReason,
+    },
+    Refused {
+        refusal: Refusal,
+        /// Clients retry, so equal refusals share a record, which has the time of the last.
+        count: u32,
+        first: Timestamp,
+    },
+}
+
+/// Which messages a stream has sent: those of its topics from `after` to `written`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Coverage {
+    pub(crate) stream: u64,
+    pub(crate) opened: Timestamp,
+    pub(crate) reads: Names,
+    /// `None` until it knows where it starts.
+    pub(crate) after: Option<Position>,
+    pub(crate) written: Position,
+    /// The end of a write that has not completed, else `written`.
+    pub(crate) writing: Position,
+    /// Up to here it has left out the messages that were no longer kept, and may have left out others if it `skips`.
+    pub(crate) holes_until: Position,
+    pub(crate) skips: bool,
+}
+
+/// Why there is a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Loss {
+    Expired,
+    Overrun,
+    Deleted,
+    ForeignCursor,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum EndReason {
+    Closed,
+    Stalled,
+    Expired,
+    Revoked,
+    Moved,
+    TopicEnded,
+    ReplayLimit,
+    Cut,
+    Unreadable,
+    Stopping,
+}
+
+/// A refused request for a stream or a ticket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refusal {
+    pub(crate) is_for_ticket: bool,
+    /// Empty if that isn't known.
+    pub(crate) asked: Names,
+    pub(crate) reason: RefusalReason,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RefusalReason {
+    Expired,
+    Revoked,
+    /// The token lacks this, which refuses the whole request.
+    Forbidden(Name),
+    /// With the name of its setting.
+    Limit(Box<str>),
+    /// The node has told the client to try again.
+    NotServing,
+    /// With what the client was told.
+    Other(Box<str>),
+}
+
+impl Event {
+    pub(crate) fn kind(&self) -> &'static str {
+        match self {
+            Self::Opened { .. } => "opened",
+            Self::Gap { .. } => "gap",
+            Self::Ended { .. } => "ended",
+            Self::Refused { .. } => "refused",
+        }
+    }
+
+    pub(crate) fn stream(&self) -> Option<u64> {
+        match self {
+            Self::Opened { stream, .. } | Self::Gap { stream, .. } => Some(*stream),
+            Self::Ended { coverage, .. } => Some(coverage.stream),
+            Self::Refused { .. } => None,
+        }
+    }
+
+    pub(crate) fn sentence(&self, epoch: Epoch) -> String {
+        let cursor = |position| Cursor { epoch, position };
+        match self {
+            Self::Opened { stream, asked, narrowed, after } => {
+                let start = after.map_or("with history".to_owned(), |after| format!("after {}", cursor(after)));
+                let narrowed = narrowed.as_ref().map(|reads| format!(" Its token allows only {reads}."));
+                format!("Stream {stream} opened for {asked}, {start}.{}", narrowed.unwrap_or_default())
+            }
+            Self::Gap { stream, loss, topics, after, .. } => {
+                let topics = if topics.is_empty() { String::new() } else { format!(" in {topics}") };
+                let why = match loss {
+                    Loss::Expired => "messages were no longer kept",
+                    Loss::Overrun => "the client read too slowly, and messages were no longer kept",
+                    Loss::Deleted => "messages were deleted with their topic",
+                    Loss::ForeignCursor => {
+                        return format!(
+                            "Stream {stream} reported a gap: its cursor is not from this cluster's history."
+                        );
+                    }
+                };
+                format!("Stream {stream} reported a gap{topics} after {}: {why}.", cursor(*after))
+            }
+            Self::Ended { coverage, reason } => {
+                format!("Stream {} ended at {}, because {reason}.", coverage.stream, cursor(coverage.written))
+            }
+            Self::Refused { refusal, count, first } => {
+                let times = if *count > 1 { format!(" {count} times since {}", Time(*first)) } else { String::new() };
+                format!("A {} was refused{times}, because {}.", refusal.request(), refusal.reason)
+            }
+        }
+    }
+
+    /// Why the message at this position was lost, if this is a gap that includes it.
+    pub(super) fn loss_of(&self, topic: &TopicName, position: Position) -> Option<Loss> {
+        let Self::Gap { loss, topics, after, up_to, .. } = self else { return None };
+        let wanted = Name::Topic(topic.clone());
+        let (_, up_to) = topics.listed().iter().zip(up_to).find(|(name, _)| **name == wanted)?;
+        (*after < position && position <= *up_to).then_some(*loss)
+    }
+}
+
+impl Record {
+    /// When it happened for the first time.
+    pub(super) fn first_time(&self) -> Timestamp {
+        if let Event::Refused { first, .. } = self.event { first } else { self.time }
+    }
+
+    /// The memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let texts = match &self.event {
+            Event::Opened { asked, narrowed, .. } => asked.bytes() + narrowed.as_ref().map_or(0, Names::bytes),
+            Event::Gap { topics, up_to, .. } => topics.bytes() + size_of_val(&**up_to),
+            Event::Ended { coverage, .. } => coverage.reads.bytes(),
+            Event::Refused { refusal, .. } => refusal.asked.bytes() + refusal.reason.to_string().len(),
+        };
+        size_of::<Self>() + texts
+    }
+}
+
+impl Refusal {
+    /// Such as "stream for orders:7".
+    pub(super) fn request(&self) -> String {
+        let what = if self.is_for_ticket { "ticket" } else { "stream" };
+        if self.asked.is_empty() { what.to_owned() } else { format!("{what} for {}", self.asked) }
+    }
+}
+
+impl fmt::Display for EndReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Closed => "its connection was closed or lost",
+            Self::Stalled => "its connection stalled",
+            Self::Expired => "its token had expired",
+            Self::Revoked => "its token was revoked",
+            Self::Moved => "it was told to move to another node",
+            Self::TopicEnded => "its topic had ended",
+            Self::ReplayLimit => "it reached the limit --replay-bytes-max",
+            Self::Cut => "it has no other way to report that messages are missing",
+            Self::Unreadable => "the node couldn't read stored messages",
+            Self::Stopping => "the node was stopping",
+        })
+    }
+}
+
+impl fmt::Display for RefusalReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expired => f.write_str("the token had expired"),
+            Self::Revoked => f.write_str("the token was revoked"),
+            Self::Forbidden(name) => write!(f, "the token doesn't allow {}", name.as_str()),
+            Self::Limit(setting) => write!(f, "the limit --{setting} was reached"),
+            Self::NotServing => f.write_str("the node couldn't serve it just then"),
+            Self::Other(detail) => write!(f, "of the error \"{}\"", detail.trim_end_matches('.')),
+        }
+    }
+}
+
+/// A time in a sentence: RFC 3339 in whole seconds, which the console finds and converts to local time.
+pub(super) struct Time(pub(super) Timestamp);
+
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}Z", self.0.to_string().split('.').next().unwrap_or_default())
+    }
+}

@@ -1,0 +1,57 @@
+//! What one node knows about a user, and how far back that reaches.
+
+use serde::{Deserialize, Serialize};
+
+use super::record::Time;
+use super::{Coverage, Record};
+use crate::domain::{NodeId, Timestamp};
+
+/// One for each member of the cluster: `None` if it didn't answer.
+pub(crate) type Reports = [(NodeId, Option<NodeReport>)];
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeReport {
+    pub(crate) open: Vec<OpenCoverage>,
+    /// How many further streams the user has open.
+    pub(crate) unlisted: usize,
+    /// Oldest first.
+    pub(crate) records: Vec<Record>,
+    pub(crate) horizon: Horizon,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OpenCoverage {
+    pub(crate) coverage: Coverage,
+    /// Whether it reads the topic in question, which its coverage may omit.
+    pub(crate) has_topic: bool,
+    pub(crate) is_stalled: bool,
+}
+
+/// From when on a node has all records of a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Horizon {
+    Started(Timestamp),
+    /// The time of the newest record that may have been dropped.
+    Dropped(Timestamp),
+    /// The node keeps no records.
+    Off,
+}
+
+impl Horizon {
+    pub(crate) fn time(self) -> Option<Timestamp> {
+        match self {
+            Self::Started(time) | Self::Dropped(time) => Some(time),
+            Self::Off => None,
+        }
+    }
+}
+
+/// A sentence that says how much a node's report is worth.
+pub(crate) fn describe_node(node: NodeId, report: Option<&NodeReport>) -> String {
+    match report.map(|report| report.horizon) {
+        None => format!("Node {node} didn't answer: it is down or out of reach, or runs an older release."),
+        Some(Horizon::Started(time)) => format!("Node {node} remembers since it started at {}.", Time(time)),
+        Some(Horizon::Dropped(time)) => format!("Node {node} remembers since {}, for lack of room.", Time(time)),
+        Some(Horizon::Off) => format!("Node {node} knows only its open streams: --user-history-bytes is 0."),
+    }
+}

@@ -1,0 +1,117 @@
+//! Logs each refused request with its user and topics, and remembers those for streams and tickets in the user's history.
+//!
+//! This looks at responses, so no route can forget it. Whoever verifies a credential leaves an [`Attribution`] for it.
+
+use std::sync::Arc;
+
+use axum::http::Uri;
+use axum::http::request::Parts;
+use axum::response::Response;
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
+use tracing::debug;
+
+use super::retry_later::RetryLater;
+use super::routes::events::StreamRoute;
+use super::{App, Code, Limit, Problem, ProblemType};
+use crate::diagnosis::{Event, Name, Names, Refusal, RefusalReason};
+use crate::domain::{Pattern, Timestamp, TopicName, UserId};
+
+/// How much of an error's text is remembered. It may quote the request.
+const DETAIL_CHARS_MAX: usize = 200;
+
+/// A request extension: whose request it is, and a reason to refuse it that the response doesn't reveal.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Attribution(Arc<Mutex<(Option<UserId>, Option<RefusalReason>)>>);
+
+impl Attribution {
+    /// Only for a subject that a signature, a ticket or the application vouches for. The last call counts.
+    pub(super) fn set(parts: &Parts, subject: Option<&str>, reason: Option<RefusalReason>) {
+        if let Some(Self(slot)) = parts.extensions.get() {
+            *slot.lock() = (subject.and_then(|subject| UserId::parse(subject).ok()), reason);
+        }
+    }
+}
+
+impl App {
+    /// Does nothing unless the response is a refusal.
+    pub(super) fn note_refusal(&self, method: &str, route: &str, uri: &Uri, by: &Attribution, response: &Response) {
+        let stated = match (response.extensions().get::<Problem>(), response.extensions().get()) {
+            (Some(problem), _) => reason(problem),
+            (None, Some(RetryLater(limit))) => limit.map_or(RefusalReason::NotServing, limited),
+            (None, None) => return,
+        };
+        let (user, unstated) = std::mem::take(&mut *by.0.lock());
+        let stream = StreamRoute::of(route).filter(|_| method == "GET");
+        let trusts_names = self.options.auth.is_none() && stream.is_some_and(|stream| stream != StreamRoute::Hub);
+        let user = user.or_else(|| stated_user(uri).filter(|_| trusts_names));
+        // A stale cookie is not the reason if the request was let in without it, and then met a limit.
+        let reason = unstated.filter(|_| !matches!(stated, RefusalReason::Limit(_))).unwrap_or(stated);
+        let is_for_ticket = (method, route) == ("POST", "/tickets");
+        // The errors of other routes may quote a message.
+        let is_for_reading = stream.is_some() || is_for_ticket;
+        let asked = asked(route, uri);
+        debug!(
+            user = user.as_ref().map(UserId::as_str),
+            topic = (!asked.is_empty()).then(|| asked.to_string()),
+            method,
+            route,
+            code = response.extensions().get::<ProblemType>().map(|kind| kind.code),
+            reason = (is_for_reading || !matches!(reason, RefusalReason::Other(_))).then(|| reason.to_string()),
+            "sent an error response"
+        );
+        if let Some(user) = user.filter(|_| is_for_reading) {
+            let refusal = Refusal { is_for_ticket, asked, reason };
+            self.node.remember(&user, Event::Refused { refusal, count: 1, first: Timestamp::now() });
+        }
+    }
+}
+
+fn reason(problem: &Problem) -> RefusalReason {
+    let lacking = ["topic", "match"].into_iter().find_map(|member| name(member, problem.member(member)?));
+    match (problem.code(), lacking) {
+        (Code::Forbidden, Some(name)) => RefusalReason::Forbidden(name),
+        (Code::CreationRate, _) => limited(Limit::CreationRate),
+        (Code::SubjectTicketsFull, _) => limited(Limit::TicketsPerSubject),
+        _ => RefusalReason::Other(one_line(problem.detail()).take(DETAIL_CHARS_MAX).collect()),
+    }
+}
+
+fn limited(limit: Limit) -> RefusalReason {
+    RefusalReason::Limit(limit.setting().into())
+}
+
+/// The valid topics, patterns or selectors in a URL.
+fn asked(route: &str, uri: &Uri) -> Names {
+    if route.starts_with("/topics/") {
+        let topic = uri.path().split('/').nth(2).unwrap_or_default();
+        return name("topic", &percent_decode_str(topic).decode_utf8_lossy()).into_iter().collect();
+    }
+    if route == StreamRoute::Hub.path() {
+        let selectors = parameters(uri).filter(|(parameter, _)| parameter == "topic" || parameter.starts_with("match"));
+        return selectors.map(|(_, text)| Name::Selector(one_line(&text).collect())).collect();
+    }
+    parameters(uri).filter_map(|(parameter, text)| name(&parameter, &text)).collect()
+}
+
+fn name(parameter: &str, text: &str) -> Option<Name> {
+    match parameter {
+        "topic" => TopicName::parse(text).ok().map(Name::Topic),
+        "match" => Pattern::parse(text).ok().map(Name::Pattern),
+        _ => None,
+    }
+}
+
+/// The user of `?as=`.
+fn stated_user(uri: &Uri) -> Option<UserId> {
+    parameters(uri).find(|(parameter, _)| parameter == "as").and_then(|(_, user)| UserId::parse(&user).ok())
+}
+
+fn parameters(uri: &Uri) -> form_urlencoded::Parse<'_> {
+    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+}
+
+/// Keeps a client's text from passing for a further line of a report.
+fn one_line(text: &str) -> impl Iterator<Item = char> {
+    text.chars().map(|letter| if letter.is_control() { char::REPLACEMENT_CHARACTER } else { letter })
+}

@@ -1,0 +1,104 @@
+//! What the cluster knows about one user, for admins.
+
+#![expect(unused_qualifications, reason = "in code that utoipa generates")]
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::request::Parts;
+use utoipa::IntoParams;
+use uuid::Uuid;
+
+use super::{presence, revocations, streams};
+use crate::api::users::{AskedNode, UserRecord, UserReport, VerdictBody};
+use crate::diagnosis::{self, NodeReport, Outcome, Record, Reports, Verdict};
+use crate::domain::{Cursor, Epoch, NodeId, RevocationTarget, TopicName, UserId};
+use crate::http::access::{Admin, Caller};
+use crate::http::body::Json;
+use crate::http::path::{self, UserPath};
+use crate::http::query::{self, FromParameters, Parameters, QueryString};
+use crate::http::{App, Code, Problem};
+use crate::node::UserReports;
+
+#[derive(Debug, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct UserQuery {
+    /// The `id` of a message, for a verdict on it.
+    message: Option<String>,
+    /// A topic, for a verdict on its newest message. With `message`: the topic of a message that is no longer kept.
+    #[param(value_type = Option<String>)]
+    topic: Option<TopicName>,
+}
+
+impl FromParameters for UserQuery {
+    fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
+        let message = parameters.one("message")?.map(|id| id.trim().trim_matches('"').to_owned());
+        if message.as_ref().is_some_and(|id| Cursor::parse(id).is_err() && Uuid::try_parse(id).is_err()) {
+            return Err(query::invalid("message", "the `id` that the publish has returned, such as `7k2m9x4q-1041`"));
+        }
+        Ok(Self { message, topic: parameters.one("topic")?.map(|name| TopicName::parse(&name)).transpose()? })
+    }
+}
+
+/// Inspect a user
+///
+/// Asks all nodes for the user's open streams and recent history, and says whether a message was sent to them. For admins.
+#[utoipa::path(get, path = "/users/{user}", operation_id = "getUser", tag = "operations", params(UserPath, UserQuery),
+    responses((status = 200, description = "What the nodes know, which may be nothing", body = UserReport)))]
+pub(crate) async fn get(
+    State(app): State<Arc<App>>,
+    _: Admin,
+    QueryString(query): QueryString<UserQuery>,
+    mut parts: Parts,
+) -> Result<Json<UserReport>, Problem> {
+    let user = path::parameter(&mut parts, UserId::parse, Code::InvalidUser).await?;
+    let message = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
+    let UserReports { streams, reports } = app.node.user_reports(user.clone(), message.as_ref()).await;
+    Ok(Json(UserReport {
+        id: user.to_string(),
+        streams: streams.into_iter().map(streams::with_node).collect(),
+        more_streams: reports.iter().filter_map(|(_, report)| report.as_ref()).map(|report| report.unlisted).sum(),
+        revocation: app.node.revocation(&RevocationTarget::Subject(user.to_string())).and_then(revocations::listed),
+        // An admin sees the topics of all streams anyway.
+        presence: presence::of_user(&app, &Caller::Unrestricted, user),
+        history: history(&reports, app.node.epoch()),
+        nodes: reports.iter().map(|(node, report)| asked_node(*node, report.as_ref())).collect(),
+        verdict: message.map(|message| diagnosis::verdict(&message, &reports).into()),
+    }))
+}
+
+fn history(reports: &Reports, epoch: Epoch) -> Vec<UserRecord> {
+    let mut records = Vec::new();
+    for (node, report) in reports {
+        records.extend(report.iter().flat_map(|report| &report.records).map(|record| (*node, record)));
+    }
+    records.sort_by_key(|(_, record)| record.time);
+    let body = |(node, Record { time, event }): (NodeId, &Record)| UserRecord {
+        time: time.to_string(),
+        node: node.get(),
+        kind: event.kind().to_owned(),
+        stream: event.stream(),
+        text: event.sentence(epoch),
+    };
+    records.into_iter().map(body).collect()
+}
+
+fn asked_node(node: NodeId, report: Option<&NodeReport>) -> AskedNode {
+    AskedNode {
+        node: node.get(),
+        answered: report.is_some(),
+        since: report.and_then(|report| report.horizon.time()).map(|time| time.to_string()),
+        text: diagnosis::describe_node(node, report),
+    }
+}
+
+impl From<Verdict> for VerdictBody {
+    fn from(verdict: Verdict) -> Self {
+        let outcome = match verdict.outcome {
+            Outcome::Sent => "sent",
+            Outcome::NotSent => "not-sent",
+            Outcome::Unknown => "unknown",
+        };
+        Self { outcome: outcome.to_owned(), cause: verdict.cause.to_owned(), text: verdict.to_string() }
+    }
+}

@@ -1,0 +1,84 @@
+//! What a stream adds to its user's history: its start, its gaps and its end.
+
+use super::{Phase, Stream};
+use crate::broker::frame::GapReason;
+use crate::diagnosis::{EndReason, Event, Loss, Name, Names};
+use crate::domain::{Position, TopicName, UserId};
+use crate::state::Missed;
+
+impl Stream {
+    /// Its number on this node.
+    pub(crate) fn id(&self) -> u64 {
+        self.registration.id
+    }
+
+    pub(crate) fn user(&self) -> Option<&UserId> {
+        self.registration.record.metadata.user.as_ref()
+    }
+
+    /// What it reads.
+    pub(crate) fn names(&self) -> Names {
+        match &self.hub {
+            Some(hub) => hub.filter.subscribed().map(|selector| Name::Selector(selector.into())).collect(),
+            None => Names::from(&*self.selection),
+        }
+    }
+
+    /// Call it once the stream is certain to be served. `asked`: what its client has asked for, if that may be more than it reads.
+    pub(crate) fn remember_start(&self, asked: Option<Names>) {
+        self.remember(|| {
+            let (asked, narrowed) = match (asked, self.names()) {
+                (Some(asked), reads) if asked != reads => (asked, Some(reads)),
+                (_, reads) => (reads, None),
+            };
+            Event::Opened { stream: self.id(), asked, narrowed, after: self.registration.record.start() }
+        });
+    }
+
+    /// Its connection has timed out, perhaps without a write having to wait.
+    pub(crate) fn mark_stalled(&mut self) {
+        self.end_reason = Some(EndReason::Stalled);
+    }
+
+    /// Call it before the stream is dropped, so that it is always either open or remembered.
+    pub(crate) fn remember_end(&self) -> EndReason {
+        let record = &self.registration.record;
+        if self.is_joining() {
+            self.registration.record_skips(self.position);
+        }
+        let reason =
+            if record.is_stalled() { EndReason::Stalled } else { self.end_reason.unwrap_or(EndReason::Closed) };
+        self.remember(|| Event::Ended { coverage: record.coverage(self.id()), reason });
+        reason
+    }
+
+    /// `next` is the position of the next available message of any topic.
+    pub(super) fn remember_gap(&self, after: Position, reason: GapReason, topics: &[TopicName], next: Position) {
+        // Later messages come from the broker, even if their topics no longer keep them.
+        let live_after = if let Phase::History { upto, .. } = self.phase { upto } else { self.position };
+        self.registration.record_holes(live_after);
+        let last_lost = |topic| {
+            let missed = self.announced.get(topic).and_then(|gap| gap.missed);
+            let missed = missed.map(|(Missed::Evicted { up_to } | Missed::Deleted { up_to })| up_to);
+            missed.unwrap_or_default().max(Position::new(next.get().saturating_sub(1))).min(live_after)
+        };
+        self.remember(|| Event::Gap {
+            stream: self.id(),
+            loss: match reason {
+                GapReason::Retention => Loss::Expired,
+                GapReason::Overrun => Loss::Overrun,
+                GapReason::Recreated => Loss::Deleted,
+                GapReason::Epoch => Loss::ForeignCursor,
+            },
+            topics: topics.iter().cloned().map(Name::Topic).collect(),
+            after,
+            up_to: topics.iter().map(last_lost).collect(),
+        });
+    }
+
+    fn remember(&self, event: impl FnOnce() -> Event) {
+        if let Some(user) = self.user() {
+            self.node.remember(user, event());
+        }
+    }
+}
