@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 from nodes import PROGRAM, http, until
-from repl_broker import sign_token
+from repl_broker import Client, sign_token
 from repl_broker.testing import start_broker
 
 PACKAGE = Path(__file__).parents[1]
@@ -36,6 +36,22 @@ def test_a_broker_takes_a_file_variables_and_flags_but_not_the_variables_of_the_
     broker.stop()
     with pytest.raises(httpx.TransportError):
         http.get(broker.url)
+
+
+def test_a_broker_takes_the_policies_of_productions_file_and_a_secret_of_your_choice(tmp_path):
+    config, secret = tmp_path / "repl.toml", "s" * 32
+    config.write_text("""
+        advertise = "https://127.0.0.1:1"
+        join = ["127.0.0.1:1"]
+        token-secret-file = "/missing/secret"
+        [policies."room:*"]
+        presence = true""")
+    with (
+        start_broker(program=PROGRAM, config=config, env={"REPL_TOKEN_SECRET": secret}) as broker,
+        Client(broker.url, token=sign_token(secret, admin=True)) as client,
+    ):
+        assert broker.secret == secret
+        assert client.list_policies() == [{"pattern": "room:*", "retention": {}, "presence": True, "declared": True}]
 
 
 def test_a_broker_that_does_not_start_says_why(scratch):

@@ -6,7 +6,7 @@ import {join} from 'node:path'
 import {afterEach, expect, test, vi} from 'vitest'
 
 import {createClient, createTopic} from '../src/index.js'
-import {signToken} from '../src/server/index.js'
+import {listPolicies, signToken} from '../src/server/index.js'
 import {startBroker} from '../src/testing/index.js'
 import {bundle} from './support/bundle.js'
 import {REPL_BINARY as program, untilEqual} from './support/cluster.js'
@@ -36,6 +36,21 @@ test('a broker takes a file, variables and flags, but not the variables of the t
   for (let n = 0; n < 2; n++) await stop()
   await expect(fetch(url)).rejects.toThrow()
   expect(directories()).toEqual([])
+})
+
+test("a broker takes the policies of production's file, and a secret of your choice", async () => {
+  const settings = `
+    advertise = "https://127.0.0.1:1"
+    join = ["127.0.0.1:1"]
+    token-secret-file = "/missing/secret"
+    [policies."room:*"]
+    presence = true`
+  const secret = 's'.repeat(32)
+  const config = join(folderWith({settings}), 'settings')
+  await using broker = await startBroker({program, config, env: {REPL_TOKEN_SECRET: secret}})
+  expect(broker.secret).toBe(secret)
+  const client = createClient({url: broker.url, token: await signToken(secret, {admin: true})})
+  expect(await listPolicies(client)).toMatchObject([{pattern: 'room:*', presence: true, declared: true}])
 })
 
 test('a broker that does not start says why', async () => {

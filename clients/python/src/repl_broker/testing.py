@@ -72,12 +72,11 @@ def start_broker(
         RuntimeError: The program is not installed, or doesn't start. The message says why.
     """
     directory = Path(tempfile.mkdtemp(prefix="repl-"))
-    secret_file, ready_file = directory / "secret", directory / "ready"
-    secret = secrets.token_hex(32)
-    secret_file.touch(0o600)
-    secret_file.write_text(secret)
+    ready_file = directory / "ready"
+    env = env or {}
+    secret = env.get("REPL_TOKEN_SECRET") or secrets.token_hex(32)
 
-    flags = [f"--data-dir={directory / 'data'}", f"--ready-file={ready_file}", f"--token-secret-file={secret_file}"]
+    flags = [f"--data-dir={directory / 'data'}", f"--ready-file={ready_file}"]
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("REPL_")}
     # As variables, these take precedence over the file, but not over `env` and `args`.
     defaults = {
@@ -89,7 +88,7 @@ def start_broker(
     }
     supervisor = subprocess.Popen(
         ["/bin/sh", "-c", SUPERVISOR, "sh", directory, program, *flags, *args],
-        env={**inherited, **defaults, **(env or {})},
+        env={**inherited, **defaults, **env, "REPL_TOKEN_SECRET": secret},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
@@ -108,9 +107,7 @@ def _wait_for_url(ready_file: Path, supervisor: subprocess.Popen[bytes]) -> str 
         if supervisor.poll() is not None:
             break
         if ready_file.exists():
-            # Not its `url`: the settings may advertise that of production.
-            report = json.loads(ready_file.read_bytes())
-            return f"{'https' if report['servesTls'] else 'http'}://{report['listen']}"
+            return str(json.loads(ready_file.read_bytes())["url"])
         time.sleep(POLL_SECONDS)
     return None
 

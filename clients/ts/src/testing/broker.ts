@@ -3,7 +3,7 @@
 import {spawn} from 'node:child_process'
 import {randomBytes} from 'node:crypto'
 import {once} from 'node:events'
-import {mkdtemp, readFile, writeFile} from 'node:fs/promises'
+import {mkdtemp, readFile} from 'node:fs/promises'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import process from 'node:process'
@@ -23,7 +23,7 @@ export interface BrokerOptions {
 /** A running node. `await using` stops it at the end of the block. */
 export interface Broker extends AsyncDisposable {
   readonly url: string
-  /** The key for `signToken`. */
+  /** The key for `signToken`: random, unless `env` has `REPL_TOKEN_SECRET`. */
   readonly secret: string
   /** Ends the node, and deletes its data. */
   stop(): Promise<void>
@@ -58,11 +58,10 @@ exit $status`
  */
 export async function startBroker({config, env, args = [], program = 'repl'}: BrokerOptions = {}): Promise<Broker> {
   const directory = await mkdtemp(join(tmpdir(), 'repl-'))
-  const [secretFile, readyFile] = [join(directory, 'secret'), join(directory, 'ready')]
-  const secret = randomBytes(32).toString('hex')
-  await writeFile(secretFile, secret, {mode: 0o600})
+  const readyFile = join(directory, 'ready')
+  const secret = env?.['REPL_TOKEN_SECRET'] || randomBytes(32).toString('hex')
 
-  const flags = ['--data-dir', join(directory, 'data'), '--ready-file', readyFile, '--token-secret-file', secretFile]
+  const flags = ['--data-dir', join(directory, 'data'), '--ready-file', readyFile]
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('REPL_'))
   // As variables, these take precedence over the file, but not over `env` and `args`.
   const defaults = {
@@ -73,7 +72,7 @@ export async function startBroker({config, env, args = [], program = 'repl'}: Br
     REPL_LOG_FORMAT: 'text',
   }
   const supervisor = spawn('/bin/sh', ['-c', SUPERVISOR, 'sh', directory, program, ...flags, ...args], {
-    env: {...Object.fromEntries(inherited), ...defaults, ...env},
+    env: {...Object.fromEntries(inherited), ...defaults, ...env, REPL_TOKEN_SECRET: secret},
     stdio: ['pipe', 'pipe', 'ignore'],
     // Ctrl-C must not end it before it has cleaned up.
     detached: true,
@@ -105,10 +104,7 @@ export async function startBroker({config, env, args = [], program = 'repl'}: Br
 async function waitForUrl(readyFile: string, isRunning: () => boolean): Promise<string | undefined> {
   for (let waitedMs = 0; waitedMs < START_MS_MAX && isRunning(); waitedMs += POLL_MS) {
     const report = await readFile(readyFile, 'utf8').catch(() => sleep(POLL_MS))
-    if (!report) continue
-    // Not its `url`: the settings may advertise that of production.
-    const {listen, servesTls} = JSON.parse(report) as {listen: string; servesTls: boolean}
-    return `${servesTls ? 'https' : 'http'}://${listen}`
+    if (report) return (JSON.parse(report) as {url: string}).url
   }
   return undefined
 }
