@@ -8,9 +8,9 @@ const RETRYABLE_STATUSES = [408, 425, 429]
 
 /**
  * Quota errors whose status suggests a retry, although that doesn't help: a topic, a policy (topic defaults), a ticket
- * (a short-lived read credential) or messages have to be deleted first.
+ * (a short-lived read credential), a revocation or messages have to go first.
  */
-const PERMANENT_CODES = /^(topics|policies|subject-tickets|storage)-full$/
+const PERMANENT_CODES = /^(topics|policies|revocations|subject-tickets|storage)-full$/
 
 /** A request to any node. It may be sent more than once, so it must be idempotent. */
 export interface Request {

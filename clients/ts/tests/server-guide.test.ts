@@ -25,6 +25,15 @@ const SERVER = `
   const server = createHTTPServer({router, createContext: ({info}) => info.connectionParams})
   server.listen({host: '127.0.0.1', port: process.env.PORT, backlog: 2_000}, () => console.log('listening'))`
 
+/** A user comes back after more messages than their topic keeps. */
+const LATE_USER = `
+  import {repl} from './repl.js'
+  import {router} from './router.js'
+  const [{id}] = await Promise.all(Array.from({length: 102}, () => repl.publish('user:bob', 'news')))
+  const events = await router.createCaller({user: 'bob'}).notifications({lastEventId: id})
+  await events.next()
+  console.log(await events.next().catch(({code}) => code))`
+
 /** A project with each block, as written and as JavaScript. */
 function createProject(): string {
   const pages = ['server', 'testing'].map((page) => readFileSync(`${root}/../../docs/${page}.md`, 'utf8')).join('')
@@ -34,7 +43,12 @@ function createProject(): string {
     [`${FILES[n]}.ts`, block],
     [`${FILES[n]}.js`, transformSync(block, {loader: 'ts'}).code],
   ])
-  const project = folderWith({...Object.fromEntries(files), 'server.js': SERVER, 'package.json': '{"type": "module"}'})
+  const project = folderWith({
+    ...Object.fromEntries(files),
+    'server.js': SERVER,
+    'late.js': LATE_USER,
+    'package.json': '{"type": "module"}',
+  })
   mkdirSync(join(project, 'node_modules/@repl-broker'), {recursive: true})
   symlinkSync(root, join(project, 'node_modules/@repl-broker/client'))
   for (const name of ['@trpc', '@types', 'zod'])
@@ -57,6 +71,7 @@ test('the examples compile and run', async () => {
   }
   const run = (file: string): string => execFileSync(process.execPath, [file], {cwd, env, encoding: 'utf8', timeout})
   expect(run('calls.js')).toBe('[] false\n')
+  expect(run('late.js')).toBe('CONFLICT\n')
   expect(run('test.js')).toContain('pass 1')
 })
 
@@ -74,8 +89,13 @@ test('1,000 users of tRPC get every message once, while one does not read, and t
 
   const slow = connectUser(port, 'slow')
   const quiet = connectUser(port, 'quiet')
-  const others = Array.from({length: 998}, (_, n) => connectUser(port, `${n}`))
-  const users = [slow, quiet, ...others]
+  const users = [slow, quiet]
+  while (users.length < 1_000) {
+    users.push(connectUser(port, `${users.length}`))
+    // In waves, since on a busy machine a thousand requests at once time out. They all come back at once.
+    if (users.length % 50 === 0) await until('a wave of users', () => users.every(({hasCursor}) => hasCursor))
+  }
+  const others = users.slice(2)
   const publish = async (recipients: readonly User[], value: string): Promise<void> => {
     const stored = await publishAll(
       backend,
@@ -83,9 +103,6 @@ test('1,000 users of tRPC get every message once, while one does not read, and t
     )
     stored.forEach(({id}, n) => recipients[n]?.sent.push(id))
   }
-  const caughtUp = (users: readonly User[]): Promise<unknown> =>
-    until('all messages', () => users.every(({sent, received}) => received.at(-1) === sent.at(-1)))
-  await until('all subscriptions', () => users.every(({hasCursor}) => hasCursor))
 
   const resume = slow.pause()
   await createTopic(backend, slow.topic, {maxMessages: 10_000})
@@ -110,6 +127,10 @@ test('1,000 users of tRPC get every message once, while one does not read, and t
   await caughtUp(users)
   for (const {topic, sent, received} of users) expect(received, topic).toEqual(sent)
 })
+
+async function caughtUp(users: readonly User[]): Promise<void> {
+  for (const {topic, sent, received} of users) await until(`all of ${topic}`, () => received.at(-1) === sent.at(-1))
+}
 
 async function startServer(cwd: string, env: Record<string, string>): Promise<ChildProcess> {
   const server = spawn(process.execPath, ['server.js'], {cwd, env, stdio: ['ignore', 'pipe', 'inherit']})

@@ -192,3 +192,9 @@ test('a signal ends the wait for a node that hangs', async () => {
   ]
   await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject({name: 'TimeoutError'})))
 })
+
+test('a cluster that has no room for a revocation is not asked again', async () => {
+  const fetch = async (): Promise<Response> => Response.json({code: 'revocations-full'}, {status: 503})
+  const revoked = revoke(createClient({url: 'http://127.0.0.1', fetch}), {subject: 7})
+  await expect(revoked).rejects.toMatchObject({name: 'RefusedError', code: 'revocations-full'})
+})

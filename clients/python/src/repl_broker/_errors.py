@@ -13,7 +13,7 @@ import httpx
 RETRYABLE_STATUSES = {408, 425, 429}
 
 # Their status suggests a retry, but something has to be deleted first.
-PERMANENT_CODES = {"topics-full", "policies-full", "storage-full"}
+PERMANENT_CODES = {"topics-full", "policies-full", "revocations-full", "storage-full"}
 
 
 @dataclass(eq=False)
