@@ -71,7 +71,8 @@ fn resembles_setting(variable: &str) -> bool {
     let resembles = |field: &str| {
         let begins_alike = name.split('_').zip(field.split('_')).all(|(one, other)| one == other);
         let is_part = name.contains('_') && name.split('_').all(|word| field.split('_').any(|own| own == word));
-        begins_alike || is_part || strsim::normalized_damerau_levenshtein(&name, field) >= SIMILARITY_MIN
+        let is_similar = |known: &str| strsim::normalized_damerau_levenshtein(&name, known) >= SIMILARITY_MIN;
+        begins_alike || is_part || is_similar(field) || is_similar(field.trim_end_matches("_file"))
     };
     // `REPL_LISTEN` or `REPL_POLICIES` was probably meant.
     matches!(&*name, "port" | "policy") || SETTINGS.iter().chain([&CONFIG]).any(|setting| resembles(setting.field))

@@ -103,7 +103,7 @@ impl Value for Vec<Input> {
     const KIND: Kind = Vec::<PathBuf>::KIND;
 
     fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
-        Ok(Vec::<PathBuf>::read(setting, raw_values)?.into_iter().map(Input::file).collect())
+        Vec::<PathBuf>::read(setting, raw_values).map(Input::files)
     }
 
     fn of_content(variable: &Input) -> Option<Self> {

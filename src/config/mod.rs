@@ -110,7 +110,12 @@ impl Config {
                 Err(error) => errors.push(error),
             }
         }
-        if sources.read(Setting::of("temporary")).unwrap_or(false) {
+        let temporary = Setting::of("temporary");
+        if sources.read(temporary).unwrap_or(false) {
+            if matches!(sources.origin(temporary), Origin::File { .. }) {
+                let reason = "would apply wherever this file is used: pass it as a flag or a variable".to_owned();
+                errors.push(sources.invalid_value(temporary, "true", reason));
+            }
             sources.ignore_in_file(Setting::places_node);
         }
         Self::read(sources, &mut errors).filter(|_| errors.is_empty()).ok_or(errors)

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 
 use super::stream::LEADER_TIMEOUT;
@@ -107,6 +107,16 @@ impl Node {
         let _ = timeout(START_DELAY_MAX, settled).await;
     }
 
+    /// Holds back a write that may create a topic, while the start of this node [waits](Self::wait_for_policies).
+    pub(super) async fn hold_for_policies(&self, deadline: Instant) -> Result<(), WriteError> {
+        if self.inner.settings.policies.is_empty() || self.has_started_serving() || self.next_unset_policy().is_none() {
+            return Ok(());
+        }
+        let serves =
+            Box::pin(timeout_at(deadline, self.wait_until_serving())).await.map_err(|_| WriteError::NoLeader)?;
+        if serves { Ok(()) } else { Err(WriteError::Stopping) }
+    }
+
     pub(super) fn policies_finding(&self) -> Option<Finding> {
         let (obstacle, since) = self.inner.declarations.obstacle().clone()?;
         let has_stalled = since.elapsed() / STALLED_AFTER_WINDOWS >= self.inner.settings.move_window;
@@ -169,7 +179,8 @@ impl Node {
         if let Some(Some(log)) = &policy.settings.presence_log
             && !self.knows_topic(log)
         {
-            self.ensure_topic(log.clone(), SettingsChange::default(), deadline).await?;
+            let (settings, default) = (SettingsChange::default(), self.topic_defaults().settings(log));
+            self.write(&Command::CreateTopic { name: log.clone(), settings, default }, deadline).await?;
         }
         self.put_policy(pattern.clone(), policy.clone(), deadline).await?;
         info!(pattern = pattern.as_str(), "set a declared policy");

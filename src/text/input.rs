@@ -24,6 +24,12 @@ impl Input {
         Self(Place::File { is_shown: is_file_name(&path), path })
     }
 
+    /// Shows no path of a list if one is hidden: they may be the pieces of a secret with commas.
+    pub(crate) fn files(paths: Vec<PathBuf>) -> Vec<Self> {
+        let is_shown = paths.iter().all(|path| is_file_name(path));
+        paths.into_iter().map(|path| Self(Place::File { path, is_shown })).collect()
+    }
+
     pub(crate) fn variable(name: &'static str, content: &str) -> Self {
         Self(Place::Variable { name, content: content.into() })
     }

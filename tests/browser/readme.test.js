@@ -30,6 +30,13 @@ const LIVE_PAGE = README.codeBlocks('A live page', 'sh', 'serve', 'publish')
 const DEV = README.codeBlocks('Three nodes', 'sh', 'run')
 const CLIENT_SNIPPET = README.codeBlocks('TypeScript client', 'js', 'program')
 
+const CONFIGURATION = Document.of('docs/configuration.md')
+const ONE_FILE = {
+  ...CONFIGURATION.codeBlocks('', 'toml', 'settings'),
+  ...CONFIGURATION.codeBlocks('', 'sh', 'dev'),
+  ...CONFIGURATION.codeBlocks('Policies', 'sh', 'variable'),
+}
+
 const MESSAGES = Document.of('docs/messages.md')
 const TOUR = {
   ...MESSAGES.codeBlocks('With curl', 'sh', 'subscribe', 'create'),
@@ -188,6 +195,18 @@ test('the README starts three nodes in one terminal, and a keypress stops them',
   assert.match(await shell(t).run(substitute(LIVE_PAGE.publish, {7375: port})), /"value":"Hello, world"/)
   cluster.stdin.write('q')
   assert.deepEqual(await closed, [0, null])
+})
+
+test('a development cluster has the policies of the settings file', {skip: skipWithout('openssl')}, async (t) => {
+  const [port, terminal] = [await freePorts(3), shell(t)]
+  writeFileSync(join(terminal.dir, 'repl.toml'), ONE_FILE.settings)
+  // A kill would leave its nodes running.
+  await terminal.run("trap 'kill $!; wait' EXIT")
+  terminal.start(substitute(ONE_FILE.dev, {'repl dev': `repl dev --port ${port}`}))
+  await until('three nodes', () => terminal.output.includes('node 3 is ready'))
+  const list = `REPL_TOKEN=$(repl token create --admin) repl policy list --server http://127.0.0.1:${port}`
+  assert.match(await terminal.run(list), /room:\*\ttrue\ttrue\t7d \(declared\)/)
+  assert.match(await terminal.run(`${ONE_FILE.variable}repl config show --origin --config repl.toml`), /REPL_POLICIES/)
 })
 
 test('the development Mercure hub prints an .env, and its secret also works on a node', {skip: skipWithout('openssl')}, async (t) => {

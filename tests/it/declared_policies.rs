@@ -5,7 +5,7 @@ use std::fs;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Response, wait_until};
+use crate::cluster::{Cluster, ReservedAddress, Response, wait_until};
 use crate::config::config;
 use crate::health::at;
 
@@ -70,6 +70,20 @@ async fn a_new_node_has_its_policies_when_it_is_ready_and_only_its_settings_chan
 }
 
 #[tokio::test]
+async fn a_publish_during_the_start_waits_for_the_policies() {
+    // So many that it arrives before the last one is set.
+    let policies: String = (10..50).map(|number| format!("[policies.t{number}]\nauto-create = true\n")).collect();
+    let (mut cluster, listen) = (Cluster::without_nodes(&[]), ReservedAddress::new());
+    cluster.prepare(&["--policies", &policies, "--listen", &listen.address]);
+    cluster.nodes[0].spawn();
+    let response = wait_until("the answer is final", async || {
+        let request = cluster.client.publish_request(&format!("http://{}", listen.address), "t49", &json!(1));
+        cluster.client.try_send(request).await.ok().filter(|response| response.status < 500)
+    });
+    response.await.expect(201);
+}
+
+#[tokio::test]
 async fn a_rollout_sets_policies_once_all_nodes_that_are_up_agree_and_never_sets_them_back() {
     let old = "{a = {max-messages = 1}}";
     let mut cluster = Cluster::without_nodes(&["--drain-window", "100ms"]);
@@ -126,6 +140,7 @@ fn the_check_names_the_line_and_the_cause_of_a_mistake() {
         ("[policies.a]\npresence\u{a0}= true", 2, "no-break space"),
         ("max-bytes = '1\u{202f}000'", 1, "no-break space"),
         ("\nmax-age = “1d”", 2, "typographic quote"),
+        ("temporary = true", 1, "as a flag or a variable"),
         (&too_many, 257, "at most 256 policies"),
     ] {
         fs::write(&file, text).expect("written");

@@ -32,6 +32,7 @@ impl Node {
         messages: Vec<(TopicName, NewMessage)>,
         deadline: Instant,
     ) -> Result<Vec<Line>, WriteError> {
+        self.hold_for_policies(deadline).await?;
         let (replica, new_topics) = (self.inner.consensus.replica(), &self.inner.settings.new_topics);
         let mut lines: Vec<_> =
             messages.into_iter().map(|(topic, message)| Line { topic, message, create: None }).collect();

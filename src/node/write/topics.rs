@@ -28,6 +28,7 @@ impl Node {
         settings: SettingsChange,
         deadline: Instant,
     ) -> Result<Created, WriteError> {
+        self.hold_for_policies(deadline).await?;
         let default = self.inner.settings.new_topics.settings(&name);
         let settings = self.without_needless(settings, deadline).await?;
         match self.write(&Command::CreateTopic { name: name.clone(), settings, default }, deadline).await {
