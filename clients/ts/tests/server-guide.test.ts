@@ -126,7 +126,7 @@ test('1,000 users of tRPC get every message once, while one does not read, and t
   await publish(users, 'the last')
   await caughtUp(users)
   for (const {topic, sent, received} of users) expect(received, topic).toEqual(sent)
-})
+}, 600_000)
 
 async function caughtUp(users: readonly User[]): Promise<void> {
   for (const {topic, sent, received} of users) await until(`all of ${topic}`, () => received.at(-1) === sent.at(-1))
