@@ -104,7 +104,7 @@ licences: ## Check what the program is linked to (cargo-deny), and write down th
 	$(CARGO) about generate --locked --fail --output-file THIRD-PARTY.txt deploy/licences/third-party.hbs --config deploy/licences/about.toml
 
 pictures: ## Take the pictures of docs/console.md again
-	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS=console.test.js
+	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS="console.test.js console-proxy.test.js"
 
 # Benchmarks start their own servers on loopback. `bench` takes some 18 minutes, most others less than a minute. See
 # bench/README.md.

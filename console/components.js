@@ -80,3 +80,8 @@ export function withInlineCode(text) {
 export function topicHref(name) {
   return `#/topics/${encodeURIComponent(name)}`
 }
+
+/** A user's name, which leads to what the nodes know about them. @param {string} user */
+export function userLink(user) {
+  return h('a', {href: `#/users?${new URLSearchParams({user})}`}, user)
+}

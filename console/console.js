@@ -13,6 +13,7 @@ import {Series} from './series.js'
 import {streamsView} from './streams.js'
 import {topicView} from './topic.js'
 import {topicsView} from './topics.js'
+import {userView} from './user.js'
 
 const AUTH_RETRY_MS = 2_000
 
@@ -21,7 +22,7 @@ const AUTH_RETRY_MS = 2_000
 /** `state` is the health badge; `source` names the node that the page reads from. */
 const [main, state, source, notice, signOut] = ['main', 'state', 'source', 'notice', 'sign-out'].map((id) => document.getElementById(id))
 /** Views by the first part of the address's hash. */
-const VIEWS = new Map([['topics', topicsView], ['streams', streamsView], ['load', loadView]])
+const VIEWS = new Map([['topics', topicsView], ['streams', streamsView], ['users', userView], ['load', loadView]])
 /** Views below those, by the rest of the hash. */
 const SUBVIEWS = new Map([['topics', (name) => () => topicView(name)], ['streams', (name) => name === 'revocations' && revocationsView]])
 const series = new Series()
@@ -34,7 +35,7 @@ let outage
 let authError
 
 function route() {
-  const [, first, ...rest] = location.hash.split('/')
+  const [, first, ...rest] = location.hash.split('?')[0].split('/')
   const page = VIEWS.has(first) ? first : ''
   const name = decoded(rest.join('/'))
   const subview = name && SUBVIEWS.get(page)?.(name)
@@ -77,12 +78,11 @@ function run() {
   setChildren(state, 'Connecting…')
   route()
   watch({
-    async onSample(newest, isFirst) {
+    onSample(newest, isFirst) {
       sample = newest
       outage = undefined
       series.add(sample, isFirst)
       draw()
-      if (await series.backfill()) draw()
     },
     onUnreachable(reason) {
       outage = {since: outage?.since ?? Date.now(), reason}

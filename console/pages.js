@@ -7,7 +7,7 @@ import {h, setAttributes, setChildren} from './dom.js'
  * @param {string} label What is listed.
  * @param {number} limit Rows per page.
  * @param {() => [string, object]} getRequest Returns the path and query of the request.
- * @param {(response: object, isSinglePage: boolean) => void} show Called with each page.
+ * @param {(response: object, isSinglePage: boolean, query: URLSearchParams) => void} show Called with each page.
  */
 export function pages(label, limit, getRequest, show) {
   /** The cursors after which the pages up to this one start. */
@@ -49,7 +49,7 @@ export function pages(label, limit, getRequest, show) {
     setAttributes(forward, {'aria-disabled': String(isLast)})
     setAttributes(element, {hidden: isFirst && isLast})
     setChildren(pageLabel, `Page ${starts.length}`)
-    show(response, isFirst && isLast)
+    show(response, isFirst && isLast, all)
   }
 
   return {

@@ -1,7 +1,5 @@
 // The cluster's load and events over the last hour, as the nodes record them, and message rates by topic.
 
-import {request} from './api.js'
-
 export const HOUR_MS = 3_600_000
 
 /** As many as a node keeps. */
@@ -16,28 +14,15 @@ export class Series {
   /** @type {Map<string, number>} Messages per second, by topic. */
   topics = new Map()
   #last
-  #isBackfilled = false
 
   /** @param {object} sample @param {boolean} isFirst First on its connection: the node may have changed or restarted. */
   add(sample, isFirst) {
-    if (isFirst) this.#isBackfilled = false
     this.topics = isFirst ? new Map() : rates(this.#last.topics, sample.topics, (sample.timeMs - this.#last.timeMs) / 1000)
     this.#last = sample
     this.#merge(sample.history)
   }
 
-  /** Loads the hour once per connection, since status samples only have its last seconds. Returns whether it did. */
-  async backfill() {
-    if (this.#isBackfilled) return false
-    this.#isBackfilled = true
-    try {
-      this.#merge(await request('GET', '/console/history'))
-    } catch {
-      this.#isBackfilled = false
-    }
-    return this.#isBackfilled
-  }
-
+  /** The first sample of a connection has the node's whole history, and the others its last seconds. */
   #merge({intervalMs, points, events}) {
     this.intervalMs = intervalMs
     this.points = mergeByTime(this.points, points).slice(-HOUR_MS / intervalMs)

@@ -1,7 +1,8 @@
-// The open streams of the node that the page is connected to.
+// The open streams of all nodes.
 
-import {badge, toggleGroup, heading, topicHref} from './components.js'
+import {badge, button, toggleGroup, heading, topicHref, userLink} from './components.js'
 import {Rows, h, setAttributes, setChildren} from './dom.js'
+import {input} from './form.js'
 import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
 import {revokeButton} from './revoke.js'
@@ -21,48 +22,71 @@ const PHASES = {
 
 /** @returns {import('./console.js').View} */
 export function streamsView() {
-  let node
-  let now
-  let slow = false
+  let sample
+  /** Empty ones are left out of the request. */
+  const filters = {node: '', user: '', topic: '', slow: false}
   const summary = h('p', {class: 'summary'})
-  const nodes = h('nav', {class: 'tabs', 'aria-label': 'Nodes'})
-  const links = new Rows(nodes, () => ({element: h('a')}), ({element}, {id, clientUrl, streams}) => {
-    setAttributes(element, {href: `${id === node ? '' : `${clientUrl}/console`}#/streams`, 'aria-current': id === node && 'page'})
-    setChildren(element, `Node ${id} `, badge(count(streams)))
+  const nodes = h('div', {class: 'tabs', role: 'group', 'aria-label': 'Nodes'})
+  const nodeTabs = new Rows(nodes, (node) => ({element: button('', () => filterBy({node}))}), ({element}, {id, streams}) => {
+    setAttributes(element, {'aria-pressed': String(id === filters.node)})
+    setChildren(element, id ? `Node ${id} ` : 'All nodes ', badge(count(streams)))
   })
-  const streams = table('Streams', [
-    {name: 'Subscriber', kind: 'long', cell: ({id, user, address = ''}) => [user ?? 'Anonymous', h('small', {}, `#${id} · ${address}`)]},
-    {name: 'State', cell: stateOf},
-    {name: 'Topics', kind: 'long', cell: topicsOf},
-    {name: 'Open for', kind: 'number', cell: ({since}) => age((now - Date.parse(since)) / 1000)},
-    {name: 'Sent', kind: 'number', cell: (stream) => bytes(stream.bytes)},
-    {name: 'Behind', kind: 'number', cell: ({behind}) => behind && plural(behind, 'message')},
-    {name: 'Actions', kind: 'actions', cell: ({user}) => user && revokeButton(user)},
-  ], ({id}) => id)
-  const list = pages('streams', PAGE, () => ['/streams', {slow}], (page) =>
-    streams.show(page.streams, slow ? 'No stream is slow.' : 'No streams are open on this node.'))
-  const filter = toggleGroup('Filter', {All: false, 'Slow only': true}, slow, (chosen) => {
-    slow = chosen
+  const inputs = ['user', 'topic'].map((name) => input({
+    type: 'search', 'aria-label': `Filter by ${name}`, placeholder: `A ${name}'s whole name`,
+    oninput: ({target}) => filterBy({[name]: target.value.trim()}),
+  }))
+  const missing = h('p', {class: 'feedback warning', role: 'status'})
+  const streams = streamsTable({name: 'Actions', kind: 'actions', cell: ({user}) => user && revokeButton(user)})
+  const query = () => Object.fromEntries(Object.entries(filters).filter(([, value]) => value))
+  const list = pages('streams', PAGE, () => ['/cluster/streams', query()], (page) => {
+    setChildren(missing, page.unanswered.map((id) => `Node ${id} didn't answer, so its streams are missing.`).join(' '))
+    streams.show(page.streams, sample.now, Object.keys(query()).length > 0 ? 'No stream matches.' : 'No streams are open.')
+  })
+
+  function filterBy(change) {
+    Object.assign(filters, change)
+    if (!sample) return
+    showCounts(sample)
     list.restart()
-  })
+  }
+
+  function showCounts({cluster, load, nodeLoads}) {
+    setChildren(summary, `${plural(load.streams, 'stream')} in the cluster`)
+    nodeTabs.show([{id: '', ...load}, ...cluster.nodes.map(({id}) => ({id, ...nodeLoads[id]}))], ({id}) => id)
+  }
 
   return {
     title: 'Streams',
     content: [
-      heading('Streams', summary, filter, revokeButton()),
+      heading('Streams', summary, toggleGroup('Filter', {All: false, 'Slow only': true}, false, (slow) => filterBy({slow})), revokeButton()),
       h('div', {class: 'tabs'}, nodes, h('a', {class: 'onward', href: '#/streams/revocations'}, 'Revocations')),
-      h('div', {class: 'panel'}, streams.element, list.element),
+      h('div', {class: 'panel'}, h('header', {class: 'filters'}, ...inputs, missing), streams.element, list.element),
       h('small', {}, "A stream is slow if its client can't keep up. Other streams are not affected."),
     ],
-    update(sample) {
-      const {cluster, load, nodeLoads} = sample
-      now = sample.now
-      setChildren(summary, `${plural(load.streams, 'stream')} in the cluster`)
-      if (node === cluster.node) list.refresh()
-      else list.restart()
-      node = cluster.node
-      links.show(cluster.nodes.map((each) => ({...each, ...nodeLoads[each.id]})), ({id}) => id)
+    update(newest) {
+      sample = newest
+      showCounts(sample)
+      list.refresh()
     },
+  }
+}
+
+/** A table of streams on any nodes. @param {import('./table.js').Column[]} moreColumns */
+export function streamsTable(...moreColumns) {
+  const {element, show} = table('Streams', [
+    {name: 'Subscriber', kind: 'long', cell: ({user, address}) => [user ? userLink(user) : 'Anonymous', h('small', {}, address)]},
+    {name: 'Node', cell: ({node, id}) => [`Node ${node}`, h('small', {}, `#${id}`)]},
+    {name: 'State', cell: stateOf},
+    {name: 'Topics', kind: 'long', cell: topicsOf},
+    {name: 'Open for', kind: 'number', cell: ({since, now}) => age((now - Date.parse(since)) / 1000)},
+    {name: 'Sent', kind: 'number', cell: (stream) => bytes(stream.bytes)},
+    {name: 'Behind', kind: 'number', cell: ({behind}) => behind && plural(behind, 'message')},
+    ...moreColumns,
+  ], ({node, id}) => `${node}-${id}`)
+  return {
+    element,
+    /** @param {object[]} streams @param {number} now By a node's clock. @param {string} emptyText */
+    show: (streams, now, emptyText) => show(streams.map((stream) => ({...stream, now})), emptyText),
   }
 }
 

@@ -1,7 +1,7 @@
 // One topic: its metrics, messages, settings, policy (defaults by name pattern) and presence members.
 
 import {request, topicPath} from './api.js'
-import {button, heading, panel, tabs, tile} from './components.js'
+import {button, heading, panel, tabs, tile, userLink} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
 import {dialog} from './form.js'
 import {bytes, count, dateTime, plural, rate} from './format.js'
@@ -52,14 +52,18 @@ export function topicView(name) {
     if (!members.element.hidden) members.refresh(topic)
   }
 
-  /** One request at a time: it waits for nodes that are down. */
-  async function countStreams() {
+  /**
+   * One request at a time: it waits for nodes that are down.
+   *
+   * @param {number} node @param {number} [ownStreams] That node's count, for an operator who may not read the topic.
+   */
+  async function countStreams(node, ownStreams) {
     if (isCounting) return
     isCounting = true
     const all = await request('GET', `${path}/occupancy`).catch(() => undefined)
     isCounting = false
     if (all) streamsTile.show(count(all.streams), all.complete ? 'on all nodes' : 'on reachable nodes')
-    else streamsTile.show(count(topic?.subscribers), 'on this node')
+    else streamsTile.show(count(ownStreams), `on node ${node}`)
   }
 
   return {
@@ -69,13 +73,14 @@ export function topicView(name) {
       ...tabs({Messages: h('div', {class: 'columns'}, messages.element, publish.element), Settings: settings, Members: members.element}, refreshSection),
     ],
     close: messages.close,
-    async update({topics, topicCount, timeMs}) {
+    async update({cluster, topics, topicCount, timeMs}) {
       let newest = topics.find((each) => each.name === name)
+      const ownStreams = newest?.subscribers
       // The node's status samples contain only some of the topics.
       if (!newest && topicCount > topics.length) newest = await request('GET', path).catch(({status}) => (status === 404 ? undefined : topic))
       if (newest) {
         rateTile.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in total`)
-        countStreams()
+        countStreams(cluster.node, ownStreams)
       }
       readAt = timeMs
       show(newest)
@@ -87,7 +92,7 @@ export function topicView(name) {
 function membersPanel(path) {
   const counter = h('small')
   const members = table('Members', [
-    {name: 'User', kind: 'long', cell: ({id}) => id},
+    {name: 'User', kind: 'long', cell: ({id}) => userLink(id)},
     {name: 'Joined', cell: ({since}) => dateTime(Date.parse(since))},
     {name: 'Data', kind: 'long', cell: ({data}) => (data ? h('code', {}, JSON.stringify(data)) : '–')},
     {name: 'Actions', kind: 'actions', cell: ({id}) => revokeButton(id)},

@@ -28,7 +28,7 @@ const COLUMNS = [
   numberColumn('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),
   numberColumn('Retained', 'messages', count),
   numberColumn('Size', 'bytes', bytes),
-  numberColumn('Streams here', 'subscribers', count),
+  numberColumn('Streams', 'streams', (value, {scope}) => [count(value), scope && h('small', {}, scope)]),
   {name: 'Retention', kind: 'long', cell: ({retention}) => h('small', {}, retentionText(retention))},
 ]
 
@@ -39,6 +39,9 @@ export function topicsView() {
   let sample
   let topics = []
   let perSecond = new Map()
+  /** @type {Map<string, number | undefined> | undefined} Streams on all nodes, by topic. */
+  let streams
+  let isCounting = false
   let pagedAt
   let timer
   const filter = input({type: 'search', 'aria-label': 'Filter by name', placeholder: 'Filter by name', oninput: search})
@@ -79,19 +82,39 @@ export function topicsView() {
   }
 
   /** Pages contain no rates. They are computed from the previous load. */
-  function showPage(page, isSinglePage) {
+  function showPage(page, isSinglePage, pageQuery) {
     const at = performance.now()
     perSecond = rates(topics, page.topics, (at - pagedAt) / 1000)
     pagedAt = at
     topics = page.topics
+    countStreams(pageQuery)
     const all = plural(sample.topicCount, 'topic')
     setChildren(summary, !query ? `${all}, by name.` : isSinglePage ? `${count(topics.length)} of ${all} begin with ${query}` : `Topics that begin with ${query}, of ${all}`)
     draw()
   }
 
+  /** Apart from the list, and one request at a time: it may wait for nodes that are down, and older nodes refuse it. */
+  async function countStreams(pageQuery = []) {
+    if (isCounting) return
+    isCounting = true
+    const page = await request('GET', `/topics?${new URLSearchParams([...pageQuery, ['count', 'cluster']])}`).catch(() => undefined)
+    isCounting = false
+    streams = new Map(page?.topics.map(({name, clusterSubscribers}) => [name, clusterSubscribers]))
+    draw()
+  }
+
+  /** The cluster's count needs a permission for the topic, and all nodes. A sample's node is known, but a page's is not. */
+  function streamsOf({name, subscribers}) {
+    const total = streams?.get(name)
+    if (!streams || total !== undefined) return {streams: total}
+    if (hasMore()) return {scope: streams.has(name) && "a node didn't answer"}
+    return {streams: subscribers, scope: `on node ${sample.cluster.node}`}
+  }
+
   function draw() {
     const busiest = Math.max(...perSecond.values())
-    const rated = topics.map((topic) => ({...topic, rate: perSecond.get(topic.name), share: perSecond.get(topic.name) / busiest}))
+    const rated = topics.map((topic) =>
+      ({...topic, ...streamsOf(topic), rate: perSecond.get(topic.name), share: perSecond.get(topic.name) / busiest}))
     rows.show(rated, query ? 'No topic matches.' : 'No topics yet. Create one, and publish to it from here.')
   }
 
@@ -102,6 +125,7 @@ export function topicsView() {
     list.hide()
     perSecond = series.topics
     showSample()
+    countStreams()
   }
 
   return {title: 'Topics', content, update, close: () => clearTimeout(timer)}

@@ -1,11 +1,10 @@
 import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
-import {join} from 'node:path'
 import test from 'node:test'
 import {gzipSync} from 'node:zlib'
 
 import {Broker, leaderOf, startCluster} from './support/broker.js'
-import {checkAccessibility, issuer, open, press, signIn, stall, useScheme} from './support/console.js'
+import {checkAccessibility, issuer, open, press, SCREENSHOT_DIR, signIn, stall, takePicture} from './support/console.js'
 import {skip} from './support/page.js'
 import {Subscriber} from './support/subscriber.js'
 import {keepBusy} from './support/traffic.js'
@@ -13,12 +12,6 @@ import {until} from './support/until.js'
 
 /** Keeps the console small. */
 const GZIPPED_BYTES_MAX = 60_000
-
-/** Where `make pictures` saves the screenshots for the docs. Without it, they are taken and discarded. */
-const SCREENSHOT_DIR = process.env.CONSOLE_PICTURES
-
-/** Largest file that may be committed: see tests/it/tidy.rs. */
-const SCREENSHOT_BYTES_MAX = 200_000
 
 test('the start page has commands that work, and leads to the manual and the console', {skip}, async (t) => {
   const node = await Broker.start(t)
@@ -90,7 +83,7 @@ test('streams are listed with their subscribers, and slow ones are marked', {ski
   const node = await Broker.start(t)
   await node.create('bulk')
   const page = await open(t, node, '#/streams')
-  await page.getByText('No streams are open on this node.').waitFor()
+  await page.getByText('No streams are open.').waitFor()
   const stalled = new Subscriber(t, node, '/sse?topic=bulk&as=ada')
   // Opened first, so that it is on the first page.
   await until('it to be ready', () => stalled.isReady)
@@ -112,7 +105,7 @@ test('streams are listed with their subscribers, and slow ones are marked', {ski
   await until('the slow one alone', async () => (await rows.count()) === 1 && (await marked.count()) === 1)
   await marked.getByText(/^\d+ messages?$/).waitFor()
   stalled.socket.destroy()
-  await page.getByText('No stream is slow.').waitFor()
+  await page.getByText('No stream matches.').waitFor()
   await press(page, 'All')
   await until('the others', async () => (await rows.count()) === 50)
 
@@ -276,6 +269,7 @@ test('every view is accessible and has room for long names', {skip}, async (t) =
     [() => follow('Cluster'), '.topology .leader'],
     [() => follow('Load'), '[data-label=Fsync]'],
     [() => follow('Streams'), '[data-label=Sent]'],
+    [() => follow(word), '.history li'],
     [() => follow('Topics'), '[data-label=Retained]'],
     [() => press(page, 'Policies'), '[data-label=Settings]'],
     [() => press(page, 'All topics').then(() => follow(name)).then(() => page.locator('summary').click()).then(() => press(page, 'Edit as new')), '.headers input'],
@@ -295,8 +289,8 @@ test('the console loads only its own files, and they are small', {skip}, async (
   const page = await open(t, node, '', (page) => page.on('request', (request) => urls.push(request.url())))
   await page.locator('.topology .leader').waitFor()
   assert.deepEqual(urls.filter((url) => !url.startsWith(`${node.url}/console`)), [])
-  // `feed` (live status) and `history` are data, not files.
-  const files = await Promise.all(urls.filter((url) => !/\/(feed|history)$/.test(url)).map(async (url) => (await fetch(url)).text()))
+  // The feed is data, not a file.
+  const files = await Promise.all(urls.filter((url) => !url.endsWith('/feed')).map(async (url) => (await fetch(url)).text()))
   const size = files.reduce((sum, text) => sum + gzipSync(text).length, 0)
   assert.ok(files.length > 10 && size <= GZIPPED_BYTES_MAX, `${files.length} files, ${size} bytes`)
 })
@@ -320,14 +314,7 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await waitForPoints(40)
   const page = await open(t, node)
   const follow = (name) => page.getByRole('link', {name, exact: true}).first().click()
-  const screenshot = async (name, scheme, ready, viewport) => {
-    await page.setViewportSize(viewport ?? {width: 1280, height: 600})
-    await useScheme(page, scheme)
-    await page.mouse.move(0, 0)
-    await page.locator(ready).first().waitFor()
-    const png = await page.screenshot({path: SCREENSHOT_DIR && join(SCREENSHOT_DIR, `${name}.png`), fullPage: !viewport})
-    assert.ok(!SCREENSHOT_DIR || png.length < SCREENSHOT_BYTES_MAX, `${name}: ${png.length} bytes`)
-  }
+  const screenshot = (...args) => takePicture(page, ...args)
   await waitForPoints(1)
   await screenshot('cluster', 'light', '#health.ok')
   await screenshot('cluster-phone', 'dark', '#health.ok', {width: 390, height: 844})
@@ -351,6 +338,7 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await waitForPoints(1)
   await screenshot('topic', 'light', '.headers input')
   await follow('Streams')
+  await page.getByRole('button', {name: `Node ${(await node.get('/cluster')).node}`}).click()
   await stall(node, stalled, 'exports')
   await screenshot('streams', 'light', 'tbody .warning', {width: 1280, height: 720})
 })

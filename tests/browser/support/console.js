@@ -15,6 +15,12 @@ import {until} from './until.js'
 /** Not UTC, so that tests notice a local time mistaken for UTC. */
 export const TIME_ZONE = 'Asia/Tokyo'
 
+/** Where `make pictures` saves the screenshots for the docs. Without it, they are taken and discarded. */
+export const SCREENSHOT_DIR = process.env.CONSOLE_PICTURES
+
+/** Largest file that may be committed: see tests/it/tidy.rs. */
+const SCREENSHOT_BYTES_MAX = 200_000
+
 /** Opens a console, and waits until it has data or asks for a token. Errors on the page fail the test. */
 export async function open(t, node, hash = '', prepare = () => {}) {
   const page = await browse(t, 'about:blank', {timezoneId: TIME_ZONE})
@@ -73,6 +79,16 @@ export async function checkAccessibility(page, what) {
       all.filter((each) => each.scrollWidth > each.clientWidth).map((each) => each.outerHTML.slice(0, 80)))
     assert.deepEqual(tooWide, [], `${what}, ${width} wide: ${tooWide}`)
   }
+}
+
+/** Takes a screenshot for the docs once `ready` is on the page: of a viewport, or else of the whole page. */
+export async function takePicture(page, name, scheme, ready, viewport) {
+  await page.setViewportSize(viewport ?? {width: 1280, height: 600})
+  await useScheme(page, scheme)
+  await page.mouse.move(0, 0)
+  await page.locator(ready).first().waitFor()
+  const png = await page.screenshot({path: SCREENSHOT_DIR && join(SCREENSHOT_DIR, `${name}.png`), fullPage: !viewport})
+  assert.ok(!SCREENSHOT_DIR || png.length < SCREENSHOT_BYTES_MAX, `${name}: ${png.length} bytes`)
 }
 
 export async function useScheme(page, colorScheme) {
