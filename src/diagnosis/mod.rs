@@ -22,4 +22,4 @@ pub(crate) use self::history::UserHistory;
 pub(crate) use self::names::{Name, Names};
 pub(crate) use self::record::{Coverage, EndReason, Event, Loss, Record, Refusal, RefusalReason};
 pub(crate) use self::report::{Horizon, NodeReport, OpenCoverage, Reports, describe_node};
-pub(crate) use self::verdict::{Lookup, Outcome, Published, Verdict, verdict};
+pub(crate) use self::verdict::{Lookup, Outcome, Premise, Published, Verdict, verdict};

@@ -36,7 +36,7 @@ fn judge(change: impl FnOnce(&mut Coverage, &mut Published, &mut NodeReport)) ->
         skips: false,
     };
     let mut message =
-        Published { topic: topic(7), position: 10.into(), not_before: at(100), is_kept: true, is_topic_assumed: false };
+        Published { topic: topic(7), position: 10.into(), not_before: at(100), is_kept: true, premise: None };
     let mut report =
         NodeReport { open: Vec::new(), unlisted: 0, records: Vec::new(), horizon: Horizon::Started(at(0)) };
     change(&mut coverage, &mut message, &mut report);

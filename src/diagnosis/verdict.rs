@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::record::Time;
 use super::{Coverage, EndReason, Event, Horizon, Loss, Names, NodeReport, Record, RefusalReason, Reports};
-use crate::domain::{NodeId, Position, Timestamp, TopicName};
+use crate::domain::{Cursor, NodeId, Position, Timestamp, TopicName};
 
 /// What the cluster knows of the message in question.
 #[derive(Clone, Debug)]
@@ -29,8 +29,16 @@ pub(crate) struct Published {
     /// When it was published. Once it is no longer kept, this may be any earlier time.
     pub(crate) not_before: Timestamp,
     pub(crate) is_kept: bool,
-    /// The cluster has forgotten its topic, and takes the operator's word for it.
-    pub(crate) is_topic_assumed: bool,
+    pub(crate) premise: Option<Premise>,
+}
+
+/// What the operator may not be aware of, so that the verdict has to say it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Premise {
+    /// The cluster has forgotten the message's topic, and takes their word for it.
+    Topic,
+    /// They have named only a topic, whose newest message may be older than the one that they mean.
+    Newest(Cursor),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +59,15 @@ pub(crate) struct Verdict {
 pub(crate) fn verdict(lookup: &Lookup, reports: &Reports) -> Verdict {
     match lookup {
         Lookup::Found(message) => {
-            let mut verdict = Evidence::new(message, reports).verdict();
-            if message.is_topic_assumed {
-                verdict.clause = format!("if it was published to {}, {}", message.topic, verdict.clause);
-            }
-            verdict
+            let premise = match message.premise {
+                Some(Premise::Topic) => format!("if it was published to {}, ", message.topic),
+                Some(Premise::Newest(id)) => {
+                    format!("the newest message is {id} of {}, and ", Time(message.not_before))
+                }
+                None => String::new(),
+            };
+            let verdict = Evidence::new(message, reports).verdict();
+            Verdict { clause: premise + &verdict.clause, ..verdict }
         }
         Lookup::EmptyTopic(topic) => {
             not_sent("no-message", format!("nothing was published to {topic}, so check the name that the backend uses"))

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::stream::{LEADER_TIMEOUT, StreamSummary};
-use crate::diagnosis::{Event, Lookup, NodeReport, OpenCoverage, Published, Record};
-use crate::domain::{NodeId, Pattern, Position, Timestamp, TopicName, UserId};
+use crate::diagnosis::{Event, Lookup, NodeReport, OpenCoverage, Premise, Published, Record};
+use crate::domain::{Cursor, Epoch, NodeId, Pattern, Position, Timestamp, TopicName, UserId};
 use crate::mercure::event_id;
 use crate::state::{Machine, Missed, Search};
 
@@ -74,7 +74,8 @@ impl Node {
         let is_current = self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.is_ok();
         let lookup = match id {
             Some(id) => self.look_up_id(id, topic).await,
-            None => topic.map(|topic| self.inner.consensus.replica().read(|machine| newest(machine, topic)))?,
+            None => topic
+                .map(|topic| self.inner.consensus.replica().read(|machine| newest(machine, topic, self.epoch())))?,
         };
         Some(if is_current || matches!(lookup, Lookup::Found(_)) { lookup } else { Lookup::OutOfDate })
     }
@@ -86,7 +87,7 @@ impl Node {
         };
         // The operator's word counts only if the cluster doesn't know better.
         match self.topic_of(position).await.as_ref().or(topic) {
-            Some(topic) => self.inner.consensus.replica().read(|machine| in_topic(machine, topic, position)),
+            Some(topic) => self.inner.consensus.replica().read(|machine| in_topic(machine, topic, position, None)),
             None => Lookup::TopicForgotten,
         }
     }
@@ -113,15 +114,15 @@ impl Node {
     }
 }
 
-fn newest(machine: &Machine, topic: &TopicName) -> Lookup {
+fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> Lookup {
     match machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO) {
-        Some(position) => in_topic(machine, topic, position),
+        Some(position) => in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))),
         None if machine.loss(topic, Position::ZERO).is_some() => Lookup::DeletedTopic(topic.clone()),
         None => Lookup::EmptyTopic(topic.clone()),
     }
 }
 
-fn in_topic(machine: &Machine, topic: &TopicName, position: Position) -> Lookup {
+fn in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: Option<Premise>) -> Lookup {
     let (time, loss) = (machine.published_at(topic, position), machine.loss(topic, position));
     let not_before = match (time, loss) {
         (Some(time), _) => time,
@@ -131,6 +132,6 @@ fn in_topic(machine: &Machine, topic: &TopicName, position: Position) -> Lookup 
         (None, Some(Missed::Deleted { .. })) => Timestamp::default(),
         (None, None) => return Lookup::NoSuchMessage,
     };
-    let (is_kept, is_topic_assumed) = (loss.is_none(), time.is_none());
-    Lookup::Found(Published { topic: topic.clone(), position, not_before, is_kept, is_topic_assumed })
+    let premise = if time.is_some() { premise } else { Some(Premise::Topic) };
+    Lookup::Found(Published { topic: topic.clone(), position, not_before, is_kept: loss.is_none(), premise })
 }

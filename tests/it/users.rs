@@ -146,7 +146,10 @@ async fn the_command_names_each_cause_on_three_nodes_behind_a_proxy() {
         ("served", "Sent: node … wrote it to the stream that the user opened at …."),
     ] {
         site.expect(&format!("user {user} --message {id}"), verdict).await;
-        site.expect(&format!("user {user} --topic orders:8"), verdict).await;
+    }
+    site.expect("user served --topic orders:8", &format!("Sent: the newest message is {id} of …, and node …")).await;
+    for path in ["/users/served?topic=orders:*", "/cluster/streams?topic=orders:*", "/users/served?message=1"] {
+        site.admin.get(url, path).await.expect(400);
     }
     site.expect("user revoked", "The tokens that revoked got until … are revoked").await;
     let elsewhere = "Not sent: the message went to order:8, but the user subscribed to orders:8.";
@@ -219,10 +222,10 @@ async fn counts_lists_and_verdicts_are_the_clusters_or_name_the_node_that_is_mis
     site.cluster.nodes[2].kill();
     site.expect("streams", "…node 3 didn't answer…").await;
     site.expect("topic list", "…SUBSCRIBERS may be of one node only…").await;
-    site.expect("user eve --topic room:1", "Unknown: node 3 didn't answer.").await;
+    site.expect("user eve --topic room:1", "Unknown: … node 3 didn't answer.").await;
     site.expect("user ada --topic room:1", "Sent: …").await;
     site.cluster.nodes[2].start().await;
-    site.expect("user eve --topic room:1", "Unknown: node 3 has restarted or joined since then.").await;
+    site.expect("user eve --topic room:1", "Unknown: … node 3 has restarted or joined since then.").await;
 }
 
 #[tokio::test]
@@ -272,6 +275,6 @@ async fn without_a_history_open_streams_still_tell_what_they_have_sent() {
         site.expect(&format!("user user-9 --message {id}"), "Sent: …").await;
     }
     drop(streams);
-    let output = site.expect("user user-9 --topic a", "Unknown: node 1 keeps no history of users.").await;
+    let output = site.expect("user user-9 --topic a", "Unknown: … node 1 keeps no history of users.").await;
     assert!(!output.contains("EVENT"), "{output}");
 }

@@ -8,6 +8,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
+use super::presence::has_wildcard;
 use crate::api::Open;
 use crate::api::streams::{ClusterStreams, OpenStream, OpenStreamPhase};
 use crate::domain::{NodeId, TopicName, UserId};
@@ -122,13 +123,22 @@ pub(crate) async fn list_all(
     State(app): State<Arc<App>>,
     _: Admin,
     QueryString(query): QueryString<ClusterStreamsQuery>,
-) -> Json<ClusterStreams> {
+) -> Result<Json<ClusterStreams>, Problem> {
+    check_topic(&app, query.topic.as_ref())?;
     let ClusterStreamsQuery { after, limit, node, user, topic, slow } = query;
     let list = ListStreams { after, limit: limit + 1, node: node.map(NodeId::new), user, topic, slow_only: slow };
     let (mut streams, unanswered) = app.node.cluster_streams(&list).await;
     let next = query::truncate_page(&mut streams, limit).map(|(node, stream)| format!("{node}-{}", stream.id));
     let unanswered = unanswered.into_iter().map(NodeId::get).collect();
-    Json(ClusterStreams { streams: streams.into_iter().map(with_node).collect(), next, unanswered })
+    Ok(Json(ClusterStreams { streams: streams.into_iter().map(with_node).collect(), next, unanswered }))
+}
+
+/// Refuses a `topic` that was meant as a pattern: it would seem to have no messages and no streams.
+pub(super) fn check_topic(app: &App, topic: Option<&TopicName>) -> Result<(), Problem> {
+    if topic.is_some_and(|topic| has_wildcard(topic.as_str()) && !app.node.knows_topic(topic)) {
+        return Err(query::invalid("topic", "give the name of one topic, not a pattern"));
+    }
+    Ok(())
 }
 
 pub(super) fn with_node((node, stream): (NodeId, StreamSummary)) -> OpenStream {

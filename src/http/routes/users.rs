@@ -34,7 +34,10 @@ impl FromParameters for UserQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         let message = parameters.one("message")?.map(|id| id.trim().trim_matches('"').to_owned());
         if message.as_ref().is_some_and(|id| Cursor::parse(id).is_err() && Uuid::try_parse(id).is_err()) {
-            return Err(query::invalid("message", "the `id` that the publish has returned, such as `7k2m9x4q-1041`"));
+            return Err(query::invalid(
+                "message",
+                "give the `id` that the publish has returned, such as `7k2m9x4q-1041`",
+            ));
         }
         Ok(Self { message, topic: parameters.one("topic")?.map(|name| TopicName::parse(&name)).transpose()? })
     }
@@ -52,6 +55,7 @@ pub(crate) async fn get(
     mut parts: Parts,
 ) -> Result<Json<UserReport>, Problem> {
     let user = path::parameter(&mut parts, UserId::parse, Code::InvalidUser).await?;
+    streams::check_topic(&app, query.topic.as_ref())?;
     let message = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
     let UserReports { streams, reports } = app.node.user_reports(user.clone(), message.as_ref()).await;
     Ok(Json(UserReport {
