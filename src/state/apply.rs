@@ -160,8 +160,8 @@ impl Machine {
     /// The topic if it exists as it is wanted, and `None` if it can be created.
     fn plan_creation(&self, name: &TopicName, wanted: &SettingsChange) -> Result<Option<&Topic>, Refusal> {
         match self.topics.get(name) {
-            Some(topic) if wanted.applied_to(&topic.settings) == topic.settings => Ok(Some(topic)),
-            Some(topic) => Err(Refusal::TopicExists { existing: topic.settings.clone() }),
+            Some(topic) if wanted.applied_to(&topic.settings) == *topic.settings => Ok(Some(topic)),
+            Some(topic) => Err(Refusal::TopicExists { existing: TopicSettings::clone(&topic.settings) }),
             None => self.check_topic_quota(name).map(|()| None),
         }
     }
@@ -194,7 +194,7 @@ impl Machine {
     ) -> Outcome {
         let topic = self.topics.get(name).ok_or(Refusal::TopicNotFound)?;
         let (id, before) = (topic.id, topic.settings.clone());
-        let settings = change.applied_to(&before);
+        let settings = self.topics.settings.share(change.applied_to(&before));
         if settings.presence != before.presence {
             self.reset_presence(id, window, events);
         }

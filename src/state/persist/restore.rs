@@ -21,6 +21,7 @@ use crate::state::topics::lost_keys::LostKeys;
 use crate::state::topics::payloads::Payloads;
 use crate::state::topics::policies::Policies;
 use crate::state::topics::queue::Queue;
+use crate::state::topics::settings_cache::SettingsCache;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 use crate::state::topics::topic_map::TopicMap;
@@ -97,7 +98,9 @@ pub(crate) struct MachineBuilder {
     format: FormatVersion,
     pub(super) meta: MetaRow,
     policy_count: u64,
-    pub(super) topics: BTreeMap<TopicId, TopicBuilder>,
+    /// Sorted by id.
+    pub(super) topics: Vec<(TopicId, TopicBuilder)>,
+    settings: SettingsCache,
     tombstones: Tombstones,
     access: Access,
     presence: Presence,
@@ -109,7 +112,7 @@ pub(crate) struct MachineBuilder {
 /// A topic while its messages and keys are being read.
 #[derive(Debug)]
 pub(super) struct TopicBuilder {
-    pub(super) topic: Topic,
+    pub(super) topic: Box<Topic>,
     pub(super) row: TopicRow,
 }
 
@@ -199,7 +202,8 @@ impl MachineBuilder {
             format,
             meta,
             policy_count,
-            topics: BTreeMap::new(),
+            topics: Vec::new(),
+            settings: SettingsCache::default(),
             tombstones,
             access,
             presence,
@@ -217,13 +221,13 @@ impl MachineBuilder {
         added: TopicAdditions,
     ) -> Result<(), Inconsistency> {
         let Settings9 { end, presence_log } = added.settings;
-        let settings = TopicSettings {
+        let settings = self.settings.share(TopicSettings {
             retention: row.retention,
             presence: row.presence,
             presence_log,
             expiry: lifetime.expiry,
             end,
-        };
+        });
         // `predecessor_offsets` mark where deleted topics of the same name ended.
         let mut topic = Topic::new(id, row.name.clone(), settings, row.created_at, row.predecessor_offsets);
         topic.expiry_set_at = lifetime.expiry_set_at;
@@ -235,12 +239,14 @@ impl MachineBuilder {
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
         topic.expiry_check_at = row.expiry_check_at;
-        let is_new = self.topics.insert(id, TopicBuilder { topic, row }).is_none();
+        let is_new = self.topics.last().is_none_or(|(last, _)| *last < id);
+        self.topics.push((id, TopicBuilder { topic: Box::new(topic), row }));
         check(is_new && id < self.meta.next_topic, Inconsistency::Topic(id))
     }
 
     fn topic_builder(&mut self, id: TopicId) -> Result<&mut TopicBuilder, Inconsistency> {
-        self.topics.get_mut(&id).ok_or(Inconsistency::Orphan(id))
+        let index = self.topics.binary_search_by_key(&id, |(id, _)| *id).ok();
+        index.and_then(|index| self.topics.get_mut(index)).map(|(_, builder)| builder).ok_or(Inconsistency::Orphan(id))
     }
 
     fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
@@ -267,7 +273,7 @@ impl MachineBuilder {
 
     fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
         let has_topic = match &row.topic {
-            TopicRef::Existing(id) => self.topics.get(id).is_some_and(|rebuilt| rebuilt.row.presence),
+            TopicRef::Existing(id) => self.topic_builder(*id).is_ok_and(|rebuilt| rebuilt.row.presence),
             TopicRef::Missing(_) => self.format >= FormatVersion::MISSING_TOPICS,
         };
         check(self.presence.restore(number, row) && has_topic, Inconsistency::Presence)
@@ -280,6 +286,7 @@ impl MachineBuilder {
             meta,
             policy_count,
             topics: rebuilt,
+            settings: _,
             tombstones,
             access,
             presence,
@@ -287,7 +294,7 @@ impl MachineBuilder {
             outbox,
             webhook,
         } = self;
-        let mut topics = TopicMap::new(meta.next_topic);
+        let mut topics = Vec::with_capacity(rebuilt.len());
         let mut bytes = 0;
         for (id, TopicBuilder { mut topic, row }) in rebuilt {
             topic.retained.sort_by_key(|meta| meta.position);
@@ -301,8 +308,9 @@ impl MachineBuilder {
             check(messages_match, Inconsistency::Messages(id))?;
             let keys_match = topic.keys.retained().end == row.next_key && topic.keys.digest() == row.keys_digest;
             check(keys_match, Inconsistency::Keys(id))?;
-            check(topics.insert(topic), Inconsistency::Topic(id))?;
+            topics.push((id, topic));
         }
+        let topics = TopicMap::restore(meta.next_topic, BTreeMap::from_iter(topics)).map_err(Inconsistency::Topic)?;
         let (found, expected) = (topics.len() as u64, meta.topics);
         check(found == expected, Inconsistency::Topics { found, expected })?;
         check(tombstones.rows.len() as u64 == meta.tombstones, Inconsistency::Tombstones)?;

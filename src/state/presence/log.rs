@@ -4,6 +4,7 @@
 //! left when their topic stops using a log, and as having joined when it begins to.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -88,7 +89,7 @@ impl Machine {
         events: &mut Vec<Event>,
     ) {
         self.log_all_members(&TopicRef::Existing(id), MemberEvent::Left, window, events);
-        self.topics.update(id, window, |topic| topic.settings.presence_log = log);
+        self.topics.update(id, window, |topic| Arc::make_mut(&mut topic.settings).presence_log = log);
         self.log_all_members(&TopicRef::Existing(id), MemberEvent::Joined, window, events);
     }
 

@@ -171,7 +171,7 @@ fn beyond_the_limit_for_all_keys_the_topic_with_the_most_forgets_its_oldest() {
 }
 
 #[test]
-fn a_key_takes_at_most_150_bytes() {
+fn a_key_takes_at_most_150_bytes_and_the_only_one_190() {
     for (count, length) in [(1, 48), (5, 36), (16, 48), (17, 48), (5_000, 48), (5_000, 255)] {
         let mut keys = IdempotencyKeys::starting_at(u64::from(u32::MAX) - 7);
         let key = |number: u64| {
@@ -187,7 +187,7 @@ fn a_key_takes_at_most_150_bytes() {
             keys.prune_excess(DedupWindow { max_keys: count, ..DedupWindow::default() });
         });
         let each = memory.bytes_current.unsigned_abs() / count;
-        assert!(each <= 150, "{each} bytes for each of {count} keys");
+        assert!(each <= if count == 1 { 190 } else { 150 }, "{each} bytes for each of {count} keys");
         assert!((0..2 * count).all(|number| keys.find(&key(number)).is_some() == (number >= count)));
     }
 }
@@ -206,4 +206,16 @@ proptest! {
         let expected: Vec<_> = expected.filter(|name| patterns.iter().any(|pattern| pattern.matches(name))).collect();
         prop_assert_eq!(search(&machine, Search::new(patterns).within(prefix, after.as_deref().map(name))).0, expected);
     }
+}
+
+#[test]
+fn an_idle_topic_is_small() {
+    const TOPICS: i64 = 5_000;
+    let mut replica = Replica::default();
+    apply(&mut replica.machine, 0, (0..TOPICS).map(|user| publish(&format!("user:{user:08}"), None)));
+    replica.checkpoint();
+    let mut restored = None;
+    let allocated = allocation_counter::measure(|| restored = restore(replica.rows.clone()).ok());
+    assert!(restored.is_some_and(|machine| machine.has_topic(&name("user:00004999"))));
+    assert!(allocated.bytes_current / TOPICS <= 550, "{allocated:?}");
 }

@@ -32,6 +32,10 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
 pub(in crate::state) struct ExpiryQueue(BTreeSet<(Timestamp, TopicId)>);
 
 impl ExpiryQueue {
+    pub(super) fn of(due: Vec<(Timestamp, TopicId)>) -> Self {
+        Self(BTreeSet::from_iter(due))
+    }
+
     pub(super) fn reschedule(&mut self, id: TopicId, from: Option<Timestamp>, to: Option<Timestamp>) {
         if from == to {
             return;

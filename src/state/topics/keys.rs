@@ -58,14 +58,22 @@ impl IdempotencyRecord {
 /// The keys of one topic, numbered in the order of arrival, and pruned in that order.
 #[derive(Debug)]
 pub(in crate::state) struct IdempotencyKeys {
-    records: Queue<IdempotencyRecord>,
-    /// The low bits of each key's hash and number. Empty below [`INDEXED_MIN`].
-    index: BTreeSet<(u32, u32)>,
-    digest: Digest,
+    /// Absent while there are none, as in every idle topic.
+    records: Option<Box<Records>>,
+    /// The number of the next key.
+    next: u64,
     /// The numbers in the store, including the checkpoint in progress.
     stored: Range<u64>,
     /// See [`crate::state::persist::rows::TopicAdditions`].
     pub(in crate::state) forgotten_up_to: Timestamp,
+}
+
+#[derive(Debug)]
+struct Records {
+    queue: Queue<IdempotencyRecord>,
+    /// The low bits of each key's hash and number. Empty below [`INDEXED_MIN`].
+    index: BTreeSet<(u32, u32)>,
+    digest: Digest,
 }
 
 /// The changes for the next checkpoint.
@@ -77,35 +85,29 @@ pub(in crate::state) struct KeyChanges {
 
 impl IdempotencyKeys {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self {
-            records: Queue::starting_at(first),
-            index: BTreeSet::new(),
-            digest: Digest::default(),
-            stored: first..first,
-            forgotten_up_to: Timestamp::default(),
-        }
+        Self { records: None, next: first, stored: first..first, forgotten_up_to: Timestamp::default() }
     }
 
     /// The numbers of the retained keys.
     pub(in crate::state) fn retained(&self) -> Range<u64> {
-        self.records.numbers()
+        self.next - self.len()..self.next
     }
 
     pub(in crate::state) fn len(&self) -> u64 {
-        self.records.len()
+        self.records.as_ref().map_or(0, |records| records.queue.len())
     }
 
     pub(in crate::state) fn digest(&self) -> Digest {
-        self.digest
+        self.records.as_ref().map(|records| records.digest).unwrap_or_default()
     }
 
     /// The effective deduplication window: shorter than the maximum age while a limit on their number evicts keys early.
     pub(in crate::state) fn effective_window(&self, window: DedupWindow, now: Timestamp) -> Duration {
-        if self.records.len() < window.max_keys {
+        if self.len() < window.max_keys {
             let has_forgotten = self.forgotten_up_to > Timestamp::default();
             return window.max_age().min(if has_forgotten { now.since(self.forgotten_up_to) } else { Duration::MAX });
         }
-        let kept = self.records.oldest().map_or(Duration::ZERO, |oldest| now.since(oldest.created_at));
+        let kept = self.oldest().map_or(Duration::ZERO, |oldest| now.since(oldest.created_at));
         kept.min(window.max_age())
     }
 
@@ -123,32 +125,26 @@ impl IdempotencyKeys {
 
     /// The newest record of a key, perhaps only because it has not been removed yet. A key may be used again after it expired.
     pub(in crate::state) fn find(&self, key: &IdempotencyKey) -> Option<&IdempotencyRecord> {
-        if self.index.is_empty() {
-            return self.records.range(self.retained()).rfind(|record| record.key == *key);
-        }
-        let (hash, first) = (low_bits(lookup_hash(key)), self.retained().start);
-        let offsets = self.index.range((hash, 0)..=(hash, u32::MAX)).map(|(_, low)| low.wrapping_sub(low_bits(first)));
-        let records = offsets.filter_map(|offset| self.records.get(first + u64::from(offset)));
-        records.filter(|record| record.key == *key).max_by_key(|record| record.position)
+        self.records.as_ref()?.find(key)
     }
 
     pub(in crate::state) fn insert(&mut self, record: IdempotencyRecord) {
-        self.digest.add(record.digest());
-        self.records.push(record);
-        if self.len() >= INDEXED_MIN {
-            let new = self.retained().start + self.index.len() as u64..self.retained().end;
-            self.index.extend(new.clone().zip(self.records.range(new)).map(|(number, record)| record.entry(number)));
-        }
+        self.records.get_or_insert_with(|| Box::new(Records::starting_at(self.next))).push(record);
+        self.next += 1;
+    }
+
+    fn oldest(&self) -> Option<&IdempotencyRecord> {
+        self.records.as_ref()?.queue.oldest()
     }
 
     pub(super) fn forget_oldest(&mut self) {
-        self.forgotten_up_to = self.records.oldest().map_or(self.forgotten_up_to, |oldest| oldest.created_at);
+        self.forgotten_up_to = self.oldest().map_or(self.forgotten_up_to, |oldest| oldest.created_at);
         self.prune_oldest();
     }
 
     /// Prunes the oldest keys beyond [`DedupWindow::max_keys`].
     pub(in crate::state) fn prune_excess(&mut self, window: DedupWindow) {
-        while self.records.len() > window.max_keys {
+        while self.len() > window.max_keys {
             self.prune_oldest();
         }
     }
@@ -157,7 +153,7 @@ impl IdempotencyKeys {
     pub(super) fn prune_expired(&mut self, window: DedupWindow, now: Timestamp, steps_max: usize) -> usize {
         let is_expired = |record: &IdempotencyRecord| is_expired(record.created_at, window.max_age(), now);
         let mut steps = 0;
-        while steps < steps_max && self.records.oldest().is_some_and(is_expired) {
+        while steps < steps_max && self.oldest().is_some_and(is_expired) {
             self.prune_oldest();
             steps += 1;
         }
@@ -165,19 +161,15 @@ impl IdempotencyKeys {
     }
 
     fn prune_oldest(&mut self) {
-        let number = self.retained().start;
-        let Some(record) = self.records.pop() else { return };
-        self.digest.remove(record.digest());
-        if self.len() < INDEXED_MIN {
-            self.index = BTreeSet::new();
-        } else {
-            self.index.remove(&record.entry(number));
+        match &mut self.records {
+            Some(records) if records.queue.len() > 1 => records.pop(),
+            Some(_) | None => self.records = None,
         }
     }
 
     /// When the oldest key expires.
     pub(in crate::state) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
-        expires_at(self.records.oldest()?.created_at, window.max_age())
+        expires_at(self.oldest()?.created_at, window.max_age())
     }
 
     /// The changes since the last call, or since the state machine was restored.
@@ -197,13 +189,50 @@ impl IdempotencyKeys {
     }
 
     fn numbered(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
-        numbers.clone().zip(self.records.range(numbers).cloned()).collect()
+        let Some(records) = &self.records else { return Vec::new() };
+        numbers.clone().zip(records.queue.range(numbers).cloned()).collect()
     }
 
     /// Adds a record from the store.
     pub(in crate::state) fn restore(&mut self, record: IdempotencyRecord) {
         self.insert(record);
         self.stored = self.retained();
+    }
+}
+
+impl Records {
+    fn starting_at(first: u64) -> Self {
+        Self { queue: Queue::starting_at(first), index: BTreeSet::new(), digest: Digest::default() }
+    }
+
+    fn find(&self, key: &IdempotencyKey) -> Option<&IdempotencyRecord> {
+        if self.index.is_empty() {
+            return self.queue.range(self.queue.numbers()).rfind(|record| record.key == *key);
+        }
+        let (hash, first) = (low_bits(lookup_hash(key)), self.queue.numbers().start);
+        let offsets = self.index.range((hash, 0)..=(hash, u32::MAX)).map(|(_, low)| low.wrapping_sub(low_bits(first)));
+        let records = offsets.filter_map(|offset| self.queue.get(first + u64::from(offset)));
+        records.filter(|record| record.key == *key).max_by_key(|record| record.position)
+    }
+
+    fn push(&mut self, record: IdempotencyRecord) {
+        self.digest.add(record.digest());
+        self.queue.push(record);
+        if self.queue.len() >= INDEXED_MIN {
+            let new = self.queue.numbers().start + self.index.len() as u64..self.queue.numbers().end;
+            self.index.extend(new.clone().zip(self.queue.range(new)).map(|(number, record)| record.entry(number)));
+        }
+    }
+
+    fn pop(&mut self) {
+        let number = self.queue.numbers().start;
+        let Some(record) = self.queue.pop() else { return };
+        self.digest.remove(record.digest());
+        if self.queue.len() < INDEXED_MIN {
+            self.index = BTreeSet::new();
+        } else {
+            self.index.remove(&record.entry(number));
+        }
     }
 }
 

@@ -25,6 +25,13 @@ enum List<'a> {
 }
 
 impl NameIndex {
+    /// Quickest with sorted names: a stable sort by hash then needs to read none of them.
+    pub(super) fn of<'a>(names: impl Iterator<Item = &'a TopicName>) -> Self {
+        let mut entries: Vec<_> = names.flat_map(entries).collect();
+        entries.sort_by_key(|(list, _)| *list);
+        Self(BTreeSet::from_iter(entries))
+    }
+
     pub(in crate::state) fn insert(&mut self, name: &TopicName) {
         self.0.extend(entries(name));
     }

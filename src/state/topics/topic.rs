@@ -121,7 +121,7 @@ pub(in crate::state) struct Evicted {
 pub(in crate::state) struct Topic {
     pub(in crate::state) id: TopicId,
     pub(in crate::state) name: TopicName,
-    pub(in crate::state) settings: TopicSettings,
+    pub(in crate::state) settings: Arc<TopicSettings>,
     /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
     pub(in crate::state) expiry_set_at: Timestamp,
     /// Whether a final message has closed the topic.
@@ -154,7 +154,7 @@ impl Topic {
     pub(in crate::state) fn new(
         id: TopicId,
         name: TopicName,
-        settings: TopicSettings,
+        settings: Arc<TopicSettings>,
         created_at: Timestamp,
         predecessor_offsets: LastOffsets,
     ) -> Self {
@@ -184,7 +184,7 @@ impl Topic {
         let seqs = self.retained.numbers();
         TopicInfo {
             name: self.name.clone(),
-            settings: self.settings.clone(),
+            settings: TopicSettings::clone(&self.settings),
             ended: self.closed,
             created_at: self.created_at,
             messages: self.retained.len(),
@@ -196,7 +196,7 @@ impl Topic {
     }
 
     pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
-        let Self { settings: TopicSettings { expiry, .. }, expiry_set_at, closed, .. } = *self;
+        let (expiry, expiry_set_at, closed) = (self.settings.expiry, self.expiry_set_at, self.closed);
         let expires = expiry != Expiry::Never;
         TopicLifetime { expiry, expiry_set_at: if expires { expiry_set_at } else { Timestamp::default() }, closed }
     }

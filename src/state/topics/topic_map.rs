@@ -8,6 +8,7 @@ use super::key_counts::KeyCounts;
 use super::keys::KeyChanges;
 use super::name_index::NameIndex;
 use super::payloads::Payloads;
+use super::settings_cache::SettingsCache;
 use super::tombstones::LastOffsets;
 use super::topic::{Topic, TopicId};
 use crate::domain::topic_settings::TopicSettings;
@@ -23,7 +24,9 @@ const END_STEPS: usize = 10;
 #[derive(Debug)]
 pub(in crate::state) struct TopicMap {
     ids: BTreeMap<TopicName, TopicId>,
-    by_id: BTreeMap<TopicId, Topic>,
+    /// Boxed: ids only rise, which leaves the nodes of the tree half empty.
+    by_id: BTreeMap<TopicId, Box<Topic>>,
+    pub(in crate::state) settings: SettingsCache,
     names: NameIndex,
     keys: KeyCounts,
     next_id: TopicId,
@@ -49,6 +52,7 @@ impl TopicMap {
         Self {
             ids: BTreeMap::new(),
             by_id: BTreeMap::new(),
+            settings: SettingsCache::default(),
             names: NameIndex::default(),
             keys: KeyCounts::default(),
             next_id,
@@ -60,8 +64,33 @@ impl TopicMap {
         }
     }
 
+    /// With the topics of the store. Indexes that are built at once have full nodes, and take no search for each topic.
+    ///
+    /// # Errors
+    /// The id of a topic whose name is taken.
+    pub(in crate::state) fn restore(
+        next_id: TopicId,
+        mut by_id: BTreeMap<TopicId, Box<Topic>>,
+    ) -> Result<Self, TopicId> {
+        let mut map = Self::new(next_id);
+        let (mut ids, mut due) = (Vec::with_capacity(by_id.len()), Vec::with_capacity(by_id.len()));
+        for topic in by_id.values_mut() {
+            topic.row_digest = digest::of_topic(topic);
+            map.keys.change(topic.id, 0, topic.keys.len());
+            map.has_ended_and_expiring |= topic.has_ended_and_expires();
+            ids.push((topic.name.clone(), topic.id));
+            due.extend(topic.expiry_check_at.map(|at| (at, topic.id)));
+        }
+        ids.sort_unstable();
+        if let Some([_, (_, id)]) = ids.array_windows().find(|[(name, _), (next, _)]| name == next) {
+            return Err(*id);
+        }
+        let (ids, due) = (BTreeMap::from_iter(ids), ExpiryQueue::of(due));
+        Ok(Self { names: NameIndex::of(ids.keys()), ids, by_id, due, ..map })
+    }
+
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
-        self.by_id.get(self.ids.get(name)?)
+        self.by_id(*self.ids.get(name)?)
     }
 
     pub(in crate::state) fn contains(&self, name: &TopicName) -> bool {
@@ -69,12 +98,12 @@ impl TopicMap {
     }
 
     pub(in crate::state) fn by_id(&self, id: TopicId) -> Option<&Topic> {
-        self.by_id.get(&id)
+        self.by_id.get(&id).map(Box::as_ref)
     }
 
     /// Sorted by id.
     pub(in crate::state) fn all(&self) -> impl Iterator<Item = &Topic> {
-        self.by_id.values()
+        self.by_id.values().map(Box::as_ref)
     }
 
     pub(in crate::state) fn len(&self) -> usize {
@@ -92,7 +121,7 @@ impl TopicMap {
 
     /// The topics from a name on, sorted by name.
     pub(in crate::state) fn from(&self, start: Bound<&str>) -> impl Iterator<Item = &Topic> {
-        self.ids.range::<str, _>((start, Bound::Unbounded)).filter_map(|(_, id)| self.by_id.get(id))
+        self.ids.range::<str, _>((start, Bound::Unbounded)).filter_map(|(_, id)| self.by_id(*id))
     }
 
     pub(in crate::state) fn names(&self) -> &NameIndex {
@@ -109,25 +138,14 @@ impl TopicMap {
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name.clone(), settings, created_at, predecessor_offsets);
+        let mut topic = Topic::new(id, name.clone(), self.settings.share(settings), created_at, predecessor_offsets);
         topic.expiry_check_at = topic.ends_at().or(topic.expires_at());
         self.due.reschedule(id, None, topic.expiry_check_at);
         self.names.insert(&name);
         self.ids.insert(name, id);
-        let topic = self.by_id.entry(id).or_insert(topic);
+        let topic = self.by_id.entry(id).or_insert(Box::new(topic));
         mark_changed(&mut self.changed, topic);
         topic
-    }
-
-    /// Adds a restored topic. `false` if its name or id is taken.
-    pub(in crate::state) fn insert(&mut self, mut topic: Topic) -> bool {
-        topic.row_digest = digest::of_topic(&topic);
-        self.due.reschedule(topic.id, None, topic.expiry_check_at);
-        self.names.insert(&topic.name);
-        self.keys.change(topic.id, 0, topic.keys.len());
-        self.has_ended_and_expiring |= topic.has_ended_and_expires();
-        let name_is_free = self.ids.insert(topic.name.clone(), topic.id).is_none();
-        self.by_id.insert(topic.id, topic).is_none() && name_is_free
     }
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
@@ -138,7 +156,7 @@ impl TopicMap {
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
         }
-        Some(topic)
+        Some(*topic)
     }
 
     /// Changes a topic, and reschedules its expiry check if necessary.
