@@ -106,10 +106,10 @@ async fn the_readers_of_a_new_room_see_each_other_and_create_no_topic() {
     let (client, urls) = (&cluster.client, cluster.urls());
     let watcher = Subscriber::live(client, &urls[0], "/sse?presence=room").await;
     let _ada = Subscriber::live(client, &urls[1], "/sse?topic=room&as=ada").await;
-    client.get(&urls[0], "/topics/room/presence").await.expect(404);
+    assert_eq!(client.get(&urls[0], "/topics/room/presence").await.expect(404).json().get("count"), None);
     let policy = client.request(Method::PUT, &format!("{}/policies/**", urls[0]));
     client.send(policy.json(&json!({ "presence": true }))).await.expect(201);
-    assert_eq!(client.get(&urls[0], "/topics/empty/presence").await.expect(200).json()["count"], 0);
+    assert_eq!(client.get(&urls[0], "/topics/empty/presence").await.expect(404).json()["count"], 0);
 
     let many: String = (0..200).map(|number| format!("&topic=room-{number}")).collect();
     let bob = Subscriber::live(client, &urls[2], &format!("/sse?topic=room&as=bob{many}")).await;
@@ -125,7 +125,7 @@ async fn the_readers_of_a_new_room_see_each_other_and_create_no_topic() {
     // No publish would bring it back.
     client.send(client.request(Method::DELETE, &format!("{}/topics/room", urls[0]))).await.expect(204);
     wait_for_members(&watcher, &names(&[])).await;
-    client.get(&urls[0], "/topics/room/presence").await.expect(404);
+    assert_eq!(client.get(&urls[0], "/topics/room/presence").await.expect(404).json().get("count"), None);
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ def test_a_policy_is_set_listed_and_deleted(backend):
 def test_the_members_of_all_pages_are_present_and_online(client_with, backend, topic, monkeypatch):
     monkeypatch.setattr(_members, "PAGE_MEMBERS_MAX", 2)
     room, users = topic_name("room", topic), ["..", "a:b/c?&", "ü"]
-    backend.publish(room, "open")
+    assert backend.get_members(room) == []
     streams = [client_with(subject=user, subscribe=room, data=[user]).subscribe(room) for user in users]
     for stream in streams:
         take_until(stream, Ready)

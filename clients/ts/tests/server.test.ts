@@ -173,7 +173,7 @@ test('names and webhook bodies have the types of their topics', () => {
 test('getMembers reads every page', async () => {
   const {url} = await startNode('--auto-create', '--presence', 'room')
   const backend = createClient({url, fetch: (input, init) => fetch(`${input}`.replace(/limit=\d+/, 'limit=2'), init)})
-  await backend.publish('room', 'open')
+  expect(await getMembers(backend, 'room')).toEqual([])
   const users = ['a', 'b&c', 'd']
   const subscriptions = users.map((as) => createClient({url, as}).subscribe('room'))
   await untilEqual('all members', async () => (await getMembers(backend, 'room')).map(({id}) => id), users)

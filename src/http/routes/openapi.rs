@@ -244,6 +244,7 @@ fn problem_schema() -> Object {
         .property("voters", number().description(Some("The number of voters")))
         .property("nodes", Array::new(Object::with_type(Type::Integer)))
         .property("answering", number().description(Some("How many of the voters are reachable")))
+        .property("count", number().description(Some("0 for the members of a missing topic that will have presence")))
         .property("existing", ObjectBuilder::new().property("retention", Ref::from_schema_name("Retention")))
         .required("type")
         .required("title")

@@ -54,8 +54,8 @@ pub(crate) struct SubscriberCountBody {
 
 /// List a topic's members
 ///
-/// Users who have an open stream that names the topic, as this node knows them. The topic needn't exist yet, if it will
-/// have presence.
+/// Users who have an open stream that names the topic, as this node knows them. A topic that will have presence
+/// has members before it exists. While it has none, the 404 has `"count": 0`.
 #[utoipa::path(get, path = "/topics/{topic}/presence", operation_id = "listMembers", tag = "presence",
     params(TopicPath, MembersQuery),
     responses((status = 200, description = "A page of members", body = RosterBody)))]
@@ -64,12 +64,14 @@ pub(crate) async fn topic_presence(
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     QueryString(query): QueryString<MembersQuery>,
 ) -> Result<Json<RosterBody>, Problem> {
-    let exists = app.node.knows_topic(&topic);
-    if !exists && has_wildcard(topic.as_str()) {
-        return Err(not_by_pattern(Code::TopicNotFound, topic.as_str()));
-    }
     let roster = app.node.roster(&topic, query.after.as_ref(), query.limit + 1);
-    let mut roster = roster.ok_or_else(|| if exists { Problem::presence_off() } else { Problem::topic_not_found() })?;
+    let mut roster = roster.ok_or_else(|| match topic.as_str() {
+        _ if app.node.knows_topic(&topic) => Problem::presence_off(),
+        name if has_wildcard(name) => not_by_pattern(Code::TopicNotFound, name),
+        // Not 200: programs tell by the status that a topic is deleted.
+        _ if app.node.gives_presence(&topic) => Problem::topic_not_found().with("count", 0),
+        _ => Problem::topic_not_found(),
+    })?;
     let next = query::truncate_page(&mut roster.members, query.limit).map(|member| member.user.to_string());
     Ok(Json(RosterBody {
         topic: topic.into(),

@@ -233,14 +233,20 @@ impl LocalMembers {
 }
 
 impl Node {
-    /// At most `limit` members of a topic after `after`. `None` if it has no presence, or doesn't exist and wouldn't get it.
+    /// At most `limit` members of a topic after `after`. `None` if it has no presence, or neither exists nor has members.
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
-        self.inner.consensus.replica().read(|machine| {
-            let nobody = || Roster { version: machine.presence_version(), ..Roster::default() };
-            let new_topics = &self.inner.settings.new_topics;
-            machine.roster(topic, after, limit).or_else(|| new_topics.give_presence(machine, topic).then(nobody))
-        })
+        self.inner.consensus.replica().read(|machine| machine.roster(topic, after, limit))
+    }
+
+    /// Whether whoever reads this missing topic would be its member.
+    pub(crate) fn gives_presence(&self, topic: &TopicName) -> bool {
+        self.format_held_until().is_none()
+            && self
+                .inner
+                .consensus
+                .replica()
+                .read(|machine| self.inner.settings.new_topics.give_presence(machine, topic))
     }
 
     /// The topics that a user is a member of, if there are any.

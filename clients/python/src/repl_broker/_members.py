@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from ._errors import RefusedError
 from ._patience import Patience
 from ._request import request, segment
 from ._session import Session
@@ -27,7 +28,13 @@ async def get_members(session: Session, topic: str, patience: float) -> list[Mem
     members: list[Member] = []
     query, for_all_pages = {"limit": str(PAGE_MEMBERS_MAX)}, Patience(patience)
     while True:
-        page = await request(session, "GET", f"/topics/{segment(topic)}/presence", for_all_pages, query=query)
+        try:
+            page = await request(session, "GET", f"/topics/{segment(topic)}/presence", for_all_pages, query=query)
+        except RefusedError as error:
+            # A room that has neither a topic nor readers is not found, but has a count.
+            if error.problem.get("count") == 0:
+                return []
+            raise
         members += [
             Member(each["id"], datetime.fromisoformat(each["since"]), each.get("data")) for each in page["members"]
         ]

@@ -1,3 +1,4 @@
+import {RefusedError} from '../error.js'
 import type {Member} from '../presence-snapshot.js'
 import {topicPath} from '../publish.js'
 import {send, type AnyClient, type RequestOptions} from '../topics.js'
@@ -5,6 +6,11 @@ import {idText, type Id} from './topic-name.js'
 
 /** The largest page that the broker gives. */
 const PAGE_MEMBERS_MAX = 1_000
+
+interface Page<Data> {
+  readonly members: Member<Data>[]
+  readonly next?: string
+}
 
 /**
  * Returns who is present in a topic, sorted by the bytes of their ids. Needs `subscribe` for the topic.
@@ -20,7 +26,7 @@ export async function getMembers<Data = unknown>(
   const query = new URLSearchParams({limit: `${PAGE_MEMBERS_MAX}`})
   for (;;) {
     const path = `${topicPath(topic)}/presence?${query}`
-    const page = (await send(client, 'GET', path, undefined, options)) as {members: Member<Data>[]; next?: string}
+    const page = (await send(client, 'GET', path, undefined, options).catch(orNobody)) as Page<Data>
     members.push(...page.members)
     if (!page.next) return members
     query.set('after', page.next)
@@ -31,4 +37,10 @@ export async function getMembers<Data = unknown>(
 export async function isOnline(client: AnyClient, user: Id, options?: RequestOptions): Promise<boolean> {
   const path = `/users/${encodeURIComponent(idText(user))}/presence`
   return ((await send(client, 'GET', path, undefined, options)) as {online: boolean}).online
+}
+
+/** A room that has neither a topic nor readers is not found, but has a count. */
+function orNobody(error: unknown): Page<never> {
+  if (error instanceof RefusedError && error.problem['count'] === 0) return {members: []}
+  throw error
 }
