@@ -4,6 +4,7 @@ use super::*;
 use crate::broker::Encoding;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TokenIdentity};
 use crate::http::StreamLimit;
+use crate::http::routes::events::StreamRoute;
 use crate::http::routes::subscribe::{OpenError, stream_response};
 use crate::node::stream::{StreamRequest, Subscriber};
 use crate::node::{NotReady, Start, StreamAuth};
@@ -151,7 +152,14 @@ async fn an_id_from_another_server_gets_a_gap_and_all_retained_messages() {
 #[tokio::test]
 async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
     let app = Arc::new(app(Options::default()).await);
-    let response = stream_response(&app, Err(OpenError::NotServing(NotReady::Starting.into())), "", false);
+    let response = stream_response(
+        &app,
+        StreamRoute::Many,
+        None,
+        Err(OpenError::NotServing(NotReady::Starting.into())),
+        "",
+        false,
+    );
     check_head(&response);
     let mut body = response.into_body();
     check_preamble(&next(&mut body).await);
