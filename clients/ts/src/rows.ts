@@ -34,7 +34,7 @@ export interface WatchRowsOptions<Row> extends RowSource<Row> {
 
 /**
  * Keeps a list equal to rows of your database. The topic carries the changes of each row in the order of their commits:
- * the whole row, with the type `deleted` if it has left the list. The value `null` makes the list load again.
+ * the whole row, with the type `deleted` if it has left the list. Any other value, such as `null`, makes it load again.
  *
  * It subscribes first and loads then, so each change is in the load, or arrives as a message, or both.
  */
@@ -66,7 +66,8 @@ export function watchRows<Row>(
   }
 
   const receive = (message: Message): void => {
-    if (message.value === null) return reload()
+    const isNoRow = message.value === null || (key === idOf && !('id' in Object(message.value)))
+    if (isNoRow) return reload()
     loading?.changes.set(keyOf(message.value as Row), message)
     if (rows) apply(rows, [message])
   }

@@ -114,6 +114,13 @@ test('a key matches as a number and as a string, and a list whose topic ends say
   expect(await until('an error', () => shop.errors[0])).toMatchObject({code: 'topic-ended'})
 })
 
+test('a value that is no row makes the list load again', async () => {
+  const shop = await openLiveShop()
+  shop.table.delete(1)
+  await shop.backend.publish('orders', 1, {type: 'deleted'})
+  await shop.isEqual()
+})
+
 test('a list loads without a broker, and catches up when it is back', async () => {
   const node = await startNode('--auto-create')
   await node.kill()

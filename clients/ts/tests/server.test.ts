@@ -134,6 +134,7 @@ describe('signToken', () => {
     await expect(signToken(pem, {algorithm: 'ES256'})).rejects.toThrow('not one for ES256')
     await expect(signToken(SECRET, {algorithm: 'ES256'})).rejects.toThrow('BEGIN PRIVATE KEY')
     await expect(signToken(SECRET, {sub: 'ada'} as never)).rejects.toThrow('no option `sub`')
+    await expect(signToken(SECRET, {subscribe: ['a', undefined]} as never)).rejects.toThrow('must be a string')
     await expect(signToken(SECRET, {expiresIn: '15m'} as never)).rejects.toThrow('number of seconds')
     await expect(signToken(SECRET, {subject: null} as never)).rejects.toThrow('not null')
   })

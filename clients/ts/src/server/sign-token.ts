@@ -72,6 +72,8 @@ function rightsClaim({publish, subscribe, manage, presence, service, admin, lift
   // With `sub` for `subject`, plain JavaScript would get a token that no revocation of its user covers.
   const [unknown] = Object.keys(others)
   if (unknown) throw new TypeError(`signToken has no option \`${unknown}\``)
+  const patterns: unknown[] = [publish, subscribe, manage, presence].flatMap((right) => right || [])
+  if (patterns.some((pattern) => typeof pattern !== 'string')) throw new TypeError('each pattern must be a string')
   const granted = Object.entries({publish, subscribe, manage, presence, service, admin, lift}).filter(
     ([, right]) => right,
   )
