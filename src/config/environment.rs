@@ -74,8 +74,13 @@ fn resembles_setting(variable: &str) -> bool {
         let is_similar = |known: &str| strsim::normalized_damerau_levenshtein(&name, known) >= SIMILARITY_MIN;
         begins_alike || is_part || is_similar(field) || is_similar(field.trim_end_matches("_file"))
     };
-    // `REPL_LISTEN` or `REPL_POLICIES` was probably meant.
-    matches!(&*name, "port" | "policy") || SETTINGS.iter().chain([&CONFIG]).any(|setting| resembles(setting.field))
+    match &*name {
+        // `REPL_LISTEN` or `REPL_POLICIES` was probably meant.
+        "port" | "policy" => true,
+        // The user for the replication of a database, and not `REPL_USER_HISTORY_BYTES`.
+        "user" => false,
+        _ => SETTINGS.iter().chain([&CONFIG]).any(|setting| resembles(setting.field)),
+    }
 }
 
 /// Whether Kubernetes has set the variable, as it does in every pod for a service named `repl` or `repl-…`:
