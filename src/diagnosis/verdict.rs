@@ -281,7 +281,7 @@ impl<'a> Evidence<'a> {
         names.dedup();
         names.sort_by_cached_key(|name| strsim::levenshtein(name.as_str(), topic.as_str()));
         let names: Names = names.into_iter().cloned().collect();
-        Some(not_sent("other-topic", format!("the message went to {topic}, but the user subscribed to {names}")))
+        Some(not_sent("other-topic", format!("the message went to {topic}, but the user asked for {names}")))
     }
 
     /// The last end of a stream of the topic that had not got to the message, before this one opened.

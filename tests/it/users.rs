@@ -152,7 +152,7 @@ async fn the_command_names_each_cause_on_three_nodes_behind_a_proxy() {
         site.admin.get(url, path).await.expect(400);
     }
     site.expect("user revoked", "The tokens that revoked got until … are revoked").await;
-    let elsewhere = "Not sent: the message went to order:8, but the user subscribed to orders:8.";
+    let elsewhere = "Not sent: the message went to order:8, but the user asked for orders:8.";
     site.expect(&format!("user served --message {misspelt}"), elsewhere).await;
     site.expect("user limited --topic news", "Not sent: nothing was published to news, ….").await;
     expire_while_away(&site).await;

@@ -13,7 +13,7 @@ use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-It needs the admin permission. BEHIND counts the messages of all topics by which a stream lags behind its node. BLOCKED is how
+It needs the admin permission. BEHIND counts the messages of all topics by which a stream lags behind its node. BLOCKED is how \
 long its client has taken no data.";
 
 pub(super) fn command() -> Command {
@@ -21,7 +21,11 @@ pub(super) fn command() -> Command {
         .about("List the open streams of all nodes")
         .after_help(AFTER_HELP)
         .arg(option("user", "USER", "List only this user's streams"))
-        .arg(option("topic", "TOPIC", "List only streams that read this topic, by its name or by a pattern"))
+        .arg(option(
+            "topic",
+            "TOPIC",
+            "List only streams that read the topic of this name, also through their patterns",
+        ))
         .arg(switch("slow", "List only streams whose clients don't keep up"))
         .arg(output::argument())
 }

@@ -10,7 +10,7 @@ use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-It asks all nodes, and needs the admin permission. With --message or --topic, the last line says whether a node wrote the
+It asks all nodes, and needs the admin permission. With --message or --topic, the last line says whether a node wrote the \
 message to one of the user's streams, or why not. No node knows what the client did with it.
 
 Examples:
