@@ -2,7 +2,7 @@
 //!
 //! Each node keeps a [`UserHistory`] of [`Record`]s. Nothing is recorded for a message: a stream sends its topics in the
 //! cluster's one order, so a few positions, its [`Coverage`], say which messages it has sent. To answer an operator, one node
-//! collects a [`NodeReport`] from each, and [`verdict`] compares them with the message's position.
+//! collects a [`NodeReport`] from each, and [`verdict()`] compares them with the message's position.
 //!
 //! Invariants:
 //! - A record holds no token, no address, and nothing of a message but its position.
