@@ -266,7 +266,7 @@ async fn secrets_and_payloads_never_reach_the_log() {
     let client = cluster.client.clone();
     let good = create(
         directory.path(),
-        &format!("--secret-file secret --subject {CANARY} --publish ** --subscribe ** --manage ** --admin"),
+        &format!("--secret-file secret --subject ada --id {CANARY}-id --publish ** --subscribe ** --manage ** --admin"),
     );
     let signature = good.rsplit('.').next().expect("a signature").to_owned();
     let text = |name: &str| format!("{{\"{name}\":\"{CANARY}\"}}");
