@@ -75,7 +75,7 @@ async fn loopback_requests_bypass_the_proxy() {
 async fn commands_reach_other_machines_through_the_proxy_that_curl_would_use() {
     let proxy = Proxy::start("http");
     let plain = proxy.list_topics("http://repl.invalid", &["http_proxy"]).await;
-    assert_eq!(plain, (Some(6), vec!["GET http://repl.invalid/topics?prefix= HTTP/1.1".to_owned()]));
+    assert_eq!(plain, (Some(6), vec!["GET http://repl.invalid/topics?prefix=&count=cluster HTTP/1.1".to_owned()]));
     for variable in ["https_proxy", "HTTPS_PROXY", "ALL_PROXY"] {
         let (_, requests) = proxy.list_topics("https://repl.invalid", &[variable]).await;
         assert!(requests.iter().all(|request| request == "CONNECT repl.invalid:443 HTTP/1.1"), "{requests:?}");
@@ -87,5 +87,5 @@ async fn commands_reach_other_machines_through_the_proxy_that_curl_would_use() {
 async fn commands_reach_other_machines_through_a_socks_proxy() {
     let proxy = Proxy::start("socks5h");
     let listed = proxy.list_topics("http://repl.invalid", &["ALL_PROXY"]).await;
-    assert_eq!(listed, (Some(6), vec!["repl.invalid:80 GET /topics?prefix= HTTP/1.1".to_owned()]));
+    assert_eq!(listed, (Some(6), vec!["repl.invalid:80 GET /topics?prefix=&count=cluster HTTP/1.1".to_owned()]));
 }
