@@ -50,6 +50,7 @@ pub use log::codec::CodecError;
 pub use log::{DedupWindow, EncodedCommand, Event, FormatVersion, Published, Quotas};
 pub use machine::Machine;
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
+pub(crate) use persist::check::Contents;
 pub use persist::checkpoint::Checkpoint;
 pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
 pub(crate) use persist::eviction;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -61,6 +62,11 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     let after = publishing.await.expect("all was published");
     let (code, text) = backup(&["verify", path]).await;
     assert!(code == Some(0) && text.starts_with("valid backup: 1 topic with "), "{text}");
+    let mut cat = Command::new("cat").arg(path).stdout(Stdio::piped()).spawn().expect("it runs");
+    let mut piped = cli::repl(&["backup", "verify", "/dev/stdin"]);
+    piped.stdin(cat.stdout.take().expect("a pipe"));
+    assert_eq!(String::from_utf8_lossy(&run_command(piped).await.stdout), text, "a pipe can be read only once");
+    cat.wait().expect("it ends");
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "no temporary file is left");
     let mode = fs::metadata(&file).expect("the file exists").permissions().mode();
     assert_eq!(mode & 0o077, 0, "only its owner can read it");

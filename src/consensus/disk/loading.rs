@@ -1,10 +1,13 @@
 //! Reads the state machine and Raft's metadata from rows.
 
+use std::iter;
+use std::path::Path;
+
 use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
 use crate::consensus::codec;
-use crate::state::{self, Machine, MachineBuilder, RestoreError, Salvage, rows};
-use crate::storage::{Row, Store, StoreError};
+use crate::state::{self, Contents, Machine, MachineBuilder, RestoreError, Salvage, rows};
+use crate::storage::{Row, Store, StoreError, exported_rows};
 
 type Loaded = Result<(Machine, StoreMetadata), SnapshotError>;
 
@@ -29,9 +32,21 @@ pub(super) fn salvage(store: &Store) -> Loaded {
     })
 }
 
-/// From all rows. Without rows, nothing was applied.
-pub(super) fn read(rows: impl Iterator<Item = Result<Row, StoreError>>) -> Loaded {
-    read_with(rows, |builder| Ok(builder.finish()?))
+/// Checks that an exported file is whole, and that a node could start from its rows. Takes bounded memory, unless the file is a pipe.
+pub(super) fn check(file: &Path) -> Result<(Contents, StoreMetadata), SnapshotError> {
+    let mut metadata_row = None;
+    let mut rows = exported_rows(file)?.inspect(|row| keep_metadata(row, &mut metadata_row)).peekable();
+    let contents = if file.is_file() {
+        Machine::check(rows, || exported_rows(file))
+    } else {
+        // A pipe can be read only once, so the rows up to the last topic are kept.
+        let is_head = |(key, _): &Row| key.as_slice() < rows::PACKED_ROWS.start.as_slice();
+        let head = iter::from_fn(|| rows.next_if(|row| row.as_ref().is_ok_and(is_head)));
+        let head: Vec<Row> = head.collect::<Result<_, _>>()?;
+        let reread = || head.iter().cloned().map(Ok);
+        Machine::check(reread().chain(rows), || Ok(reread()))
+    };
+    Ok((contents.map_err(snapshot_error)?, decode_metadata(metadata_row)?))
 }
 
 /// Only Raft's metadata.
@@ -48,17 +63,23 @@ fn read_with(
     finish: impl FnOnce(MachineBuilder) -> Result<Machine, RestoreError<StoreError>>,
 ) -> Loaded {
     let mut metadata_row = None;
-    let rows = rows.inspect(|row| {
-        if let Ok((key, value)) = row
-            && *key == [rows::RESERVED_CONSENSUS]
-        {
-            metadata_row = Some(value.clone());
-        }
-    });
-    let machine = MachineBuilder::read(rows).and_then(finish).map_err(|error| match error {
+    let rows = rows.inspect(|row| keep_metadata(row, &mut metadata_row));
+    let machine = MachineBuilder::read(rows).and_then(finish).map_err(snapshot_error)?;
+    Ok((machine, decode_metadata(metadata_row)?))
+}
+
+fn keep_metadata(row: &Result<Row, StoreError>, metadata_row: &mut Option<Vec<u8>>) {
+    if let Ok((key, value)) = row
+        && *key == [rows::RESERVED_CONSENSUS]
+    {
+        *metadata_row = Some(value.clone());
+    }
+}
+
+fn snapshot_error(error: RestoreError<StoreError>) -> SnapshotError {
+    match error {
         RestoreError::Read(error) => SnapshotError::Store(error),
         RestoreError::Row { source: source @ state::CodecError::Version { .. }, .. } => SnapshotError::Version(source),
         error => SnapshotError::Rows(error.to_string()),
-    })?;
-    Ok((machine, decode_metadata(metadata_row)?))
+    }
 }

@@ -19,9 +19,9 @@ use super::snapshot::SnapshotError;
 use super::{loading, recovery};
 use crate::consensus::codec;
 use crate::consensus::types::{ClusterNode, LogId, Membership, RaftEntry, Vote};
-use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName};
-use crate::state::{self, Machine};
-use crate::storage::{Log, LogError, Store, StoreError, exported_rows};
+use crate::domain::{LogIndex, NodeId, Position, Timestamp};
+use crate::state::{self, Contents};
+use crate::storage::{Log, LogError, Store, StoreError};
 
 /// No new cluster could be made.
 #[derive(Debug, Error)]
@@ -63,20 +63,6 @@ pub struct BackupSummary {
     pub messages: u64,
 }
 
-impl BackupSummary {
-    fn of(machine: &Machine) -> Self {
-        let topics = machine.topic_infos("", None, usize::MAX);
-        let of_hub = TopicName::hub_topics().map(|name| machine.topic_info(&name));
-        Self {
-            entry: machine.applied(),
-            position: machine.position(),
-            time: machine.time(),
-            topics: topics.len(),
-            messages: topics.iter().chain(of_hub.iter().flatten()).map(|topic| topic.messages).sum(),
-        }
-    }
-}
-
 /// The point in the old cluster's log from which a new cluster continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
@@ -91,13 +77,13 @@ pub struct RecoveryPoint {
 /// # Errors
 /// The file is damaged, truncated, not a backup, or of another version.
 pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
-    Ok(BackupSummary::of(&read(backup)?.0))
+    Ok(check(backup)?.0)
 }
 
-fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterError> {
-    let (machine, checkpoint_meta) = loading::read(exported_rows(backup)?)?;
+fn check(backup: &Path) -> Result<(BackupSummary, StoreMetadata, LogId), NewClusterError> {
+    let (Contents { applied: entry, position, time, topics, messages }, checkpoint_meta) = loading::check(backup)?;
     let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
-    Ok((machine, checkpoint_meta, applied))
+    Ok((BackupSummary { entry, position, time, topics, messages }, checkpoint_meta, applied))
 }
 
 /// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former voter.
@@ -106,13 +92,13 @@ fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterErro
 /// # Errors
 /// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
-    let (machine, checkpoint_meta, applied) = read(backup)?;
+    let (summary, checkpoint_meta, applied) = check(backup)?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
     Store::open(state_dir)?.import(backup)?;
     write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
     // Without its old address: a call there would make the original node take itself for a second cluster.
     append_sole_member(log, applied, node, ClusterNode::default())?;
-    Ok((BackupSummary::of(&machine), node))
+    Ok((summary, node))
 }
 
 /// Makes a node the only member of its cluster. `None` if it already is. Calls `before_write` between the checks and

@@ -1,9 +1,11 @@
 //! The state as rows of the store: writing checkpoints, restoring from them, and noticing and repairing damage.
 
+pub(super) mod check;
 pub(super) mod checkpoint;
 pub(super) mod digest;
 pub(crate) mod eviction;
 pub(super) mod expiring_map;
+mod name_hashes;
 pub(super) mod packing;
 pub(super) mod repair;
 pub(super) mod restore;

@@ -98,7 +98,7 @@ pub(super) struct MemberRow {
     /// When the user came online, in any topic.
     online_since: Timestamp,
     data: Option<MemberData>,
-    nodes: BTreeSet<NodeId>,
+    pub(super) nodes: BTreeSet<NodeId>,
 }
 
 /// The members of all topics, numbered in the order of arrival.

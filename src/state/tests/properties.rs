@@ -63,7 +63,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Entries with clocks that jump back and forth, by up to the lifetime of messages and idempotency keys.
-fn entry() -> impl Strategy<Value = Entry> {
+pub(super) fn entry() -> impl Strategy<Value = Entry> {
     let window = (0..3_000_u64, 0..5_u64).prop_map(|(max_age_ms, max_keys)| DedupWindow { max_age_ms, max_keys });
     let time = (0..20_000_u64).prop_map(Timestamp::from_millis);
     let quotas = (0..4_u64, 0..3_u64).prop_map(|(topics, subject_tickets)| Quotas { topics, subject_tickets });

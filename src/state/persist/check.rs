@@ -1,0 +1,271 @@
+//! Checks that rows would [restore](Machine::restore) a state machine, without building it.
+//!
+//! The rows of topics, of messages and of keys are each sorted by topic id. So a second cursor over the topics, which come first,
+//! joins them with the others, one topic at a time. Memory grows neither with topics nor with messages.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::digest::Digest;
+use super::name_hashes::NameHashes;
+use super::restore::{Inconsistency, RestoreError};
+use super::rows::{self, MetaRow, PolicyCounters, RowKey, TopicRow};
+use crate::domain::{LogIndex, Position, Timestamp, lookup_hash};
+use crate::state::access::{RevocationItem, TicketItem};
+use crate::state::log::codec::{self, CodecError};
+use crate::state::presence::{MemberRow, TopicRef};
+use crate::state::topics::tombstones::Tombstone;
+use crate::state::topics::topic::{MessageMeta, TopicId};
+use crate::state::{FormatVersion, Machine};
+
+type RowResult<E> = Result<(Vec<u8>, Vec<u8>), E>;
+
+/// What the rows of a state machine hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Contents {
+    pub(crate) applied: LogIndex,
+    /// The position of the newest message.
+    pub(crate) position: Position,
+    pub(crate) time: Timestamp,
+    /// As [`Machine::topic_count`].
+    pub(crate) topics: usize,
+    /// Retained messages, including those of the Mercure hub.
+    pub(crate) messages: u64,
+}
+
+impl Machine {
+    /// Accepts the same rows as [`Self::restore`]. Their keys must rise. `reread` returns them again, at least up to the last topic.
+    ///
+    /// # Errors
+    /// As [`Self::restore`], which may name another inconsistency of the same rows.
+    pub(crate) fn check<E, I: Iterator<Item = RowResult<E>>>(
+        rows: impl Iterator<Item = RowResult<E>>,
+        reread: impl Fn() -> Result<I, E>,
+    ) -> Result<Contents, RestoreError<E>> {
+        let mut rows = Cursor::new(rows)?;
+        if rows.key != Some(RowKey::Meta) {
+            return rows.finish().map(|()| Contents::default());
+        }
+        let (format, meta, added) = rows.take(rows::decode_meta)?;
+        let mut topics = Topics { meta: &meta, names: NameHashes::new(meta.topics), reread };
+        let MetaRow { applied, position, time, .. } = meta;
+        let mut contents = Contents { applied, position, time, topics: 0, messages: 0 };
+
+        topics.read(&mut rows, |_, topic| {
+            contents.topics += usize::from(!topic.name.is_hub());
+            Ok(())
+        })?;
+        topics.read_again(|id, topic| {
+            ensure(topic.last_position <= position, Inconsistency::Messages(id))?;
+            contents.messages += rows.check_messages(id, topic)?;
+            Ok(())
+        })?;
+        topics.read_again(|id, topic| rows.check_keys(id, topic))?;
+        let mut with_members = rows.check_numbered(format, &meta, added.policies)?;
+        rows.finish()?;
+
+        if !with_members.is_empty() {
+            topics
+                .read_again(|id, topic| ensure(!with_members.remove(&id) || topic.presence, Inconsistency::Presence))?;
+            ensure(with_members.is_empty(), Inconsistency::Presence)?;
+        }
+        while !topics.names.is_done() {
+            topics.read_again(|_, _| Ok(()))?;
+        }
+        Ok(contents)
+    }
+}
+
+/// Passes over the rows of all topics. Each also checks a share of their names.
+struct Topics<'a, F> {
+    meta: &'a MetaRow,
+    names: NameHashes,
+    reread: F,
+}
+
+impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> Topics<'_, F> {
+    fn read(
+        &mut self,
+        rows: &mut Cursor<impl Iterator<Item = RowResult<E>>>,
+        mut visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
+    ) -> Result<(), RestoreError<E>> {
+        let (mut found, expected) = (0, self.meta.topics);
+        while let Some(RowKey::Topic(id)) = rows.key {
+            let (topic, ..) = rows.take(rows::decode_topic)?;
+            found += 1;
+            // The shares are small enough only for as many names as were announced.
+            let is_unique = found > expected || self.names.add(&topic.name);
+            ensure(is_unique && id < self.meta.next_topic, Inconsistency::Topic(id))?;
+            visit(id, &topic)?;
+        }
+        self.names.end_pass();
+        ensure(found == expected, Inconsistency::Topics { found, expected })
+    }
+
+    fn read_again(
+        &mut self,
+        visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
+    ) -> Result<(), RestoreError<E>> {
+        let mut rows = Cursor::new((self.reread)().map_err(RestoreError::Read)?)?;
+        rows.take(rows::decode_meta)?;
+        self.read(&mut rows, visit)
+    }
+}
+
+/// A row, and those after it.
+struct Cursor<I> {
+    /// `None` after the last row.
+    key: Option<RowKey>,
+    row: (Vec<u8>, Vec<u8>),
+    rest: I,
+}
+
+impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
+    fn new(rows: I) -> Result<Self, RestoreError<E>> {
+        let mut cursor = Self { key: None, row: Default::default(), rest: rows };
+        cursor.advance().map(|()| cursor)
+    }
+
+    /// Returns how many messages the topic retains.
+    fn check_messages(&mut self, id: TopicId, topic: &TopicRow) -> Result<u64, RestoreError<E>> {
+        let mut seqs = topic.first_seq.get()..topic.next_seq.get();
+        let (mut last_position, mut bytes, mut digest) = (topic.evicted.position, 0, Digest::default());
+        while let Some(RowKey::Messages(owner, first)) = self.key
+            && owner <= id
+        {
+            ensure(owner == id, Inconsistency::Orphan(owner))?;
+            let messages = self.take(|row| rows::unpack_messages(&topic.name, first, row))?;
+            for message in messages.iter().filter(|message| message.position > topic.evicted.position) {
+                let is_next = seqs.next() == Some(message.seq.get()) && message.position > last_position;
+                ensure(is_next, Inconsistency::Messages(id))?;
+                let meta = MessageMeta::of(message);
+                last_position = message.position;
+                bytes += meta.size_bytes();
+                digest.add(meta.digest());
+            }
+        }
+        let matches = (last_position, bytes, digest) == (topic.last_position, topic.bytes, topic.messages_digest);
+        ensure(matches && seqs.start == seqs.end, Inconsistency::Messages(id))?;
+        Ok(topic.next_seq.get() - topic.first_seq.get())
+    }
+
+    fn check_keys(&mut self, id: TopicId, topic: &TopicRow) -> Result<(), RestoreError<E>> {
+        if let Some(RowKey::Messages(owner, _)) = self.key {
+            return Err(Inconsistency::Orphan(owner).into());
+        }
+        let (mut numbers, mut digest) = (topic.first_key..topic.next_key, Digest::default());
+        while let Some(RowKey::IdempotencyKeys(owner, first)) = self.key
+            && owner <= id
+        {
+            ensure(owner == id, Inconsistency::Orphan(owner))?;
+            let records = self.take(|row| rows::unpack_idempotency_keys(first, row))?;
+            for (number, record) in records.iter().filter(|(number, _)| *number >= topic.first_key) {
+                ensure(numbers.next() == Some(*number), Inconsistency::Keys(id))?;
+                digest.add(record.digest());
+            }
+        }
+        ensure(digest == topic.keys_digest && numbers.start == numbers.end, Inconsistency::Keys(id))
+    }
+
+    /// Checks the rows after the keys. Returns the topics that have members.
+    fn check_numbered(
+        &mut self,
+        format: FormatVersion,
+        meta: &MetaRow,
+        policies: PolicyCounters,
+    ) -> Result<BTreeSet<TopicId>, RestoreError<E>> {
+        let mut tombstones = Numbered::new(meta.tombstones, meta.next_tombstone, Inconsistency::Tombstones);
+        let mut tickets = Numbered::new(meta.tickets, meta.next_ticket, Inconsistency::Access);
+        let mut revocations = Numbered::new(meta.revocations, meta.next_revocation, Inconsistency::Access);
+        let mut members = Numbered::new(meta.members, meta.next_member, Inconsistency::Presence);
+        let mut policies = Numbered::new(policies.count, policies.next, Inconsistency::Policies);
+        let mut with_members = BTreeSet::new();
+        while let Some(key) = self.key {
+            match key {
+                RowKey::Meta => return Err(Inconsistency::Meta.into()),
+                RowKey::Topic(id) => return Err(Inconsistency::Topic(id).into()),
+                RowKey::Messages(id, _) | RowKey::IdempotencyKeys(id, _) => {
+                    return Err(Inconsistency::Orphan(id).into());
+                }
+                RowKey::Tombstone(number) => tombstones.add(number, &self.take(Tombstone::decode)?.name)?,
+                RowKey::Ticket(number) => {
+                    let ticket: TicketItem = self.take(codec::decode_unversioned)?;
+                    tickets.add(number, &ticket.key)?;
+                }
+                RowKey::Revocation(number) => {
+                    let revocation: RevocationItem = self.take(codec::decode_unversioned)?;
+                    revocations.add(number, &revocation.key)?;
+                }
+                RowKey::Member(number) => {
+                    let member = self.take(MemberRow::decode)?;
+                    members.add(number, &(&member.topic, &member.user))?;
+                    ensure(!member.nodes.is_empty(), Inconsistency::Presence)?;
+                    if let TopicRef::Existing(id) = member.topic {
+                        with_members.insert(id);
+                    } else {
+                        ensure(format >= FormatVersion::MISSING_TOPICS, Inconsistency::Presence)?;
+                    }
+                }
+                RowKey::Policy(number) => policies.add(number, &self.take(rows::decode_policy)?.pattern)?,
+                RowKey::Consensus => break,
+            }
+        }
+        [tombstones, tickets, revocations, members, policies].into_iter().try_for_each(Numbered::finish)?;
+        Ok(with_members)
+    }
+
+    /// Reads to the end. Only the rows of consensus need no metadata row that accounts for them.
+    fn finish(mut self) -> Result<(), RestoreError<E>> {
+        while self.key == Some(RowKey::Consensus) {
+            self.advance()?;
+        }
+        if self.key.is_some() { Err(RestoreError::MetaMissing) } else { Ok(()) }
+    }
+
+    /// Decodes the row, and goes to the next one.
+    fn take<T>(&mut self, decode: impl FnOnce(&[u8]) -> Result<T, CodecError>) -> Result<T, RestoreError<E>> {
+        let (key, value) = &self.row;
+        let decoded = decode(value).map_err(|source| RestoreError::Row { key: key.clone(), source })?;
+        self.advance().map(|()| decoded)
+    }
+
+    fn advance(&mut self) -> Result<(), RestoreError<E>> {
+        self.key = None;
+        if let Some((key, value)) = self.rest.next().transpose().map_err(RestoreError::Read)? {
+            self.key = Some(RowKey::parse(&key).ok_or_else(|| RestoreError::UnknownKey { key: key.clone() })?);
+            self.row = (key, value);
+        }
+        Ok(())
+    }
+}
+
+/// The rows of one [`RowSet`](super::row_set::RowSet). Their count has a limit, but they can still take hundreds of megabytes.
+struct Numbered {
+    count: u64,
+    next: u64,
+    /// 128 bits of each key: too many to collide.
+    keys: BTreeSet<[u64; 2]>,
+    mismatch: Inconsistency,
+}
+
+impl Numbered {
+    fn new(count: u64, next: u64, mismatch: Inconsistency) -> Self {
+        Self { count, next, keys: BTreeSet::new(), mismatch }
+    }
+
+    /// `key` is what no two rows may share.
+    fn add<E>(&mut self, number: u64, key: &impl Serialize) -> Result<(), RestoreError<E>> {
+        let key = codec::encode_unversioned(key);
+        let is_unique = self.keys.insert([0, 1].map(|half| lookup_hash((half, &key))));
+        ensure(is_unique && number < self.next, self.mismatch)
+    }
+
+    fn finish<E>(self) -> Result<(), RestoreError<E>> {
+        ensure(self.keys.len() as u64 == self.count, self.mismatch)
+    }
+}
+
+fn ensure<E>(holds: bool, otherwise: Inconsistency) -> Result<(), RestoreError<E>> {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
