@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
-use axum::http::{HeaderMap, HeaderValue, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
@@ -96,6 +96,12 @@ impl Api {
         let response = response.map(|response| response.unwrap_or_else(panicked).into_response());
         let response = response.inspect(|response| self.app.note_refusal(method, route, &uri, &attribution, response));
         let mut response = span.scope(response).await;
+        // The client will fetch another token at once, and give up if that is refused too.
+        if response.status() == StatusCode::UNAUTHORIZED
+            && let Some(user) = attribution.user()
+        {
+            self.app.node.wait_until_new_tokens_are_valid(user.as_str().to_owned()).await;
+        }
         if route.starts_with("/.well-known/") {
             hub::adapt_cors(method, is_preflight, &mut response);
         }

@@ -31,6 +31,10 @@ impl Attribution {
             *slot.lock() = (subject.and_then(|subject| UserId::parse(subject).ok()), reason);
         }
     }
+
+    pub(super) fn user(&self) -> Option<UserId> {
+        self.0.lock().0.clone()
+    }
 }
 
 impl App {
@@ -41,7 +45,7 @@ impl App {
             (None, Some(RetryLater(limit))) => limit.map_or(RefusalReason::NotServing, limited),
             (None, None) => return,
         };
-        let (user, unstated) = std::mem::take(&mut *by.0.lock());
+        let (user, unstated) = by.0.lock().clone();
         let stream = StreamRoute::of(route).filter(|_| method == "GET");
         let trusts_names = self.options.auth.is_none() && stream.is_some_and(|stream| stream != StreamRoute::Hub);
         let user = user.or_else(|| stated_user(uri).filter(|_| trusts_names));

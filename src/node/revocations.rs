@@ -55,7 +55,7 @@ impl Node {
     }
 
     /// Waits for the second after the last revocation of a subject: not much more than a second, whatever the leader's clock says.
-    pub(super) async fn wait_until_new_tokens_are_valid(&self, subject: String) {
+    pub(crate) async fn wait_until_new_tokens_are_valid(&self, subject: String) {
         if let Some(Revocation { revoked_at, .. }) = self.revocation(&RevocationTarget::Subject(subject)) {
             let now = Timestamp::now();
             sleep(revoked_at.min(now.plus(LEAD)).next_second().plus(ISSUER_LAG_MAX).since(now)).await;

@@ -135,6 +135,24 @@ async fn tokens_from_just_before_a_revocation_are_refused_and_those_from_just_af
 }
 
 #[tokio::test]
+async fn a_token_that_is_signed_after_a_refusal_is_valid() {
+    let cluster = cluster(1).await;
+    let before = ada(SECRETS[0]);
+    let renewed = ["/sse", PATH].map(async |path| {
+        let path = format!("{path}?topic=a");
+        wait_until("the token is refused", async || {
+            let response = cluster.with_token(0, Method::GET, &path, &before).send().await.expect("a response");
+            (response.status() == 401).then(|| ada(SECRETS[0]))
+        })
+        .await
+    });
+    let (renewed, ()) = tokio::join!(futures_util::future::join_all(renewed), cluster.revoke_ada());
+    for after in &renewed {
+        assert_eq!(cluster.statuses(after).await, [200; 2]);
+    }
+}
+
+#[tokio::test]
 async fn a_token_is_not_taken_for_its_id() {
     let cluster = cluster(1).await;
     let (code, output) = cluster.revocation_command(&admin(false), &["add", "--id", &ada(SECRETS[0])]).await;
