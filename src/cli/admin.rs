@@ -22,6 +22,9 @@ use crate::api::admin::MISSING_MESSAGES;
 /// Longer than a node takes to give up on a request and say so.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// A node searches for a minute where two nodes differ.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(80);
+
 /// For a backup of several gigabytes.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
@@ -84,15 +87,19 @@ impl Admin {
     }
 
     pub(super) fn get(&self, route: &str) -> Result<ResponseBody, AdminError> {
-        self.send(Method::GET, route, Bytes::new())
+        self.send(Method::GET, route, Bytes::new(), RESPONSE_TIMEOUT)
     }
 
     pub(super) fn post(&self, route: &str, body: &Value) -> Result<ResponseBody, AdminError> {
-        self.send(Method::POST, route, body.to_string().into())
+        self.send(Method::POST, route, body.to_string().into(), RESPONSE_TIMEOUT)
     }
 
     pub(super) fn delete(&self, route: &str) -> Result<ResponseBody, AdminError> {
-        self.send(Method::DELETE, route, Bytes::new())
+        self.send(Method::DELETE, route, Bytes::new(), RESPONSE_TIMEOUT)
+    }
+
+    pub(super) fn verify(&self) -> Result<ResponseBody, AdminError> {
+        self.send(Method::POST, "/cluster/verify", "{}".into(), VERIFY_TIMEOUT)
     }
 
     /// Streams a backup to `out`. Returns how many messages it lacks.
@@ -114,10 +121,10 @@ impl Admin {
         })
     }
 
-    fn send(&self, method: Method, route: &str, body: Bytes) -> Result<ResponseBody, AdminError> {
+    fn send(&self, method: Method, route: &str, body: Bytes, patience: Duration) -> Result<ResponseBody, AdminError> {
         let response = async {
             let response = async { read(self.request(method, route, body).await?).await };
-            timeout(RESPONSE_TIMEOUT, response).await.unwrap_or(Err(AdminError::Timeout(RESPONSE_TIMEOUT)))
+            timeout(patience, response).await.unwrap_or(Err(AdminError::Timeout(patience)))
         };
         self.runtime.block_on(response)
     }

@@ -61,12 +61,19 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
 #[tokio::test]
 async fn a_message_that_differs_on_one_node_is_found() {
     // The message is changed in the log, so no checkpoint may contain it, and no retry may add it again.
-    let mut cluster = Cluster::with(3, &[&["--checkpoint-interval", "1h"], &STABLE_LEADER[..]].concat()).await;
+    let mut cluster =
+        Cluster::with(3, &[&["--checkpoint-interval", "1h", "--max-messages", "30000"], &STABLE_LEADER[..]].concat())
+            .await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     client.ensure_topic(cluster.url(0), "billing").await;
     client.publish(cluster.url(0), "orders", json!("one")).await;
-    client.publish(cluster.url(0), "billing", json!("two")).await;
+    // More than a page of digests.
+    for _ in 0..21 {
+        let batch = client.request(Method::POST, &format!("{}/topics/billing", cluster.url(0)));
+        let batch = batch.header("content-type", "application/x-ndjson").body("{\"value\":2}\n".repeat(1_000));
+        client.send(batch).await.expect(201);
+    }
     client.publish(cluster.url(0), "billing", json!("three")).await;
     let tampered = cluster.follower().await;
     cluster.nodes[0].admin(&["verify"]).await;
@@ -77,7 +84,7 @@ async fn a_message_that_differs_on_one_node_is_found() {
         let id = cluster.id(tampered);
         let found = format!("and {id} have different data");
         // Positions count the messages of all topics.
-        let place = "first in topic \"billing\", at position 3";
+        let place = "first in topic \"billing\", at position 21002";
         wait_until("the difference is found", async || {
             let (code, text) = node.try_admin(&["verify"]).await;
             assert_eq!(code, Some(1), "{text}");

@@ -72,7 +72,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let (document, text) = match (name, node()) {
         ("add", _) => table::how_to_join(&status()?, is_set("learner")),
         ("verify", _) => {
-            let response = admin.post("/cluster/verify", &json!({}))?;
+            let response = admin.verify()?;
             let verdict = table::verdict(&response.read()?);
             if output::is_json(matches) {
                 let code = if verdict.is_ok() { exit::DONE } else { exit::FAILED };

@@ -66,10 +66,13 @@ pub(super) fn verdict(
         let _ = writeln!(text, "node {}  {digest}", node.id);
     }
     if let Some(DifferenceBody { nodes: [one, other], topic, position }) = difference {
+        let unless = "unless the search was cut short";
         // In quotes.
         let location = match (topic.as_deref().map(Value::from), position) {
-            (None, _) => "not in an existing topic".to_owned(),
-            (Some(topic), None) => format!("first in the settings, keys or deleted messages of topic {topic}"),
+            (None, _) => format!("not in an existing topic, {unless}"),
+            (Some(topic), None) => {
+                format!("first in the settings, keys or deleted messages of topic {topic}, {unless}")
+            }
             (Some(topic), Some(position)) => format!("first in topic {topic}, at position {position}"),
         };
         bail!("nodes {one} and {other} have different data at entry {entry}: they differ {location}\n{text}");

@@ -2,10 +2,10 @@
 //!
 //! A marker, [`Command::Mark`], goes through the log like a publish, so each node records a checksum (*digest*) of its
 //! state at the same entry, even while other writes continue. If the digests differ, the per-topic digests are
-//! compared, then the messages of one topic.
+//! compared, then the messages of one topic, both page by page.
 
-use futures_util::future::join_all;
-use tokio::time::{Duration, Instant, timeout};
+use futures_util::future::{join, join_all};
+use tokio::time::{Duration, Instant, timeout, timeout_at};
 
 use super::wire::{DigestReply, DigestRequest, DigestScope};
 use crate::consensus::ClusterNode;
@@ -18,6 +18,17 @@ use crate::state::{Digest, TopicDigest, TopicId};
 
 /// Timeout for a node to apply the marker and respond. A node that is further behind is reported as not compared.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the search for the place of a difference may take.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Digests in a page: about a millisecond during which no entry is applied, and 250 kB.
+const PAGE_DIGESTS: usize = 20_000;
+
+/// Older versions ask for a whole list, which has to fit into a frame.
+const LIST_DIGESTS_MAX: usize = 1_000_000;
+
+type Member = (NodeId, ClusterNode);
 
 /// The digests of all nodes at one entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,10 +45,12 @@ pub struct Verification {
 pub struct Difference {
     /// A node with the most common digest, and one with a different digest.
     pub nodes: [NodeId; 2],
-    /// The oldest topic that differs. `None` if it has been deleted since, or if the difference is in something else.
+    /// The oldest topic that differs. `None` if it has been deleted since, if the difference is in something else, or
+    /// if the search was cut short.
     pub topic: Option<TopicName>,
     /// The position of the topic's first message that is missing or different on one of them. `None` if the
-    /// difference is in the topic's settings or idempotency keys, or if the message has been evicted since.
+    /// difference is in the topic's settings or idempotency keys, if the message has been evicted since, or if the search was
+    /// cut short.
     pub position: Option<Position>,
 }
 
@@ -72,35 +85,89 @@ impl Node {
         Ok(Verification { entry, nodes, difference })
     }
 
-    async fn difference(
-        &self,
-        one: &(NodeId, ClusterNode),
-        other: &(NodeId, ClusterNode),
-        entry: LogIndex,
-    ) -> Difference {
+    async fn difference(&self, one: &Member, other: &Member, entry: LogIndex) -> Difference {
         let mut difference = Difference { nodes: [one.0, other.0], topic: None, position: None };
-        let topics = async |member| match self.query(member, entry, DigestScope::Topics).await {
-            Some(DigestReply::Topics(topics)) => topics,
-            _ => Vec::new(),
-        };
-        let Some(topic) = first_difference(&topics(one).await, &topics(other).await) else { return difference };
-        difference.topic = self.inner.consensus.replica().read(|machine| machine.topic_name(topic).cloned());
-        let messages = async |member| match self.query(member, entry, DigestScope::Messages { topic }).await {
-            Some(DigestReply::Messages(digests)) => Some(digests),
-            _ => None,
-        };
-        if let (Some(one), Some(other)) = (messages(one).await, messages(other).await) {
-            difference.position = TopicDigest::first_difference(&one, &other);
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
+        if let Ok(Some(topic)) = timeout_at(deadline, self.differing_topic(one, other, entry)).await {
+            difference.topic = self.inner.consensus.replica().read(|machine| machine.topic_name(topic).cloned());
+            difference.position =
+                timeout_at(deadline, self.differing_message(one, other, entry, topic)).await.ok().flatten();
         }
         difference
     }
 
-    async fn query(
+    /// The first topic that is missing or different on one of two nodes.
+    async fn differing_topic(&self, one: &Member, other: &Member, entry: LogIndex) -> Option<TopicId> {
+        let mut after = TopicId::default();
+        loop {
+            let (one, other) = join(self.topics_page(one, entry, after), self.topics_page(other, entry, after)).await;
+            let (one, other) = (one?, other?);
+            // Only so far have both listed all that they have.
+            after = one.last().into_iter().chain(other.last()).min()?.0;
+            if let Some(topic) = first_difference(&one, &other).filter(|topic| *topic <= after) {
+                return Some(topic);
+            }
+        }
+    }
+
+    /// As [`Self::differing_topic`], for the messages of a topic.
+    async fn differing_message(
         &self,
-        (node, member): &(NodeId, ClusterNode),
+        one: &Member,
+        other: &Member,
         entry: LogIndex,
-        scope: DigestScope,
+        topic: TopicId,
+    ) -> Option<Position> {
+        let mut after = Position::ZERO;
+        loop {
+            let pages =
+                join(self.messages_page(one, entry, topic, after), self.messages_page(other, entry, topic, after))
+                    .await;
+            let (one, other) = (pages.0?, pages.1?);
+            after = one.messages.last().into_iter().chain(other.messages.last()).min()?.0;
+            if let Some(position) = one.first_difference(&other).filter(|position| *position <= after) {
+                return Some(position);
+            }
+        }
+    }
+
+    async fn topics_page(&self, member: &Member, entry: LogIndex, after: TopicId) -> Option<Vec<(TopicId, Digest)>> {
+        let reply = self.page_or_list(member, entry, DigestScope::TopicsAfter { after }, DigestScope::Topics).await?;
+        let DigestReply::Topics(mut topics) = reply else { return None };
+        topics.retain(|(topic, _)| *topic > after);
+        Some(topics)
+    }
+
+    async fn messages_page(
+        &self,
+        member: &Member,
+        entry: LogIndex,
+        topic: TopicId,
+        after: Position,
+    ) -> Option<TopicDigest> {
+        let (page, list) = (DigestScope::MessagesAfter { topic, after }, DigestScope::Messages { topic });
+        let DigestReply::Messages(mut digest) = self.page_or_list(member, entry, page, list).await? else {
+            return None;
+        };
+        digest.messages.retain(|(position, _)| *position > after);
+        Some(digest)
+    }
+
+    /// Older versions know no pages.
+    async fn page_or_list(
+        &self,
+        member: &Member,
+        entry: LogIndex,
+        page: DigestScope,
+        list: DigestScope,
     ) -> Option<DigestReply> {
+        match self.query(member, entry, page).await {
+            None => self.query(member, entry, list).await,
+            reply => reply,
+        }
+    }
+
+    async fn query(&self, (node, member): &Member, entry: LogIndex, scope: DigestScope) -> Option<DigestReply> {
         let request = DigestRequest { entry, scope };
         if *node == self.inner.consensus.node() {
             return timeout(DIGEST_TIMEOUT, self.local_digests(request)).await.ok()?;
@@ -114,19 +181,27 @@ impl Node {
     pub(crate) async fn local_digests(&self, DigestRequest { entry, scope }: DigestRequest) -> Option<DigestReply> {
         self.wait_until_applied(Some(entry)).await;
         self.inner.consensus.replica().read(|machine| {
-            let checkpoint = machine.digest_checkpoint(entry)?;
-            Some(match scope {
-                DigestScope::Whole => DigestReply::Whole(checkpoint.digest),
-                DigestScope::Topics => DigestReply::Topics(checkpoint.topics.clone()),
-                DigestScope::Messages { topic } => {
-                    DigestReply::Messages(machine.messages_up_to(topic, checkpoint.position))
+            let recorded = machine.recorded_digest(entry)?;
+            let topics = |after, limit| machine.topic_digests(entry, after, limit).map(DigestReply::Topics);
+            let messages = |topic, after, limit| machine.message_digests(topic, after, recorded.position, limit);
+            match scope {
+                DigestScope::Whole => Some(DigestReply::Whole(recorded.digest)),
+                DigestScope::TopicsAfter { after } => topics(after, PAGE_DIGESTS),
+                DigestScope::MessagesAfter { topic, after } => {
+                    Some(DigestReply::Messages(messages(topic, after, PAGE_DIGESTS)))
                 }
-            })
+                DigestScope::Topics if machine.topic_count() > LIST_DIGESTS_MAX => None,
+                DigestScope::Topics => topics(TopicId::default(), usize::MAX),
+                DigestScope::Messages { topic } => {
+                    let list = messages(topic, Position::ZERO, LIST_DIGESTS_MAX + 1);
+                    (list.messages.len() <= LIST_DIGESTS_MAX).then_some(DigestReply::Messages(list))
+                }
+            }
         })
     }
 }
 
-/// The first topic that is missing or different on one of two nodes.
+/// The first topic that is missing or different in one of two lists.
 fn first_difference(one: &[(TopicId, Digest)], other: &[(TopicId, Digest)]) -> Option<TopicId> {
     let differs = one.iter().zip(other).find(|(one, other)| one != other);
     let longer = one.get(other.len()).or_else(|| other.get(one.len()));

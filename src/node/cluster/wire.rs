@@ -134,6 +134,10 @@ pub(crate) enum DigestScope {
     Topics,
     /// The digests of the messages of a topic.
     Messages { topic: TopicId },
+    /// A page of `Topics`, which is empty after the last one. Older versions don't respond.
+    TopicsAfter { after: TopicId },
+    /// A page of `Messages`, likewise.
+    MessagesAfter { topic: TopicId, after: Position },
 }
 
 /// The response to [`DigestRequest`]; there is none if the node no longer has the digests for that marker.

@@ -9,6 +9,7 @@
 //! It detects damage and bugs, not forgery: it covers the CRC-32C and the length of a payload.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +78,7 @@ pub(in crate::state) fn of_topic(topic: &Topic) -> Digest {
 }
 
 /// Digest checkpoints to keep. They are fetched immediately, and are not part of the state: a restart drops them.
-const DIGEST_CHECKPOINTS_MAX: usize = 4;
+pub(super) const DIGEST_CHECKPOINTS_MAX: usize = 4;
 
 /// The version of the digest's inputs. It is part of the digest, so nodes that cover different things differ.
 const VERSION: u8 = 5;
@@ -114,19 +115,24 @@ impl TopicDigest {
     }
 }
 
-pub(in crate::state) type RecentDigests = VecDeque<DigestCheckpoint>;
+/// A [`DigestCheckpoint`] whose topics are listed only on request.
+#[derive(Debug)]
+pub(crate) struct RecordedDigest {
+    entry: LogIndex,
+    pub(crate) position: Position,
+    pub(crate) digest: Digest,
+    with_topics: OnceLock<Option<DigestCheckpoint>>,
+}
+
+pub(in crate::state) type RecentDigests = VecDeque<RecordedDigest>;
 
 impl Machine {
     /// Adds up the digests of the whole state: topics, tombstones, stream tickets, revocations, presence and policies. All are kept
-    /// up to date, so this only reads a number for each topic.
+    /// up to date, so this takes constant time.
     pub(in crate::state) fn record_digest(&mut self) {
         let mut digest =
             Digest::of_row(&RowKey::Meta.encode(), &rows::encode_meta(VERSION, &self.meta(), &self.meta_additions()));
-        debug_assert!(self.topics.all().all(|topic| topic.row_digest == of_topic(topic)));
-        let topics: Vec<_> = self.topics.all().map(|topic| (topic.id, topic.row_digest)).collect();
-        for (id, topic) in &topics {
-            digest.add(Digest::of([id.get(), topic.get()]));
-        }
+        digest.add(self.topics.mark(self.applied));
         digest.add(self.tombstones.rows.digest());
         digest.add(self.access.tickets.rows.digest());
         digest.add(self.access.revocations.rows.digest());
@@ -135,18 +141,35 @@ impl Machine {
         if self.recent_digests.len() == DIGEST_CHECKPOINTS_MAX {
             self.recent_digests.pop_front();
         }
-        self.recent_digests.push_back(DigestCheckpoint {
-            entry: self.applied,
-            position: self.position,
-            digest,
-            topics,
-        });
+        let (entry, position) = (self.applied, self.position);
+        self.recent_digests.push_back(RecordedDigest { entry, position, digest, with_topics: OnceLock::new() });
     }
 
-    /// The digest checkpoint at an entry, if it is still kept.
+    /// The digest at an entry, if it is still kept.
+    pub(crate) fn recorded_digest(&self, entry: LogIndex) -> Option<&RecordedDigest> {
+        self.recent_digests.iter().rfind(|recorded| recorded.entry == entry)
+    }
+
+    /// A page of [`DigestCheckpoint::topics`], if they are still kept.
+    pub(crate) fn topic_digests(
+        &self,
+        entry: LogIndex,
+        after: TopicId,
+        limit: usize,
+    ) -> Option<Vec<(TopicId, Digest)>> {
+        self.topics.digests_at(entry, after, limit)
+    }
+
+    /// The digest checkpoint at an entry, if it is still kept. The first call lists all topics, and must come within a
+    /// million changes of them.
     #[must_use]
     pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
-        self.recent_digests.iter().rev().find(|checkpoint| checkpoint.entry == entry)
+        let recorded = self.recorded_digest(entry)?;
+        let list = || {
+            let topics = self.topic_digests(entry, TopicId::default(), usize::MAX)?;
+            Some(DigestCheckpoint { entry, position: recorded.position, digest: recorded.digest, topics })
+        };
+        recorded.with_topics.get_or_init(list).as_ref()
     }
 
     #[must_use]
@@ -157,9 +180,13 @@ impl Machine {
     /// Digests of the retained messages of a topic, up to a position.
     #[must_use]
     pub fn messages_up_to(&self, id: TopicId, up_to: Position) -> TopicDigest {
+        self.message_digests(id, Position::ZERO, up_to, usize::MAX)
+    }
+
+    /// A page of [`Self::messages_up_to`].
+    pub(crate) fn message_digests(&self, id: TopicId, after: Position, up_to: Position, limit: usize) -> TopicDigest {
         let Some(topic) = self.topics.by_id(id) else { return TopicDigest::default() };
-        let end = topic.retained.partition_point(|kept| kept.position <= up_to);
-        let messages = topic.retained.range(topic.retained.numbers().start..end);
+        let messages = topic.retained.range(topic.seq_after(after.min(up_to))..topic.seq_after(up_to)).take(limit);
         TopicDigest {
             evicted: topic.evicted.position,
             messages: messages.map(|kept| (kept.position, kept.digest())).collect(),

@@ -12,3 +12,4 @@ pub(super) mod restore;
 pub(super) mod row_set;
 pub mod rows;
 pub(super) mod salvage;
+pub(super) mod topic_digests;

@@ -1,11 +1,14 @@
 //! Finding where two nodes differ, from the state hashes (digests) that `Command::Mark` records.
 
+use proptest::prelude::*;
+
+use super::properties::entry;
 use super::replica::Replica;
 use super::{entry_at, name};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName};
-use crate::state::DigestCheckpoint;
 use crate::state::log::Command;
+use crate::state::{DigestCheckpoint, TopicId};
 
 fn publish(topic: &str, value: &str, key: Option<&str>) -> Command {
     let key = key.map(|key| IdempotencyKey::parse(key).expect("a key"));
@@ -59,4 +62,28 @@ fn only_the_last_digest_checkpoints_are_kept() {
     let replica = replica(&vec![Command::Mark; 100]);
     let is_kept = |entry: &u64| replica.machine.digest_checkpoint(LogIndex::new(*entry)).is_some();
     assert_eq!((1..=100).filter(is_kept).collect::<Vec<_>>(), [97, 98, 99, 100]);
+}
+
+proptest! {
+    #[test]
+    fn pages_have_the_digests_of_their_marker_whatever_has_changed_since(
+        rounds in prop::collection::vec(prop::collection::vec(entry(), 0..10), 4),
+        limit in 1..4_usize,
+    ) {
+        let (mut replica, mut markers) = (Replica::default(), Vec::new());
+        for entries in rounds {
+            replica.apply(&entry_at(0, vec![Command::Mark]));
+            let digests: Vec<_> = replica.machine.topics.all().map(|topic| (topic.id, topic.row_digest)).collect();
+            markers.push((replica.machine.applied(), digests));
+            entries.iter().for_each(|entry| drop(replica.apply(entry)));
+        }
+        for (entry, digests) in markers {
+            let mut after = TopicId::default();
+            for page in digests.chunks(limit) {
+                prop_assert_eq!(replica.machine.topic_digests(entry, after, limit), Some(page.to_vec()));
+                after = page[page.len() - 1].0;
+            }
+            prop_assert_eq!(replica.machine.topic_digests(entry, after, limit), Some(Vec::new()));
+        }
+    }
 }

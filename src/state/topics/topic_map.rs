@@ -15,6 +15,7 @@ use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
 use crate::state::persist::digest;
+use crate::state::persist::topic_digests::TopicDigests;
 
 /// What ending a topic costs, in steps of expiry: its message is stored and delivered.
 const END_STEPS: usize = 10;
@@ -29,6 +30,7 @@ pub(in crate::state) struct TopicMap {
     pub(in crate::state) settings: SettingsCache,
     names: NameIndex,
     keys: KeyCounts,
+    pub(in crate::state) digests: TopicDigests,
     next_id: TopicId,
     /// The store has no rows (key-value records) of topics from this id on.
     first_unstored_id: TopicId,
@@ -55,6 +57,7 @@ impl TopicMap {
             settings: SettingsCache::default(),
             names: NameIndex::default(),
             keys: KeyCounts::default(),
+            digests: TopicDigests::default(),
             next_id,
             first_unstored_id: next_id,
             due: ExpiryQueue::default(),
@@ -76,6 +79,7 @@ impl TopicMap {
         let (mut ids, mut due) = (Vec::with_capacity(by_id.len()), Vec::with_capacity(by_id.len()));
         for topic in by_id.values_mut() {
             topic.row_digest = digest::of_topic(topic);
+            map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
             ids.push((topic.name.clone(), topic.id));
@@ -104,6 +108,11 @@ impl TopicMap {
     /// Sorted by id.
     pub(in crate::state) fn all(&self) -> impl Iterator<Item = &Topic> {
         self.by_id.values().map(Box::as_ref)
+    }
+
+    /// The topics after an id, sorted by id.
+    pub(in crate::state) fn after(&self, id: TopicId) -> impl Iterator<Item = &Topic> {
+        self.by_id.range((Bound::Excluded(id), Bound::Unbounded)).map(|(_, topic)| &**topic)
     }
 
     pub(in crate::state) fn len(&self) -> usize {
@@ -144,7 +153,8 @@ impl TopicMap {
         self.names.insert(&name);
         self.ids.insert(name, id);
         let topic = self.by_id.entry(id).or_insert(Box::new(topic));
-        mark_changed(&mut self.changed, topic);
+        self.digests.insert(topic);
+        mark_changed(&mut self.changed, &mut self.digests, topic);
         topic
     }
 
@@ -152,6 +162,7 @@ impl TopicMap {
         let topic = self.by_id.remove(&self.ids.remove(name)?)?;
         self.due.reschedule(topic.id, topic.expiry_check_at, None);
         self.names.remove(name);
+        self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
@@ -176,7 +187,7 @@ impl TopicMap {
             self.due.reschedule(topic.id, topic.expiry_check_at, next);
             topic.expiry_check_at = next;
         }
-        mark_changed(&mut self.changed, topic);
+        mark_changed(&mut self.changed, &mut self.digests, topic);
         Some(result)
     }
 
@@ -211,7 +222,7 @@ impl TopicMap {
             let next = topic.next_expiry(window).filter(|_| !has_ended && !has_expired);
             self.due.reschedule(id, topic.expiry_check_at, next);
             topic.expiry_check_at = next;
-            mark_changed(&mut self.changed, topic);
+            mark_changed(&mut self.changed, &mut self.digests, topic);
         }
         expired
     }
@@ -231,7 +242,10 @@ impl TopicMap {
     /// Makes the next checkpoint write the rows of some topics, and delete those of others that don't exist.
     pub(in crate::state) fn touch(&mut self, ids: Vec<TopicId>, deleted: impl IntoIterator<Item = TopicId>) {
         for id in ids {
-            self.by_id.get_mut(&id).into_iter().for_each(|topic| mark_changed(&mut self.changed, topic));
+            self.by_id
+                .get_mut(&id)
+                .into_iter()
+                .for_each(|topic| mark_changed(&mut self.changed, &mut self.digests, topic));
         }
         self.deleted.extend(deleted);
     }
@@ -264,8 +278,8 @@ impl TopicMap {
 }
 
 /// Call it after the last change of a topic.
-fn mark_changed(changed: &mut Vec<TopicId>, topic: &mut Topic) {
-    topic.row_digest = digest::of_topic(topic);
+fn mark_changed(changed: &mut Vec<TopicId>, digests: &mut TopicDigests, topic: &mut Topic) {
+    digests.update(topic);
     if !topic.changed {
         topic.changed = true;
         changed.push(topic.id);
