@@ -167,6 +167,14 @@ groups:
           summary: 'joins and leaves are lost: create the topic that `presenceLog` names'
           runbook: docs/operations.md#a-presence-log-is-missing
 
+      - alert: ReplTopicsRunOut
+        expr: max(repl_health_finding{code="topic_limit"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '80 % of the topics are used: raise `--max-topics`, or let topics expire'
+          runbook: docs/operations.md#topics-run-out
+
       - alert: ReplRevocationsRunOut
         expr: max(repl_health_finding{code="revocation_limit"})
         for: 1m

@@ -40,6 +40,7 @@ pub(crate) enum FindingCode {
     CertificateExpiring,
     ConnectionLimit,
     LimitReached,
+    TopicLimit,
     RevocationLimit,
     IssuerUnreachable,
     AuthUnreachable,
@@ -85,6 +86,7 @@ impl FindingCode {
             Self::CertificateExpired | Self::CertificateExpiring => "a-certificate-expires",
             Self::ConnectionLimit => "connections-are-turned-away",
             Self::LimitReached => "a-limit-keeps-refusing",
+            Self::TopicLimit => "topics-run-out",
             Self::RevocationLimit => "revocations-run-out",
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::AuthResponseInvalid => "the-auth-url-gives-an-invalid-response",
@@ -258,6 +260,15 @@ impl Finding {
         Self { cause: Some(clients.join("; ")), ..Self::new(FindingCode::LimitReached, Some(node), text, advice) }
     }
 
+    /// `None` below 80 % of the limit.
+    pub(crate) fn topic_limit(count: u64, max: u64) -> Option<Self> {
+        (count >= max - max / 5).then(|| {
+            let text = format!("The cluster has {count} of at most {max} topics. At the limit, new ones are refused.");
+            let advice = "Raise `--max-topics` on all nodes if they have the memory, or let idle topics expire.";
+            Self::new(FindingCode::TopicLimit, None, text, advice)
+        })
+    }
+
     /// `None` while fewer than half are in force. That early, since the remedy only shortens later revocations.
     pub(crate) fn revocation_limit(count: u64, max: u64) -> Option<Self> {
         (count >= max / 2).then(|| {
@@ -401,6 +412,7 @@ impl Finding {
             | FindingCode::TwoClusters
             | FindingCode::PublishesRefused
             | FindingCode::TotalLimit
+            | FindingCode::TopicLimit
             | FindingCode::RevocationLimit
             | FindingCode::WebhookMessagesLost
             | FindingCode::PresenceLogLost

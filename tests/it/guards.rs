@@ -92,6 +92,24 @@ async fn a_service_is_bound_by_the_limits_of_the_cluster() {
 }
 
 #[tokio::test]
+async fn a_finding_comes_before_topics_are_full() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.add(&["--max-topics", "5"]).await;
+    // Only the leader's setting counts.
+    cluster.add(&["--max-topics", "1", "--learner"]).await;
+    for topic in ["a", "b", "c", "d"] {
+        cluster.client.ensure_topic(cluster.url(0), topic).await;
+    }
+    crate::health::at(&cluster, 1).wait_for_fault("topic_limit", "warning", "4 of at most 5", "--max-topics").await;
+    let delete = cluster.client.request(Method::DELETE, &format!("{}/topics/d", cluster.url(0)));
+    cluster.client.send(delete).await.expect(204);
+    wait_until("the finding ends", async || {
+        (!cluster.client.get(cluster.url(1), "/cluster").await.text.contains("topic_limit")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn text_of_users_does_not_control_a_terminal() {
     let cluster = Cluster::of(1).await;
     let (url, topic) = (cluster.url(0), "a\u{202e}b");

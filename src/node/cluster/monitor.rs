@@ -148,6 +148,13 @@ impl Node {
         consensus.replica().read(|machine| machine.broken_presence_log(now)).as_ref().map(Finding::presence_log_lost)
     }
 
+    /// Only on the leader, whose setting applies.
+    fn topics_finding(&self) -> Option<Finding> {
+        let consensus = &self.inner.consensus;
+        let count = consensus.is_leader().then(|| consensus.replica().read(Machine::topic_count))?;
+        Finding::topic_limit(count as u64, self.inner.settings.quotas.topics)
+    }
+
     fn revocations_finding(&self) -> Option<Finding> {
         Finding::revocation_limit(self.inner.consensus.replica().read(Machine::revocation_count), REVOCATIONS_MAX)
     }
@@ -162,6 +169,7 @@ impl Node {
             self.rollout_finding(),
             self.backup_finding(),
             self.presence_log_finding(),
+            self.topics_finding(),
             self.revocations_finding(),
             self.settings_finding(),
             self.policies_finding(),
