@@ -144,7 +144,7 @@ impl Merge {
                 is_parked = false;
                 true
             }
-            // The topic is deleted, and its log has been read to the end.
+            // The log gets no more events, and has been read to the end.
             ParkResult::Retired => {
                 left.insert(Arc::as_ptr(log).addr());
                 false

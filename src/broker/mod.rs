@@ -15,7 +15,7 @@
 //! | `producer` | input: groups of applied events |
 //! | `frame` | encodes events as Server-Sent Events |
 //! | `registry` | orders events and subscriptions by *serial numbers* |
-//! | `subscription_index` | finds a topic's log, by name or by pattern |
+//! | `subscription_index` | finds a topic's log, by name or by pattern, and drops the idle ones of too many `matched_topics` |
 //! | `topic_log` | one log: a `ring` of `batch`es, its `subscriber_set`, and when to flush |
 //! | `subscription` | output: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
 //! | `write_group` | writes for the subscribers of a popular topic that have caught up, without waking their tasks |
@@ -40,6 +40,7 @@ mod chunk;
 mod cut;
 mod flush_timer;
 pub mod frame;
+mod matched_topics;
 mod merge;
 mod producer;
 mod ready_list;
@@ -199,7 +200,8 @@ impl Broker {
         position.get() <= self.inner.shared.last_final_message.load(Ordering::Acquire)
     }
 
-    /// The number of subscriptions to a topic. Those whose patterns match it count from its next event on.
+    /// The number of subscriptions to a topic. Those whose patterns match it count from its next event on. If patterns
+    /// match more than 100,000 topics, they may not count for an idle one.
     #[must_use]
     pub fn subscribers(&self, topic: &TopicName) -> usize {
         self.inner.registry.subscribers(topic)

@@ -89,7 +89,7 @@ impl Producer {
                 self.send(Job::FlushAfter { log, round: flush_generation, within: flush_timeout });
             }
         }
-        // Logs of deleted topics, which get no more events.
+        // Logs of deleted or idle topics, which get no more events.
         for log in retired {
             log.retire(&mut wake);
         }

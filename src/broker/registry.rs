@@ -180,6 +180,7 @@ impl Registry {
     pub(super) fn route<'a>(&self, events: &'a [Event]) -> Routed<'a> {
         let mut state = self.lock();
         let State { head, indexes, filters } = &mut *state;
+        indexes.iter_mut().for_each(SubscriptionIndex::retire_idle);
         let (mut appends, mut undecided) = (Vec::new(), Vec::new());
         for event in events {
             let name = &match event {

@@ -175,6 +175,10 @@ impl SubscriberSet {
         self.single_topic.is_empty() && self.multi_topic.is_empty()
     }
 
+    pub(super) fn are_all_idle(&self) -> bool {
+        self.counts.idle == self.single_topic.len() + self.multi_topic.len()
+    }
+
     pub(super) fn has_waiting(&self) -> bool {
         self.counts.waiting > 0
     }

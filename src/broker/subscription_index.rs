@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::BrokerShared;
 use super::frame::Encoding;
+use super::matched_topics::{MATCHED_TOPICS_MAX, MatchedTopics};
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::topic_log::TopicLog;
 use crate::domain::{PatternIndex, Selection, TopicName};
@@ -22,6 +23,7 @@ pub(super) struct SubscriptionIndex {
     patterns: BTreeMap<PatternsId, Patterns>,
     by_level: PatternIndex<PatternsId>,
     newest: PatternsId,
+    matched: MatchedTopics,
     /// Topics without a log, with the newest patterns that they were matched against.
     unmatched: HashMap<TopicName, PatternsId>,
     /// Logs that were removed although they have subscribers. They get no more events.
@@ -69,6 +71,7 @@ impl SubscriptionIndex {
             patterns: BTreeMap::new(),
             by_level: PatternIndex::default(),
             newest: PatternsId::default(),
+            matched: MatchedTopics::default(),
             unmatched: HashMap::new(),
             retired: Vec::new(),
         }
@@ -94,6 +97,7 @@ impl SubscriptionIndex {
             self.by_level.remove(pattern, id);
         }
         if self.patterns.is_empty() {
+            self.matched = MatchedTopics::default();
             self.unmatched = HashMap::new();
         }
     }
@@ -151,6 +155,19 @@ impl SubscriptionIndex {
         self.patterns.values().map(|patterns| &patterns.ready_list)
     }
 
+    /// Removes some logs that only patterns keep, if there are too many. A topic's next event gives it a new one. Call it
+    /// between groups of events: the memory budget can't drop the frames of a removed log, so it must have none to come.
+    pub(super) fn retire_idle(&mut self) {
+        self.matched.sweep(|name| {
+            let Some(topic) = self.topics.get(name).filter(|topic| topic.by_pattern > 0) else { return true };
+            let is_spare = self.topics.len() > MATCHED_TOPICS_MAX && topic.by_name == 0 && topic.log.is_idle();
+            if is_spare {
+                self.retired.extend(self.topics.remove(name).map(|topic| topic.log));
+            }
+            is_spare
+        });
+    }
+
     pub(super) fn take_retired(&mut self) -> Vec<Arc<TopicLog>> {
         std::mem::take(&mut self.retired)
     }
@@ -188,6 +205,9 @@ impl SubscriptionIndex {
         let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.shared);
         topic.matched = newest;
         for Patterns { ready_list, .. } in matching {
+            if topic.by_pattern == 0 {
+                self.matched.insert(name);
+            }
             topic.by_pattern += 1;
             let log = Arc::clone(&topic.log);
             let id = log.add_idle_multi_topic_reader(Arc::clone(ready_list));

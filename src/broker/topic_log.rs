@@ -61,7 +61,7 @@ struct State {
     round_began: Option<Instant>,
     /// The round has ended; the next flush waits this long for more frames.
     delay: Option<Duration>,
-    /// The topic is deleted, and nothing more will be appended.
+    /// The topic is deleted or idle, and nothing more will be appended.
     retired: bool,
     /// The position of the message that closed the topic, if any.
     final_message: Option<Position>,
@@ -86,7 +86,7 @@ pub(super) enum ParkResult {
     AwaitingFlush,
     /// Not parked: poll again.
     HasData,
-    /// Caught up, and the topic is deleted. The subscription has been removed from the log.
+    /// Caught up, and the log is retired. The subscription has been removed from the log.
     Retired,
 }
 
@@ -169,6 +169,11 @@ impl TopicLog {
 
     pub(super) fn single_topic_reader_count(&self) -> usize {
         self.lock().readers.single_topic_reader_count()
+    }
+
+    /// Whether every subscription has read all of it, and no longer polls it.
+    pub(super) fn is_idle(&self) -> bool {
+        self.lock().readers.are_all_idle()
     }
 
     pub(super) fn joinable_group(&self) -> &JoinableGroup {
@@ -283,7 +288,7 @@ impl TopicLog {
         })
     }
 
-    /// The topic is deleted, and nothing more will be appended: subscriptions may leave once they have read everything.
+    /// The topic is deleted or idle, and nothing more will be appended: subscriptions may leave once they have read everything.
     pub(super) fn retire(self: &Arc<Self>, wake: &mut Vec<Waker>) {
         self.change(|state, _| {
             state.retired = true;

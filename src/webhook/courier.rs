@@ -19,10 +19,16 @@ use crate::text::with_causes;
 /// So many topics of a gap are named in the finding.
 const NAMED_TOPICS_MAX: usize = 3;
 
+/// Messages of the cluster after which a failing webhook closes its stream. One that isn't read takes memory for each topic.
+const UNREAD_MAX: u64 = 100_000;
+
 pub(super) struct Courier<'a> {
     node: &'a Node,
     receiver: &'a mut Receiver,
+    selection: &'a Selection,
     chunks: BoxStream<'static, Vec<Event>>,
+    /// The last event of the chunks so far.
+    read_up_to: Cursor,
     queue: Queue,
     pace: Pace,
     /// Messages up to here have waited behind a failure, and may have been deleted or have expired since they were read.
@@ -30,16 +36,30 @@ pub(super) struct Courier<'a> {
 }
 
 impl<'a> Courier<'a> {
-    pub(super) fn new(node: &'a Node, receiver: &'a mut Receiver, selection: &Selection, saved: Cursor) -> Self {
+    pub(super) fn new(node: &'a Node, receiver: &'a mut Receiver, selection: &'a Selection, saved: Cursor) -> Self {
         let cursor = Cursor { epoch: node.epoch(), ..saved };
         let (chunks, queue) = (events::after(node, selection, cursor), Queue::new(saved, cursor));
-        Self { node, receiver, chunks, queue, pace: Pace::new(), stale_up_to: Position::ZERO }
+        Self {
+            node,
+            receiver,
+            selection,
+            chunks,
+            read_up_to: cursor,
+            queue,
+            pace: Pace::new(),
+            stale_up_to: Position::ZERO,
+        }
     }
 
     pub(super) async fn run(mut self) -> Infallible {
         loop {
             self.fill().await;
+            let filled_at = self.node.cursor().position;
             while let Err(Pause { least, more }) = self.post().await {
+                if self.node.cursor().position.get() > filled_at.get() + UNREAD_MAX {
+                    // The new stream opens when it is first read.
+                    self.chunks = events::after(self.node, self.selection, self.read_up_to);
+                }
                 sleep(least).await;
                 let _ = timeout(more, self.node.webhook().hastened()).await;
                 if self.queue.first().is_some_and(|first| self.node.webhook().take_skip(&first)) {
@@ -59,6 +79,7 @@ impl<'a> Courier<'a> {
             let chunk = if self.queue.len() == 0 { next.await } else { next.now_or_never().flatten() };
             let Some(events) = chunk else { break };
             is_stale |= events.first().is_some_and(|first| first.id.position <= self.stale_up_to);
+            self.read_up_to = events.last().map_or(self.read_up_to, |last| last.id);
             self.queue.extend(events);
         }
         if is_stale {

@@ -111,6 +111,18 @@ fn a_pattern_does_not_collect_short_lived_topics() {
 }
 
 #[test]
+fn a_pattern_does_not_keep_a_log_for_every_topic() {
+    let mut fixture = Fixture::new();
+    let [mut all, mut named] = ["user:*", "user:7 other"].map(|selection| fixture.subscribe_and_drain(selection));
+    for position in 1..=300 {
+        fixture.publish(&[&format!("user:{}", position % 100)]);
+        assert_eq!(drain(&mut all), [position.to_string()]);
+        assert_eq!(drain(&mut named).len(), usize::from(position % 100 == 7));
+        assert!(fixture.broker.stats().logs < 10);
+    }
+}
+
+#[test]
 fn a_subscription_that_is_dropped_leaves_nothing_behind() {
     let mut fixture = Fixture::new();
     let selections = ["a", "a b", "*", "a *", "**"];
