@@ -86,19 +86,20 @@ impl Node {
             return Lookup::NoSuchMessage;
         };
         // The operator's word counts only if the cluster doesn't know better.
-        match self.topic_of(position).await.as_ref().or(topic) {
+        match self.topic_of(position, topic).await.as_ref().or(topic) {
             Some(topic) => self.inner.consensus.replica().read(|machine| in_topic(machine, topic, position, None)),
             None => Lookup::TopicForgotten,
         }
     }
 
-    /// No index leads from a position to its topic, so for an older message this visits all topics, in steps.
-    async fn topic_of(&self, position: Position) -> Option<TopicName> {
+    /// No index leads from a position to its topic, so for an older message that isn't in the `likely` one this visits all topics, in steps.
+    async fn topic_of(&self, position: Position, likely: Option<&TopicName>) -> Option<TopicName> {
         let replica = self.inner.consensus.replica();
         let has_it = |machine: &Machine, topic: &TopicName| machine.published_at(topic, position).is_some();
         let mut found = replica.read(|machine| {
-            let in_hub = || TopicName::hub_topics().into_iter().find(|topic| has_it(machine, topic));
-            machine.topic_of_recent(position).or_else(in_hub)
+            let guess =
+                || TopicName::hub_topics().into_iter().chain(likely.cloned()).find(|topic| has_it(machine, topic));
+            machine.topic_of_recent(position).or_else(guess)
         });
         let mut search = Search::new([Pattern::all()]);
         while found.is_none() && !search.is_done() {
