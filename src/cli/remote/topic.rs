@@ -65,7 +65,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         topic.cluster_subscribers = cluster_subscribers(&topic.name, client).await;
     }
     settings::warn("topic", topic.warning.as_deref());
-    Ok(output::choose(matches, &json, || table(&[topic])))
+    Ok(output::choose(matches, &json, || Table::of(&topic).finish()))
 }
 
 fn new_topic(name: String, matches: &ArgMatches) -> NewTopic<String> {
@@ -98,25 +98,32 @@ async fn bulk_edit(command: &str, pattern: &str, matches: &ArgMatches, client: &
 
 async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let prefix = matches.get_one::<String>("prefix").map_or("", String::as_str);
-    let mut topics = Vec::new();
+    // Only what will be printed is kept: as a tree, each of millions of topics would take kilobytes.
+    let (mut documents, mut table) = (Vec::new(), Table::default());
     let (mut after, mut anonymous) = (None, false);
     loop {
         let query: Vec<_> =
             [("prefix", prefix.to_owned())].into_iter().chain(after.map(|after| ("after", after))).collect();
         let page = page(&query, client).await?;
-        topics.extend(page.topics);
+        for topic in page.topics {
+            let body = read(client, &topic)?;
+            if output::is_json(matches) {
+                documents.push(topic.to_string());
+            } else {
+                table.add(&body);
+            }
+        }
         anonymous |= page.anonymous == Some(true);
         after = page.next;
         if after.is_none() {
             break;
         }
     }
-    if anonymous && topics.is_empty() {
+    if anonymous && documents.is_empty() && table.rows.is_empty() {
         let advice = "to send one, use --token-file, REPL_TOKEN or a context (repl context add)";
         notice("topic", &format!("topics that need a token are not listed: {advice}"));
     }
-    let bodies = topics.iter().map(|topic| read(client, topic)).collect::<Result<Vec<_>, _>>()?;
-    Ok(output::choose(matches, &json!({ "topics": topics }), || table(&bodies)))
+    Ok(output::choose(matches, &format_args!(r#"{{"topics":[{}]}}"#, documents.join(",")), || table.finish()))
 }
 
 /// A page of topics, with the subscribers of all nodes if the server can count them.
@@ -138,15 +145,41 @@ async fn cluster_subscribers(name: &str, client: &Client) -> Option<u64> {
     read::<TopicBody>(client, &first).ok().filter(|topic| topic.name == name)?.cluster_subscribers
 }
 
-fn table(topics: &[TopicBody]) -> String {
-    if topics.iter().any(|topic| topic.cluster_subscribers.is_none()) {
-        notice("topic", "SUBSCRIBERS may be of one node only: a node didn't answer, or the token may not read a topic");
+#[derive(Default)]
+struct Table {
+    rows: Vec<[String; 6]>,
+    has_local_counts: bool,
+}
+
+impl Table {
+    fn of(topic: &TopicBody) -> Self {
+        let mut table = Self::default();
+        table.add(topic);
+        table
     }
-    let rows = topics.iter().map(|topic| {
+
+    fn add(&mut self, topic: &TopicBody) {
         let TopicBody { name, messages, bytes, next_seq, subscribers, cluster_subscribers, .. } = topic;
-        let subscribers = cluster_subscribers.unwrap_or(*subscribers as u64);
+        self.has_local_counts |= cluster_subscribers.is_none();
+        let subscribers = cluster_subscribers.unwrap_or(*subscribers as u64).to_string();
         let keeps = settings::of_topic(topic);
-        [name.clone(), messages.to_string(), bytes.to_string(), next_seq.to_string(), subscribers.to_string(), keeps]
-    });
-    columns::table(&columns::rows(["TOPIC", "MESSAGES", "BYTES", "NEXT", "SUBSCRIBERS", "KEEPS"], rows))
+        self.rows.push([
+            name.clone(),
+            messages.to_string(),
+            bytes.to_string(),
+            next_seq.to_string(),
+            subscribers,
+            keeps,
+        ]);
+    }
+
+    fn finish(self) -> String {
+        if self.has_local_counts {
+            notice(
+                "topic",
+                "SUBSCRIBERS may be of one node only: a node didn't answer, or the token may not read a topic",
+            );
+        }
+        columns::table(&columns::rows(["TOPIC", "MESSAGES", "BYTES", "NEXT", "SUBSCRIBERS", "KEEPS"], self.rows))
+    }
 }
