@@ -87,6 +87,12 @@ def test_a_refused_token_is_replaced_once(connect, guarded, topic, rights, code)
     assert not tokens
 
 
+def test_a_token_that_was_fetched_for_a_right_is_replaced_if_it_is_revoked(connect, guarded, topic):
+    guarded.request("POST", "/revocations", {"token": topic}, sign_token(SECRET, admin=True))
+    tokens = [sign_token(SECRET, publish=topic), sign_token(SECRET, publish=topic, token_id=topic), sign_token(SECRET)]
+    assert connect(guarded.url, token=tokens.pop).publish(topic, 1).seq == 1
+
+
 def test_a_token_function_may_be_a_coroutine_and_may_fail(guarded, topic):
     tokens = iter([OSError("the issuer is down"), sign_token(SECRET, publish=topic)])
 

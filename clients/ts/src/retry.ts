@@ -14,7 +14,7 @@ export interface Operation<T> {
   /** Nodes to try first. */
   nextNodes?(): readonly string[]
   readonly signal?: AbortSignal | undefined
-  /** Whether the token has just been fetched because of a refusal, so that another wouldn't help. */
+  /** Whether the token has just been fetched because of a refusal, so that another would bring no more rights. */
   readonly isRenewed?: boolean
 }
 
@@ -32,6 +32,8 @@ export async function retry<T>(
   const limit = (lookup: Promise<void>): Promise<void> =>
     within(clock, timeoutMs, abortable(signal, lookup), new UnavailableError('no-way', '`url` did not answer'))
   let failures = 0
+  /** How many more tokens are tried, once one was invalid. */
+  let tokensLeft: number | undefined
   let error = new UnavailableError('unreachable', 'no node can be reached')
   for (;;) {
     let node: Node | undefined
@@ -49,6 +51,7 @@ export async function retry<T>(
         return await attempt(node.url, token, () => {
           failures = 0
           isRenewed = false
+          tokensLeft = undefined
           const isNodeListStale = nodes.succeeded(chosen)
           if (isNodeListStale) void discoverNodes(context, chosen.url, token)
         })
@@ -57,8 +60,12 @@ export async function retry<T>(
       // An abort is not the node's failure.
       throwIfAborted(signal)
       if (node && caught instanceof ReplError && !(caught instanceof UnavailableError)) {
-        // Try once more with another token, if one can be fetched.
-        if (!mayLackRight(caught) || isRenewed || !tokens.invalidate(token)) throw caught
+        if (caught.code === 'invalid-token') {
+          // A revocation may have hit every token that was requested until now: a renewed one, and its successor too.
+          tokensLeft ??= tokens.has(token) ? 1 : 2
+          if (!tokensLeft--) throw caught
+        } else if (!mayLackRight(caught) || isRenewed) throw caught
+        if (!tokens.invalidate(token)) throw caught
         isRenewed = true
         continue
       }
@@ -71,6 +78,7 @@ export async function retry<T>(
       const isLimited = error.status === 429
       if (node && !isLimited) nodes.failed(node, error.retryMs)
       isRenewed = false
+      tokensLeft = undefined
       // Spreads the clients of a dead node over time.
       waitMs = Math.max(backoffMs(failures++), isLimited ? error.retryMs : 0)
     }

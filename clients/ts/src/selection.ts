@@ -47,12 +47,8 @@ export function watches({presence, users}: Selection, snapshot: PresenceSnapshot
  * has had its final message only if it is selected by name.
  */
 export function covers(whole: Selection, part: Selection): boolean {
-  return (
-    part.topics.every((topic) => whole.topics.includes(topic)) &&
-    part.patterns.every((pattern) => whole.patterns.includes(pattern)) &&
-    part.presence.every((topic) => whole.presence.includes(topic)) &&
-    part.users.every((user) => whole.users.includes(user))
-  )
+  const lists = Object.keys(whole) as (keyof Selection)[]
+  return lists.every((list) => part[list].every((name) => whole[list].includes(name)))
 }
 
 export function union(subscribers: Iterable<{readonly selection: Selection}>): Selection {

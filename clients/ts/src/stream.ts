@@ -66,8 +66,8 @@ export interface Stream {
 }
 
 /**
- * Starts at the end of the tick, with all subscribers added by then. With `isRenewed`, its first refusal gets no new
- * token.
+ * Starts at the end of the tick, with all subscribers added by then. With `isRenewed`, a missing right gets no new
+ * token at first.
  */
 export function openStream(
   context: Context,

@@ -41,6 +41,8 @@ export interface TokenProvider {
   hold(isFresh?: boolean): () => void
   /** The current token; `undefined` if the client uses none. Only for holders. */
   get(): Promise<string | undefined>
+  /** Whether this token has been neither replaced nor dropped. */
+  has(token: string | undefined): boolean
   /** Adopts a token. Fetches in progress are ignored. */
   set(token: string): void
   /** Drops the token, and a fetch in progress. The next `get` fetches one for this reason. */
@@ -124,6 +126,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
       }
     },
     get: async () => (isFetched ? (token ?? renew()) : token),
+    has: (other) => other === token,
     set(next) {
       const [before, user] = [token, tokens.user]
       round++

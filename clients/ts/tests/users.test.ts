@@ -127,6 +127,40 @@ describe('a user who lacks a right', () => {
   })
 })
 
+describe('a user who is revoked, and may come back', () => {
+  /** Calls `before` ahead of each request for a stream, with its number and its token. */
+  const intercept = (before: (count: number, token: string) => Promise<void>): typeof fetch => {
+    let count = 0
+    return async (url, init) => {
+      if (`${url}`.includes('/sse')) await before(++count, `${new Headers(init?.headers).get('Authorization')}`)
+      return fetch(url, init)
+    }
+  }
+
+  test.each([
+    ['the retry after a 403', 2],
+    ['the search for the forbidden subscription', 3],
+  ])('keeps what is allowed if that happens during %s', async (_, revokedAt) => {
+    const {node, client} = await start(['room:1'], {
+      fetch: intercept(async (count, token): Promise<void> => {
+        if (count === revokedAt) await revoke(node, token)
+      }),
+    })
+    await Promise.all([record(client, 'room:1'), expect(record(client, 'room:2')).rejects.toMatchObject({status: 403})])
+  })
+
+  test('is not refused for a token that another request fetched before', async () => {
+    const {node, session, client} = await start(['room:1'], {
+      fetch: intercept(async (count, token): Promise<void> => {
+        if (count > 1) return
+        await expect(client.publish('room:2', 1)).rejects.toMatchObject({code: 'topic-not-found'})
+        for (const each of [token, session.token]) await revoke(node, each)
+      }),
+    })
+    await record(client, 'room:1')
+  })
+})
+
 describe('after repl.auth', () => {
   /** A client whose clock stands still, and streams that ask it to wait for an hour when they end. */
   async function startMock() {

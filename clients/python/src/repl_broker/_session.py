@@ -78,9 +78,12 @@ class Token:
                 raise UnavailableError("no-way", f"`token` raised {error!r}") from error
         return token
 
+    def is_current(self, token: str | None) -> bool:
+        return self._fetched == token
+
     def discard(self, token: str | None) -> bool:
         """Forgets a token that the broker no longer takes. Returns whether another one can be fetched."""
-        if self._fetched == token:
+        if self.is_current(token):
             self._fetched = None
         return callable(self._source)
 
@@ -101,6 +104,8 @@ class Attempts:
         self._failure: UnavailableError | None = None
         self._failures = 0
         self._is_token_renewed = False
+        # How many more tokens are tried, once one was invalid.
+        self._tokens_left: int | None = None
         self._not_before: dict[str, float] = {}
         self._url = self._failed_url = session.nodes.choose()
         self._started_at = self._next_at = -math.inf
@@ -165,7 +170,8 @@ class Attempts:
 
     def made_progress(self) -> None:
         """The next failure counts as the first."""
-        self._failure, self._failures, self._is_token_renewed = None, 0, False
+        self._failure, self._failures = None, 0
+        self._forget_refusals()
 
     def discard_token(self) -> bool:
         return self._session.token.discard(self._token)
@@ -175,8 +181,7 @@ class Attempts:
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
         match error:
-            # A topic for which a token has no right at all is "not found".
-            case RefusedError(status=401 | 403) | RefusedError(code="topic-not-found") if not self._is_token_renewed:
+            case RefusedError() if self._may_try_another_token(error):
                 self._is_token_renewed = True
                 return self.discard_token()
             case UnavailableError():
@@ -189,6 +194,19 @@ class Attempts:
             case _:
                 return False
         return True
+
+    def _may_try_another_token(self, refusal: RefusedError) -> bool:
+        if refusal.code != "invalid-token":
+            # A topic for which a token has no right at all is "not found".
+            return (refusal.status in (401, 403) or refusal.code == "topic-not-found") and not self._is_token_renewed
+        # A revocation may hit any token that was requested before this refusal: a renewed one, and its successor too.
+        if self._tokens_left is None:
+            self._tokens_left = 1 if self._session.token.is_current(self._token) else 2
+        self._tokens_left -= 1
+        return self._tokens_left >= 0
+
+    def _forget_refusals(self) -> None:
+        self._is_token_renewed, self._tokens_left = False, None
 
     async def _authorized(self, headers: Mapping[str, str], patience: Patience) -> Mapping[str, str]:
         token = self._token = await self._session.token.get(patience)
@@ -214,7 +232,8 @@ class Attempts:
         # Waiting for a silent node counts as backoff.
         since = self._started_at if error.code == "timeout" else now
         self._next_at = max(since + backoff, self._not_before.get(self._url, now))
-        self._failure, self._failures, self._is_token_renewed = error, self._failures + 1, False
+        self._failure, self._failures = error, self._failures + 1
+        self._forget_refusals()
 
 
 async def _read_and_close(io: IO, response: httpx.Response) -> bytes:
