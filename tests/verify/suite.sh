@@ -11,7 +11,8 @@ PYTHON_313_PREFIX=$TARGET/python
 H2SPEC=$TARGET/h2spec/h2spec
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
-export CHROMIUM=${CHROMIUM:-/usr/bin/chromium} PROGRAM=${PROGRAM:-$TARGET/debug/repl}
+# The whole browser works too, but spends seconds on the user interface of each window, even if it is headless.
+export CHROMIUM=${CHROMIUM:-/usr/bin/chromium-headless-shell} PROGRAM=${PROGRAM:-$TARGET/debug/repl}
 
 # In a container, the clone may belong to another user.
 git() { command git -c 'safe.directory=*' "$@"; }

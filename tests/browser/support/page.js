@@ -27,7 +27,7 @@ const ARGS = [
 export async function browse(t, url, context = {}) {
   // Imported here, so that tests can be skipped if it is not installed.
   const {chromium} = await import('playwright-core')
-  const browser = await chromium.launch({executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', args: ARGS})
+  const browser = await chromium.launch({executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell', args: ARGS})
   t.after(() => browser.close())
   const browserContext = await browser.newContext(context)
   browserContext.setDefaultTimeout(WAIT_TIMEOUT_MS)

@@ -33,7 +33,10 @@ export class Chromium {
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     const args = ['--no-sandbox', '--disable-gpu', '--disable-background-networking', '--disable-component-update']
-    const browser = await chromium.launch({executablePath: process.env['CHROMIUM'] ?? '/usr/bin/chromium', args})
+    const browser = await chromium.launch({
+      executablePath: process.env['CHROMIUM'] ?? '/usr/bin/chromium-headless-shell',
+      args,
+    })
     onTestFinished(async () => {
       await browser.close()
       server.closeAllConnections()
