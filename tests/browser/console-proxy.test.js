@@ -18,6 +18,8 @@ test('behind a proxy, the console shows the whole cluster', {skip: skip || skipW
   const joiner = () => Broker.start(t, '--join', seed.peer, ...flags)
   const nodes = [seed, await joiner(), await joiner()]
   const backend = {Authorization: `Bearer ${token('backend', '--manage', '**', '--publish', '**')}`}
+  // With a key, a publish outlasts a change of leader.
+  const keyed = (key) => ({...backend, 'Idempotency-Key': key})
   for (const name of ['orders:7', 'orders:8']) await seed.send('POST', '/topics', {name}, backend)
   async function subscribe(node, user, query, allowed) {
     const response = await fetch(`${node.url}/sse?${query}`, {headers: {Authorization: `Bearer ${token(user, '--subscribe', allowed)}`}})
@@ -29,8 +31,8 @@ test('behind a proxy, the console shows the whole cluster', {skip: skip || skipW
   await subscribe(nodes[0], 'ada', 'match=orders:*', 'orders:7')
   await subscribe(nodes[1], ODD_USER, 'topic=orders:7', '**')
   await subscribe(nodes[2], 'chen', 'match=orders:*', '**')
-  const sent = await seed.publish('orders:7', {value: 1}, backend)
-  const withheld = await seed.publish('orders:8', {value: 2}, backend)
+  const sent = await seed.publish('orders:7', {value: 1}, keyed('sent'))
+  const withheld = await seed.publish('orders:8', {value: 2}, keyed('withheld'))
 
   const operator = token('olga', '--admin', '--subscribe', 'orders:7')
   const page = await open(t, await roundRobin(t, nodes), '#/topics')
@@ -109,7 +111,7 @@ test('behind a proxy, the console shows the whole cluster', {skip: skip || skipW
     await follow('orders:7')
     // The page's own stream has a pattern, which counts from the topic's next message on.
     await page.getByText('live', {exact: true}).waitFor()
-    await seed.publish('orders:7', {value: 3}, backend)
+    await seed.publish('orders:7', {value: 3}, keyed('last'))
     await shows('.tile:last-child dd > *', ['2', 'on reachable nodes'])
   })
 })

@@ -9,7 +9,7 @@ import {Document, substitute} from '../browser/support/document.js'
 import {browse} from '../browser/support/page.js'
 import {PROXIES, runProxy, skipWithout} from '../browser/support/proxy.js'
 import {Shell} from '../browser/support/shell.js'
-import {until, untilEqual} from '../browser/support/until.js'
+import {until, untilEqual, WAIT_TIMEOUT_MS} from '../browser/support/until.js'
 import {Application} from './support/application.js'
 import {testInOwnNetwork} from './support/network.js'
 import {LINK_CLIENT, PYTHON_CLIENT} from './support/packages.js'
@@ -45,7 +45,7 @@ const SYSTEMCTL = `systemctl() {
   if [ $1 = restart ]; then kill $(<$host/pid); wait $(<$host/pid); fi
   (set -a; . $host/repl.env; SSL_CERT_FILE=events.pem exec repl --config $host/repl.toml --data-dir $host/data) >>$host/log 2>&1 &
   echo $! >$host/pid
-  if [ $1 = restart ]; then curl --retry 20 --retry-delay 1 --retry-connrefused http://$host:7377/readyz; fi
+  if [ $1 = restart ]; then curl --retry ${WAIT_TIMEOUT_MS / 1000} --retry-delay 1 --retry-connrefused http://$host:7377/readyz; fi
 }`
 
 /** With the client and its dependencies, which are pure Python. */

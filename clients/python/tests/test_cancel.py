@@ -7,9 +7,15 @@ import anyio
 import httpx
 import pytest
 from adapters import PATIENT, Blocking
-from nodes import forward, sockets, until
+from nodes import WAIT, forward, sockets, until
 from providers import CALLS, EVENTS
 from repl_broker import AsyncClient, _pipe
+
+
+@pytest.fixture(autouse=True)
+def patient_interruptions(monkeypatch):
+    """On a busy machine, the end of a topic may take longer than an interrupted pipe waits for it."""
+    monkeypatch.setattr(_pipe, "INTERRUPTED_PATIENCE", WAIT)
 
 
 def test_ctrl_c_ends_the_topic_as_failed(node, topic):

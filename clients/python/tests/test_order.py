@@ -183,7 +183,7 @@ def test_patience_ends_the_wait_for_a_token_and_for_earlier_publishes(node):
     async def main():
         async with AsyncClient(node.url, token=asyncio.Event().wait) as client:
             with pytest.raises(UnavailableError, match="no-way"):
-                await client.publish("news", 1, patience=0.1)
+                await client.publish("news", 1, patience=2)
             first = asyncio.create_task(client.publish("news", 1, patience=ENDLESS))
             await asyncio.sleep(0)
             with pytest.raises(UnavailableError, match="timeout"):

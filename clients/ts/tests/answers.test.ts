@@ -95,7 +95,8 @@ describe('pipe', () => {
   test('stores one whole answer of three writers, for each of 100 topics, while the leader is killed', async () => {
     const nodes = await startNodes('--auto-create')
     const connect = (): Client => createClient({url: nodes.map(({url}) => url)})
-    const [reader, writers, leader] = [connect(), [connect(), connect(), connect()], await leaderOf(nodes)]
+    const [reader, writers] = [connect(), [connect(), connect(), connect()]]
+    const leader = await until('a leader', () => leaderOf(nodes))
     const wordsOf = (writer: number): string[] =>
       Array.from({length: 20}, (_, n) => (n < 8 ? `${n}` : `${writer}-${n}`))
     const killed = until('a first piece', () => getTopic(reader, 'answer:0')).then(() => leader.kill())
