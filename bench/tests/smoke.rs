@@ -188,11 +188,29 @@ fn a_request_to_many_topics_is_compared_with_one_to_a_single_topic() {
 }
 
 #[test]
-fn a_filled_node_is_measured_and_restarted() {
-    let rows = rows("scale --topics 300 --history 3 --seconds 0.1");
-    assert_eq!(count(&rows[0], "messages"), 900);
-    assert_positive(&rows[0], &["server_us_per_publish", "pss_mib", "start_seconds", "started_pss_mib"]);
+fn filled_servers_are_restarted_and_serve_resumes() {
+    let rows = rows("scale --topics 1200 --history 2 --seconds 0.1");
+    for row in &rows {
+        assert_eq!(count(row, "messages"), 2_400);
+        assert_positive(row, &["fill_peak_mib", "start_seconds", "started_pss_mib", "resume_by_name_us", "pss_mib"]);
+        assert_eq!(row["resume_by_pattern_us"].is_number(), row["system"] != "redis-streams", "{row}");
+    }
+    assert_positive(&rows[0], &["server_us_per_publish"]);
     assert!(rows[0]["checkpoint_ms"].is_number(), "{rows:?}");
+    let costs = rows[0]["operations"].as_array().expect("the operations of repl");
+    let names: Vec<_> = costs.iter().map(|cost| &cost["operation"]).collect();
+    assert_eq!(names, ["join", "checkpoints", "listing", "backup", "snapshot", "verify", "expiry"]);
+    for cost in costs {
+        assert_eq!(count(cost, "topics"), 1_200, "{cost}");
+        assert_positive(cost, &["peak_mib", "longest_publish_ms"]);
+    }
+}
+
+#[test]
+fn a_system_that_would_not_fit_into_memory_is_left_out() {
+    let Output { status, stdout, .. } = bench("scale --systems repl --topics 1000000000000");
+    let report = String::from_utf8_lossy(&stdout);
+    assert!(status.success() && report.contains("repl skipped: 1,000,000,000,000 topics would take"), "{report}");
 }
 
 #[test]
@@ -335,7 +353,7 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
     let text = |target: &Value, field: &str| target[field].as_str().expect("a string").to_owned();
     // Only `repl` was measured, so targets that need another system are undecided.
     let (undecided, own): (Vec<_>, Vec<_>) = targets.iter().partition(|target| {
-        ["nchan", "node", "etcd", "jetstream", "redis-streams", "mercure", "centrifugo"]
+        ["nchan", "node", "etcd", "jetstream", "jetstream-1", "redis-streams", "mercure", "centrifugo"]
             .iter()
             .any(|name| text(target, "what").ends_with(name))
     });
@@ -344,6 +362,7 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
     let [page, targets_page] = [page, targets_page].map(|file| fs::read_to_string(file).expect("a page"));
     assert!(page.contains("| repl-hub | ") && !page.contains("| nchan | "), "{page}");
     assert!(page.contains("| TLS, HTTP/2, gzip | repl | "), "{page}");
+    assert!(page.contains("| repl | 8,000 | ") && page.contains("| listing | 50 | "), "{page}");
     assert!(targets_page.contains("against nchan | – |"), "{targets_page}");
     let plot = fs::read_to_string(dir.path().join("performance/deliveries.svg")).expect("a plot");
     // On a busy machine, a tenth of a second may be too short for any CPU time to be counted.

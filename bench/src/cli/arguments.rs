@@ -119,10 +119,11 @@ pub(super) fn command() -> Command {
             value_bytes("150"),
         ]),
         Command::new("scale")
-            .about("Start time, memory, checkpoints and publishes of a node with a large data set")
+            .about("Millions of topics: memory, a start, resumes, publishes, a snapshot, a backup and pauses")
             .args([
+                systems_argument("all"),
                 list("topics", "100000,1000000", "Number of topics"),
-                count("history", "10", "Messages that each topic keeps, up to 1000"),
+                count("history", "1", "Messages that each topic is filled with, up to 1000"),
                 value_bytes("80"),
                 measure(),
             ]),
@@ -156,6 +157,13 @@ pub(super) fn command() -> Command {
             systems_argument("all"),
             seconds("seconds", "2", "Seconds to measure each workload"),
             flag("production", "Only the loads of browsers in production: TLS, HTTP/2, tokens, a topic for each user"),
+            Arg::new("topics")
+                .long("topics")
+                .value_name("N,…")
+                .value_delimiter(',')
+                .value_parser(positive)
+                .conflicts_with("production")
+                .help("Only the loads of `scale`, with these numbers of topics"),
             count("repeat", "3", "Runs of each workload; the table shows the median"),
             seconds("battery-seconds", "10", "Obsolete and ignored: the duration of a workload that is no longer run")
                 .hide(true),

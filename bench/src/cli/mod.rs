@@ -126,7 +126,7 @@ pub(crate) fn parse() -> Invocation {
             value_bytes: one(matches, "value-bytes"),
         }),
         "scale" => Mode::Scale(scale::Options {
-            under_test: SystemsUnderTest { systems: vec![System::Repl], setup },
+            under_test: under_test(matches, setup, |system| scale::SYSTEMS.contains(&system)),
             topics: many(matches, "topics"),
             history: one(matches, "history"),
             value_bytes: one(matches, "value-bytes"),
@@ -166,7 +166,11 @@ pub(crate) fn parse() -> Invocation {
         _ => Mode::Targets(targets::Options {
             under_test: under_test(matches, setup, |_| true),
             seconds: one(matches, "seconds"),
-            production_only: matches.get_flag("production"),
+            scope: match matches.get_many("topics") {
+                Some(topics) => targets::Scope::Topics(topics.copied().collect()),
+                None if matches.get_flag("production") => targets::Scope::Production,
+                None => targets::Scope::All,
+            },
             repeat: one(matches, "repeat"),
             rounds: one(matches, "rounds"),
             scale_divisor: one(matches, "scale-down"),

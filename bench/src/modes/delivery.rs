@@ -49,6 +49,8 @@ pub(crate) struct Measurement {
     pub(crate) system: System,
     pub(crate) clients: Clients,
     pub(crate) subscribers: usize,
+    #[serde(skip)]
+    pub(crate) limit: LoadLimit,
     pub(crate) publishes_per_second: f64,
     pub(crate) deliveries_per_second: f64,
     /// Cores used by all processes of the system.
@@ -146,6 +148,7 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
         system: running.system,
         clients: running.clients,
         subscribers,
+        limit: options.limit,
         publishes_per_second: interval.per_second(published),
         deliveries_per_second: interval.per_second(delivered),
         server_cores: interval.server_cores(),
@@ -177,6 +180,14 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
 }
 
 impl Measurement {
+    /// The messages per second that were asked for.
+    pub(crate) fn rate(&self) -> Option<f64> {
+        match self.limit {
+            LoadLimit::Rate(rate) => Some(rate),
+            LoadLimit::InFlight(_) => None,
+        }
+    }
+
     pub(crate) fn error_summary(&self) -> String {
         let failed_streams = self.failed_streams as u64;
         self.errors.summary(&[(self.refused, "refused"), (self.unknown, "unknown"), (failed_streams, "failed streams")])

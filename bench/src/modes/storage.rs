@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -172,17 +171,7 @@ impl Run<'_> {
 
     /// Runs a command of `repl`, and watches its memory.
     async fn command(&self, arguments: &[&str]) -> Result<Done> {
-        let mut child =
-            std::process::Command::new(&self.options.setup.repl).args(arguments).stdout(Stdio::null()).spawn()?;
-        let mut peak_kib = None;
-        loop {
-            peak_kib = peak_kib.max(process::peak_kib(child.id()).ok());
-            if let Some(status) = child.try_wait()? {
-                ensure!(status.success(), "the command failed, {status}");
-                return Ok(Done { other_peak_kib: peak_kib, ..Done::default() });
-            }
-            sleep_seconds(0.01).await;
-        }
+        Ok(Done { other_peak_kib: self.cluster()?.run_command(arguments).await?, ..Done::default() })
     }
 
     /// Sends a request for every third topic, and waits until the disk follows what is kept. `left`: the messages that each

@@ -11,14 +11,14 @@ const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:80rem;mar
     {text-align:left}div{overflow-x:auto}pre{white-space:pre-wrap}svg{max-width:100%;height:auto}\
     @media(prefers-color-scheme:dark){body{color:#e6edf3;background:#0d1117}th,td{border-color:#30363d}}";
 
-pub(crate) fn page(title: &str, head: &str, table: &Table, plots: &[Plot]) -> String {
+pub(crate) fn page(title: &str, head: &str, tables: &[Table], plots: &[Plot]) -> String {
     let title = escape(title);
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width\"><meta name=\"color-scheme\" content=\"light dark\">\
          <title>repl-bench {title}</title><style>{STYLE}</style></head><body>\n<h1>{title}</h1>\n<pre>{}</pre>\n<div>{}</div>\n",
         escape(head),
-        table.html()
+        tables.iter().map(Table::html).collect::<String>()
     );
     for plot in plots {
         let _ = writeln!(page, "<p>{}</p>", plot.svg());

@@ -31,6 +31,11 @@ pub(crate) trait Row: Serialize + Sized {
     /// An error that makes the values meaningless, if there was one.
     fn violation(&self) -> Option<String>;
 
+    /// Further tables, for figures that don't fit into a row.
+    fn details(_rows: &[Self]) -> Vec<Table> {
+        Vec::new()
+    }
+
     /// Plots of all rows.
     fn plots(_rows: &[Self]) -> Vec<Plot> {
         Vec::new()
@@ -107,7 +112,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
         }
     }
 
-    fn skip(&mut self, system: System, reason: String) {
+    pub(crate) fn skip(&mut self, system: System, reason: String) {
         if self.skipped.get(system.name()) != Some(&reason) {
             print_progress(format_args!("{} is skipped: {reason}", system.name()));
         }
@@ -122,7 +127,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
         let text = if output.json { serde_json::to_string_pretty(self)? + "\n" } else { self.text() };
         io::stdout().write_all(text.as_bytes()).context("can't print the report")?;
         if let Some(file) = &output.page {
-            let page = html::page(self.mode, &self.header(), &self.table(), &R::plots(&self.rows));
+            let page = html::page(self.mode, &self.header(), &self.tables(), &R::plots(&self.rows));
             fs::write(file, page).with_context(|| format!("can't write {}", file.display()))?;
         }
         self.check()
@@ -139,8 +144,13 @@ impl<P: Serialize, R: Row> Report<P, R> {
         Table::new(R::COLUMNS, self.rows.iter().map(Row::cells).collect())
     }
 
+    fn tables(&self) -> Vec<Table> {
+        [self.table()].into_iter().chain(R::details(&self.rows)).collect()
+    }
+
     fn text(&self) -> String {
-        format!("{}\n\n{}", self.header(), self.table().text())
+        let tables: Vec<_> = self.tables().iter().map(Table::text).collect();
+        format!("{}\n\n{}", self.header(), tables.join("\n"))
     }
 
     /// Date, machine, versions and parameters.

@@ -13,7 +13,7 @@ use crate::print_progress;
 ///
 /// # Errors
 /// The page can't be read or written.
-pub(crate) fn fill(file: &Path, parts: &[(&str, String)], plots: &[Plot]) -> Result<()> {
+pub(crate) fn fill(file: &Path, parts: &[(String, String)], plots: &[Plot]) -> Result<()> {
     let mut page = fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
     for (name, text) in parts {
         match replace(&page, name, text) {

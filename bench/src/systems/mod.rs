@@ -59,6 +59,7 @@ pub(crate) enum System {
     Nats,
     JetstreamSync,
     Jetstream,
+    Jetstream1,
     RedisStreams,
     Etcd,
 }
@@ -71,7 +72,7 @@ pub(crate) struct SystemsUnderTest {
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::Repl,
         Self::Repl3,
         Self::ReplHub,
@@ -87,6 +88,7 @@ impl System {
         Self::Nats,
         Self::JetstreamSync,
         Self::Jetstream,
+        Self::Jetstream1,
         Self::RedisStreams,
         Self::Etcd,
     ];
@@ -109,6 +111,7 @@ impl System {
             Self::Nats => "nats",
             Self::JetstreamSync => "jetstream-sync",
             Self::Jetstream => "jetstream",
+            Self::Jetstream1 => "jetstream-1",
             Self::RedisStreams => "redis-streams",
             Self::Etcd => "etcd",
         }
@@ -131,6 +134,7 @@ impl System {
             Self::Nats => "NATS core, one server, its own protocol; acknowledged by PONG",
             Self::JetstreamSync => "three servers, R3, files, `sync_interval: always`",
             Self::Jetstream => "three servers, R3, files, default `sync_interval` (2 min: not durable)",
+            Self::Jetstream1 => "one server, files, default `sync_interval` (2 min: not durable)",
             Self::RedisStreams => "one server, `XADD`, `appendfsync always`",
             Self::Etcd => "three members, its JSON gateway",
         }
@@ -193,7 +197,7 @@ impl System {
             Self::Nchan => nchan::REQUIRED_FILES,
             Self::Node | Self::NodeRepl => node::REQUIRED_FILES,
             Self::NodeRedis => node::REQUIRED_FILES_WITH_REDIS,
-            Self::Nats | Self::JetstreamSync | Self::Jetstream => nats::REQUIRED_FILES,
+            Self::Nats | Self::JetstreamSync | Self::Jetstream | Self::Jetstream1 => nats::REQUIRED_FILES,
             Self::RedisStreams => redis::REQUIRED_FILES,
             Self::Etcd => etcd::REQUIRED_FILES,
         };
@@ -233,6 +237,7 @@ impl System {
             Self::Nats => nats::start_core(setup, dir.path()).await,
             Self::JetstreamSync => nats::start_jetstream(setup, dir.path(), true).await,
             Self::Jetstream => nats::start_jetstream(setup, dir.path(), false).await,
+            Self::Jetstream1 => nats::start_single_jetstream(setup, dir.path()).await,
             Self::RedisStreams => redis::start(setup, dir.path()).await,
             Self::Etcd => etcd::start(setup, dir.path()).await,
         };

@@ -10,6 +10,7 @@ use tokio::time::{Duration, sleep, timeout};
 
 use super::server::{START_TIMEOUT, Server, configure, free_address};
 use super::{Setup, StartedSystem};
+use crate::wire::jetstream::Jetstream;
 use crate::wire::{Ack, PublishEndpoint, SUBJECT, SubscribeEndpoint, nats_request};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["nats-server"];
@@ -62,6 +63,21 @@ pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Re
         subscribe_endpoint: None,
         cluster: None,
         servers,
+    })
+}
+
+/// Its stream also takes a subject for each user.
+pub(super) async fn start_single_jetstream(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
+    let listen = free_address()?;
+    let values = [("listen", &*listen.to_string()), ("dir", &dir.to_string_lossy())];
+    let server = run(setup, dir, "nats", include_str!("../../peers/nats/jetstream-1.conf"), &values, listen).await?;
+    Jetstream::open(listen).await?.create(&[SUBJECT, "user.*"]).await?;
+    Ok(StartedSystem {
+        version: setup.version("nats-server", "--version")?,
+        publish_endpoint: PublishEndpoint::Nats { server: listen, ack: Ack::Stored },
+        subscribe_endpoint: None,
+        cluster: None,
+        servers: vec![server],
     })
 }
 

@@ -35,7 +35,16 @@ pub(super) async fn run(setup: &Setup, dir: &Path, template: &str) -> Result<(Se
 
 /// Number of messages in the stream.
 pub(super) async fn stored(server: SocketAddr) -> Result<u64> {
-    let response = redis_command(server, &["XLEN", "bench"]).await?;
+    count(server, &["XLEN", "bench"]).await
+}
+
+/// Number of streams. Fails while the server loads its data.
+pub(super) async fn streams(server: SocketAddr) -> Result<u64> {
+    count(server, &["DBSIZE"]).await
+}
+
+async fn count(server: SocketAddr, command: &[&str]) -> Result<u64> {
+    let response = redis_command(server, command).await?;
     response.trim().trim_start_matches(':').parse().with_context(|| format!("not a count: {response}"))
 }
 

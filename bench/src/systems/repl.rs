@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
@@ -166,17 +167,31 @@ impl Cluster {
     pub(crate) async fn counters(&self) -> Result<Counters> {
         let mut sum = Counters::default();
         for node in self.nodes.iter().filter(|node| node.server.is_some()) {
-            let mut connection = node.connect().await?;
-            let response = connection.get("/metrics").await?;
-            ensure!(response.status == 200, "/metrics returned {}", response.status);
-            sum.add(&Counters::parse(&String::from_utf8_lossy(response.body)));
+            sum.add(&node.counters().await?);
         }
         Ok(sum)
     }
 
+    pub(crate) async fn counters_of(&self, number: usize) -> Result<Counters> {
+        self.nodes.get(number).context("no such node")?.counters().await
+    }
+
+    /// What a node has logged since its last start.
+    pub(crate) fn log(&self, number: usize) -> String {
+        self.nodes.get(number).and_then(|node| fs::read_to_string(node.dir.join("log")).ok()).unwrap_or_default()
+    }
+
+    /// Runs a command of `repl`, and returns the peak of its memory in KiB, unless it ended too soon for that.
+    pub(crate) async fn run_command(&self, arguments: &[&str]) -> Result<Option<u64>> {
+        let node = self.running()?;
+        let mut command = Command::new(&node.setup.repl);
+        command.args(arguments);
+        Server::start(command, &node.dir.join("command.log"))?.watch_until_exit().await
+    }
+
     /// How long each checkpoint (flush of state to disk) of the first node took, if its log level shows them.
     pub(crate) fn checkpoints_ms(&self) -> Vec<f64> {
-        let log = self.nodes.first().and_then(|node| fs::read_to_string(node.dir.join("log")).ok()).unwrap_or_default();
+        let log = self.log(0);
         let words = log.lines().filter(|line| line.contains("checkpoint")).flat_map(str::split_whitespace);
         words.filter_map(|word| word.strip_prefix("elapsed_ms=")?.parse().ok()).collect()
     }
@@ -311,6 +326,13 @@ impl Node {
         Ok(Connection::open_as(&backend(&self.setup), self.ready.listen).await?)
     }
 
+    async fn counters(&self) -> Result<Counters> {
+        let mut connection = self.connect().await?;
+        let response = connection.get("/metrics").await?;
+        ensure!(response.status == 200, "/metrics returned {}", response.status);
+        Ok(Counters::parse(&String::from_utf8_lossy(response.body)))
+    }
+
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.connect().await?.get(path).await?.json(&[200]).with_context(|| path.to_owned())
     }
@@ -349,7 +371,7 @@ async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Rea
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(&ready_file);
     command.env("REPL_LOG_LEVEL", "warn").args(["--log-format", "text"]).args(flags).args(&setup.flags);
     // For the `topics` and `scale` modes.
-    command.args(["--max-topics", "10000000"]);
+    command.args(["--max-topics", "100000000"]);
     let mut server = Server::start(command, &dir.join("log"))?;
     let ready = server.wait_for("ready file", async || fs::read(&ready_file).ok()).await?;
     Ok((server, serde_json::from_slice(&ready).context("can't parse the ready file")?))

@@ -4,13 +4,15 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::server::Server;
 use super::{Clients, Cluster, Setup, StartedSystem, System, centrifugo, etcd, nats, nchan, redis};
-use crate::meter::counts::{Counters, Interval, Snapshot};
+use crate::meter::counts::{Counters, Interval, Snapshot, to_f64};
 use crate::meter::process::{self, Memory};
 use crate::print_progress;
+use crate::wire::jetstream::Jetstream;
 use crate::wire::{PublishEndpoint, SubscribeEndpoint};
 
 /// Messages that a channel of Nchan or Centrifugo keeps, by their configurations.
@@ -96,13 +98,32 @@ impl RunningSystem {
         Ok(interval)
     }
 
-    /// Kills the first node of `repl`, and starts it again. Returns how long it took to be ready.
+    /// Kills the first server, and starts it again. Returns how long it took to serve its data.
     pub(crate) async fn restart(&mut self) -> Result<Duration> {
-        let cluster = self.cluster.as_mut().context("only repl can be restarted")?;
-        cluster.kill(0);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.kill(0);
+            let began = Instant::now();
+            cluster.restart(0).await?;
+            return Ok(began.elapsed());
+        }
+        let server = self.servers.first_mut().context("no server is running")?;
+        server.stop(Signal::KILL);
         let began = Instant::now();
-        cluster.restart(0).await?;
+        server.start_again()?;
+        server.wait_for("data", async || competitor_topics(&self.publish_endpoint).await.ok()).await?;
         Ok(began.elapsed())
+    }
+
+    /// Number of topics on the first server.
+    pub(crate) async fn topics(&self) -> Result<f64> {
+        match &self.cluster {
+            Some(cluster) => Ok(cluster.counters_of(0).await?.get("topics")),
+            None => competitor_topics(&self.publish_endpoint).await.map(to_f64),
+        }
+    }
+
+    pub(crate) fn first_pid(&self) -> Result<u32> {
+        self.pids().first().copied().context("no server is running")
     }
 
     /// The processes of `repl`'s followers.
@@ -147,14 +168,24 @@ impl RunningSystem {
     pub(crate) async fn stored(&self, topics: usize) -> Result<Option<u64>> {
         match (self.system, &self.cluster, &self.publish_endpoint) {
             (system, Some(cluster), _) if !system.is_hub() => cluster.stored("bench", topics).await.map(Some),
-            (System::JetstreamSync | System::Jetstream, _, PublishEndpoint::Nats { server, .. }) => {
-                nats::stored(*server).await.map(Some)
-            }
+            (
+                System::JetstreamSync | System::Jetstream | System::Jetstream1,
+                _,
+                PublishEndpoint::Nats { server, .. },
+            ) => nats::stored(*server).await.map(Some),
             (System::RedisStreams, _, PublishEndpoint::Redis { server }) => redis::stored(*server).await.map(Some),
             (System::Etcd, _, PublishEndpoint::Http(publish_endpoint)) => {
                 etcd::stored(publish_endpoint).await.map(Some)
             }
             _ => Ok(None),
         }
+    }
+}
+
+async fn competitor_topics(endpoint: &PublishEndpoint) -> Result<u64> {
+    match endpoint {
+        PublishEndpoint::Nats { server, .. } => Ok(Jetstream::open(*server).await?.state().await?.num_subjects),
+        PublishEndpoint::Redis { server } => redis::streams(*server).await,
+        PublishEndpoint::Http(_) => bail!("it doesn't count its topics"),
     }
 }

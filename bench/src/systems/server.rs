@@ -27,6 +27,7 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(crate) struct Server {
     name: String,
+    command: Command,
     child: Child,
     /// Its output file.
     log: PathBuf,
@@ -40,7 +41,26 @@ impl Server {
         let same = file.try_clone().context("can't duplicate the log file handle")?;
         let child = command.stdin(Stdio::null()).stdout(same).stderr(file).spawn();
         let child = child.with_context(|| format!("can't start {name}"))?;
-        Ok(Self { name, child, log: log.to_owned() })
+        Ok(Self { name, command, child, log: log.to_owned() })
+    }
+
+    /// Starts the program again, after [`Self::stop`].
+    pub(super) fn start_again(&mut self) -> Result<()> {
+        self.child = self.command.spawn().with_context(|| format!("can't start {}", self.name))?;
+        Ok(())
+    }
+
+    /// Waits for a successful exit, and returns the peak of its memory in KiB, unless it ended too soon for that.
+    pub(super) async fn watch_until_exit(mut self) -> Result<Option<u64>> {
+        let mut peak_kib = None;
+        loop {
+            peak_kib = process::peak_kib(self.pid()).ok().or(peak_kib);
+            if let Some(status) = self.child.try_wait()? {
+                ensure!(status.success(), "{} failed, {status}: {}", self.name, log_tail(&self.log));
+                return Ok(peak_kib);
+            }
+            sleep(POLL_EVERY).await;
+        }
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -64,7 +84,7 @@ impl Server {
             if let Some(found) = probe().await {
                 return Ok(found);
             }
-            let Self { name, child, log } = self;
+            let Self { name, child, log, .. } = self;
             if let Some(status) = child.try_wait().with_context(|| format!("can't tell whether {name} is running"))? {
                 bail!("{name} exited, {status}: {}", log_tail(log));
             }

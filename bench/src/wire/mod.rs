@@ -4,8 +4,9 @@
 mod client;
 pub(crate) mod http;
 mod http2;
+pub(crate) mod jetstream;
 mod nats;
-mod redis;
+pub(crate) mod redis;
 mod socket;
 mod sse;
 mod stream;

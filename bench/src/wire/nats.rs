@@ -16,6 +16,9 @@ pub(crate) const SUBJECT: &str = "bench";
 /// Connects and subscribes. The server responds with PONG once the subscription is active.
 pub(crate) const SUBSCRIBE: &str = "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB bench 1\r\nPING\r\n";
 
+/// Room for the acknowledgements of a pipeline.
+const READ_BYTES: usize = 64 * 1024;
+
 /// When a publish counts as acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ack {
@@ -62,9 +65,9 @@ pub(crate) async fn request(server: SocketAddr, subject: &str, body: &str) -> Re
     connection.response().await
 }
 
-/// A connection with one request at a time.
+/// A connection with one request or pipeline at a time.
 #[derive(Debug)]
-struct Connection {
+pub(super) struct Connection {
     socket: TcpStream,
     out: Vec<u8>,
     read: Vec<u8>,
@@ -73,35 +76,49 @@ struct Connection {
 
 impl Connection {
     /// Connects, and subscribes to the inbox for responses.
-    async fn open(server: SocketAddr, inbox: &str) -> Result<Self> {
+    pub(super) async fn open(server: SocketAddr, inbox: &str) -> Result<Self> {
         let socket = TcpStream::connect(server).await?;
         socket.set_nodelay(true)?;
-        let mut connection = Self { socket, out: Vec::new(), read: Vec::new(), frames: Frames::default() };
+        let read = Vec::with_capacity(READ_BYTES);
+        let mut connection = Self { socket, out: Vec::new(), read, frames: Frames::default() };
         let hello = format!("CONNECT {{\"verbose\":false,\"pedantic\":false}}\r\nSUB {inbox} 1\r\nPING\r\n");
         connection.socket.write_all(hello.as_bytes()).await?;
         connection.response().await?;
         Ok(connection)
     }
 
-    async fn send(&mut self, subject: &str, reply: &str, body: &str, after: &str) -> Result<()> {
+    pub(super) async fn send(&mut self, subject: &str, reply: &str, body: &str, after: &str) -> Result<()> {
         self.out.clear();
         write!(self.out, "PUB {subject} {reply} {}\r\n{body}\r\n{after}", body.len())?;
         self.socket.write_all(&self.out).await.context("a message was not sent")
     }
 
+    /// Sends subjects and bodies in one write.
+    pub(super) async fn send_all(&mut self, messages: &[(String, String)], reply: &str) -> Result<()> {
+        self.out.clear();
+        for (subject, body) in messages {
+            write!(self.out, "PUB {subject} {reply} {}\r\n{body}\r\n", body.len())?;
+        }
+        self.socket.write_all(&self.out).await.context("the messages were not sent")
+    }
+
     /// Waits for a message, and returns its body, or for PONG.
-    async fn response(&mut self) -> Result<String> {
-        let mut response = None;
-        while response.is_none() {
+    pub(super) async fn response(&mut self) -> Result<String> {
+        Ok(self.responses(1).await?.pop().unwrap_or_default())
+    }
+
+    pub(super) async fn responses(&mut self, expected: usize) -> Result<Vec<String>> {
+        let mut responses = Vec::new();
+        while responses.len() < expected {
             self.read.clear();
             let count = self.socket.read_buf(&mut self.read).await.context("the response can't be read")?;
             ensure!(count > 0, "the connection was closed before the response");
             self.frames.feed(&self.read, |event| {
                 let (Event::Message(body) | Event::Control(body)) = event;
-                response = Some(String::from_utf8_lossy(body).into_owned());
+                responses.push(String::from_utf8_lossy(body).into_owned());
             })?;
         }
-        Ok(response.unwrap_or_default())
+        Ok(responses)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -35,15 +35,37 @@ impl Connection {
         Ok(if response.starts_with('-') { Err(response) } else { Ok(()) })
     }
 
+    /// Adds values to their streams in one pipeline.
+    pub(crate) async fn publish_all(&mut self, messages: &[(String, String)]) -> Result<()> {
+        for (stream, value) in messages {
+            self.queue(&["XADD", stream, "*", "value", value])?;
+        }
+        let responses = self.exchange(messages.len()).await?;
+        match responses.lines().find(|line| line.starts_with('-')) {
+            Some(error) => bail!("Redis responded with {error}"),
+            None => Ok(()),
+        }
+    }
+
     async fn request(&mut self, words: &[&str]) -> Result<String> {
-        self.out.clear();
+        self.queue(words)?;
+        self.exchange(1).await
+    }
+
+    fn queue(&mut self, words: &[&str]) -> Result<()> {
         write!(self.out, "*{}\r\n", words.len())?;
         for word in words {
             write!(self.out, "${}\r\n{word}\r\n", word.len())?;
         }
+        Ok(())
+    }
+
+    /// Sends the queued commands, and returns their raw responses.
+    async fn exchange(&mut self, commands: usize) -> Result<String> {
         self.socket.write_all(&self.out).await.context("a command was not sent")?;
+        self.out.clear();
         self.read.clear();
-        while !is_complete(&self.read) {
+        while skip_values(&self.read, commands).is_none() {
             let count = self.socket.read_buf(&mut self.read).await.context("the response can't be read")?;
             ensure!(count > 0, "the connection was closed before the response");
         }
@@ -51,12 +73,19 @@ impl Connection {
     }
 }
 
-/// Whether a response is complete: a line, or a length and its text.
-fn is_complete(response: &[u8]) -> bool {
-    let Some(end) = memchr::memchr(b'\n', response) else { return false };
-    let Some(length) = response.strip_prefix(b"$") else { return true };
-    let length = length.get(..end - 1).and_then(|digits| str::from_utf8(digits).ok()?.trim().parse::<usize>().ok());
-    length.is_none_or(|length| response.len() >= end + 1 + length + 2)
+/// What follows this many values, if they are complete. Each is a line, a length and its text, or an array.
+fn skip_values(mut bytes: &[u8], count: usize) -> Option<&[u8]> {
+    for _ in 0..count {
+        let (line, rest) = bytes.split_at(memchr::memchr(b'\n', bytes)? + 1);
+        let (kind, digits) = line.split_first()?;
+        let length = str::from_utf8(digits).ok().and_then(|digits| digits.trim().parse::<usize>().ok());
+        bytes = match (kind, length) {
+            (b'$', Some(length)) => rest.get(length + 2..)?,
+            (b'*', Some(length)) => skip_values(rest, length)?,
+            _ => rest,
+        };
+    }
+    Some(bytes)
 }
 
 #[cfg(test)]
@@ -65,11 +94,13 @@ mod tests {
 
     #[test]
     fn a_response_is_complete_with_its_last_byte() {
-        for whole in ["+OK\r\n", ":17\r\n", "-ERR no\r\n", "$5\r\n1-0-0\r\n", "$-1\r\n"] {
+        for whole in
+            ["+OK\r\n", ":17\r\n", "-ERR no\r\n", "$5\r\n1-0-0\r\n", "$-1\r\n", "*2\r\n*1\r\n:1\r\n$1\r\na\r\n"]
+        {
             for end in 0..whole.len() {
-                assert!(!is_complete(&whole.as_bytes()[..end]), "{end} of {whole:?}");
+                assert!(skip_values(&whole.as_bytes()[..end], 1).is_none(), "{end} of {whole:?}");
             }
-            assert!(is_complete(whole.as_bytes()), "{whole:?}");
+            assert!(skip_values(whole.as_bytes(), 1).is_some(), "{whole:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use self::Bound::{AtLeast, AtMost};
 use super::Options;
 use super::plan::{FanoutRuns, Measurements, PublishRuns};
 use crate::meter::counts::to_f64;
-use crate::modes::{publish, scale, topics};
+use crate::modes::{publish, topics};
 use crate::report::{Table, count, number};
 use crate::systems::System::{
     self, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams, Repl, Repl3, ReplHub,
@@ -113,24 +113,16 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
     ]
 }
 
-fn growth(Measurements { topics, scale, .. }: &Measurements, options: &Options) -> Vec<Target> {
+fn growth(Measurements { topics, .. }: &Measurements, options: &Options) -> Vec<Target> {
     let flat = |what: &str, metric: fn(&topics::Measurement) -> Option<f64>| {
         let values = [100_000, 1].map(|count| topics.median(|row| row.count == options.scaled(count), metric));
         Target::ratio(&format!("100,000 topics: {what}, against one topic"), values, AtMost(1.25))
-    };
-    let linear = |what: &str, metric: fn(&scale::Measurement) -> Option<f64>| {
-        let values = [1_000_000, 100_000].map(|count| scale.median(|row| row.topics == options.scaled(count), metric));
-        Target::ratio(&format!("a million topics: {what}, against 100,000 topics"), values, AtMost(10.0))
     };
     let memory = topics.median(|row| row.count == options.scaled(100_000), |row| row.pss_mib);
     vec![
         flat("CPU per publish", |row| Some(row.server_us_per_publish)),
         flat("CPU per delivery", |row| row.server_us_per_delivery),
         Target::new("100,000 topics: memory", memory, AtMost(351.0), " MiB"),
-        linear("start", |row| Some(row.start_seconds)),
-        linear("memory", |row| Some(row.pss_mib)),
-        linear("checkpoint", |row| row.checkpoint_ms),
-        linear("CPU per publish", |row| Some(row.server_us_per_publish)),
     ]
 }
 

@@ -43,17 +43,6 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
         |row| vec![count(row.rounds)],
         &[("Median ms", |row| Some(ms(row.downtime.p50_us))), ("Longest ms", |row| Some(ms(row.downtime.max_us)))],
     );
-    let scale = table(
-        &results.scale,
-        &["Topics"],
-        |row| vec![count(row.topics)],
-        &[
-            ("Start s", |row| Some(row.start_seconds)),
-            ("Memory MiB", |row| Some(row.pss_mib)),
-            ("Checkpoint ms", |row| row.checkpoint_ms),
-            ("CPU µs/publish", |row| Some(row.server_us_per_publish)),
-        ],
-    );
     vec![
         ("latency", paced),
         ("wide", results.by_subscribers.table()),
@@ -64,7 +53,6 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
         ("hub-publish", publishes(&results.hub_publish)),
         ("resume", resume),
         ("failover", failover),
-        ("scale", scale),
     ]
 }
 

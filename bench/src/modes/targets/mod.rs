@@ -1,34 +1,37 @@
 //! `targets`: measures everything that has a performance target, and reports which ones are met.
 //!
 //! [`plan`] lists the workloads, [`evaluate`] the targets, and [`figures`] the tables and plots. [`production`]
-//! has all three for the loads of browsers. Every number is the median of its runs. A failed measurement leaves its
-//! targets undecided, and fails the mode once all results are written.
+//! has all three for the loads of browsers, and [`scale`] for many topics. Every number is the median of its runs. A
+//! failed measurement leaves its targets undecided, and fails the mode once all results are written.
 
 mod evaluate;
 mod figures;
 mod plan;
 mod production;
 mod runs;
+mod scale;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use serde::Serialize;
 use serde_json::json;
 
 use self::evaluate::Target;
 use self::plan::Measurements;
 use self::production::Production;
 use self::runs::Runner;
+use self::scale::Scale;
 use crate::meter::affinity;
+use crate::report::plot::Plot;
 use crate::report::{Output, Table, page};
 use crate::systems::SystemsUnderTest;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) under_test: SystemsUnderTest,
-    /// Whether to measure only the loads of browsers in production.
-    pub(crate) production_only: bool,
+    pub(crate) scope: Scope,
     /// Time to measure each workload.
     pub(crate) seconds: f64,
     /// Runs of each workload.
@@ -41,41 +44,106 @@ pub(crate) struct Options {
     pub(crate) targets_page: Option<PathBuf>,
 }
 
-/// Measures everything, prints the targets, and updates the Markdown pages.
+/// The workloads to measure.
+#[derive(Clone, Debug)]
+pub(crate) enum Scope {
+    All,
+    /// The loads of browsers in production.
+    Production,
+    /// These numbers of topics.
+    Topics(Vec<usize>),
+}
+
+/// All results but those of production.
+#[derive(Serialize)]
+struct Findings<'a> {
+    #[serde(flatten)]
+    general: Option<Measurements>,
+    scale: Scale<'a>,
+}
+
+/// A run in parts. Each part updates the pages when it ends, so that an interruption doesn't lose it.
+struct Suite<'a> {
+    options: &'a Options,
+    output: &'a Output,
+    runner: Runner,
+    targets: Vec<Target>,
+}
+
+/// Measures, prints the targets, and updates the Markdown pages.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
-    let mut runner = Runner::begin(&options.under_test.setup)?;
-    let core = affinity::last_core()?;
-    let production = Production::measure(options, &mut runner, core).await;
-    let mut targets = vec![("production-targets", production.targets())];
-    let mut parts = markdown(production.tables());
-    let (mut others, mut plots) = (None, Vec::new());
-    if !options.production_only {
-        let results = others.insert(Measurements::measure(options, &mut runner, core).await);
-        targets.push(("targets", evaluate::targets(results, options)));
-        parts.extend(markdown(figures::tables(results)));
-        parts.push(("machine", format!("```text\n{runner}```")));
-        plots = figures::plots(results, options);
-    }
-    let all: Vec<_> = targets.iter().flat_map(|(_, targets)| targets.clone()).collect();
+    let mut suite = Suite { options, output, runner: Runner::begin(&options.under_test.setup)?, targets: Vec::new() };
+    let (production, findings) = match &options.scope {
+        Scope::All => {
+            let production = suite.production().await?;
+            let general = Some(suite.general().await?);
+            // Last, since it leaves the disk busy.
+            let scale = suite.scale(scale::TOPICS).await?;
+            suite.write_machine("machine", options.repeat)?;
+            (Some(production), Some(Findings { general, scale }))
+        }
+        Scope::Production => (Some(suite.production().await?), None),
+        Scope::Topics(sizes) => {
+            let scale = suite.scale(sizes).await?;
+            suite.write_machine("scale-machine", 1)?;
+            (None, Some(Findings { general: None, scale }))
+        }
+    };
+    let Suite { runner, targets, .. } = suite;
     let text = if output.json {
         let report =
-            json!({ "targets": all, "production": production, "findings": others, "failures": runner.failures });
+            json!({ "targets": targets, "production": production, "findings": findings, "failures": runner.failures });
         format!("{report:#}\n")
     } else {
-        format!("{runner}\n{}", Target::table(&all).text())
+        format!("{runner}\n{}", Target::table(&targets).text())
     };
     io::stdout().write_all(text.as_bytes()).context("can't print the targets")?;
-    if let Some(file) = &output.page {
-        page::fill(file, &parts, &plots)?;
-    }
-    if let Some(file) = options.targets_page.as_ref().or(output.page.as_ref()) {
-        page::fill(file, &markdown(targets.iter().map(|(name, targets)| (*name, Target::table(targets)))), &[])?;
-    }
     runner.check()
 }
 
-fn markdown(tables: impl IntoIterator<Item = (&'static str, Table)>) -> Vec<(&'static str, String)> {
-    tables.into_iter().map(|(name, table)| (name, table.markdown())).collect()
+impl<'a> Suite<'a> {
+    async fn production(&mut self) -> Result<Production> {
+        let results = Production::measure(self.options, &mut self.runner, affinity::last_core()?).await;
+        self.write_figures(&markdown(results.tables()), &[])?;
+        self.write_targets("production-targets", results.targets())?;
+        Ok(results)
+    }
+
+    async fn general(&mut self) -> Result<Measurements> {
+        let results = Measurements::measure(self.options, &mut self.runner, affinity::last_core()?).await;
+        self.write_figures(&markdown(figures::tables(&results)), &figures::plots(&results, self.options))?;
+        self.write_targets("targets", evaluate::targets(&results, self.options))?;
+        Ok(results)
+    }
+
+    async fn scale(&mut self, sizes: &'a [usize]) -> Result<Scale<'a>> {
+        let results = Scale::measure(self.options, &mut self.runner, sizes).await;
+        self.write_figures(&results.tables(), &[])?;
+        let (marker, targets) = results.targets();
+        self.write_targets(&marker, targets)?;
+        Ok(results)
+    }
+
+    fn write_machine(&self, marker: &str, runs: usize) -> Result<()> {
+        let text = format!("```text\n{}runs of each load: {runs}\n```", self.runner);
+        self.write_figures(&[(marker.to_owned(), text)], &[])
+    }
+
+    fn write_figures(&self, parts: &[(String, String)], plots: &[Plot]) -> Result<()> {
+        self.output.page.as_ref().map_or(Ok(()), |file| page::fill(file, parts, plots))
+    }
+
+    fn write_targets(&mut self, marker: &str, targets: Vec<Target>) -> Result<()> {
+        if let Some(file) = self.options.targets_page.as_ref().or(self.output.page.as_ref()) {
+            page::fill(file, &markdown(vec![(marker, Target::table(&targets))]), &[])?;
+        }
+        self.targets.extend(targets);
+        Ok(())
+    }
+}
+
+fn markdown(tables: Vec<(&str, Table)>) -> Vec<(String, String)> {
+    tables.into_iter().map(|(marker, table)| (marker.to_owned(), table.markdown())).collect()
 }
 
 impl Options {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::Options;
 use super::runs::{Runner, Runs};
 use crate::modes::delivery::{self, LoadLimit};
-use crate::modes::{failover, fanout, idle, latency, publish, replay, resume, scale, topics, users};
+use crate::modes::{failover, fanout, idle, latency, publish, replay, resume, topics, users};
 use crate::systems::System::{
     self, Axum, Baseline, Centrifugo, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis,
     RedisStreams, Repl, Repl3, ReplHub, ReplHub3,
@@ -26,7 +26,6 @@ pub(super) const IN_FLIGHT: usize = 256;
 /// Timeout on top of the workload's duration, so that a system that hangs doesn't stop the run.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(180);
-const SCALE_TIMEOUT: Duration = Duration::from_secs(360);
 
 pub(super) type PacedRuns = Runs<delivery::Options, latency::Measurement>;
 pub(super) type IdleRuns = Runs<idle::Options, idle::Measurement>;
@@ -53,7 +52,6 @@ pub(super) struct Measurements {
     pub(super) topics: Runs<topics::Options, topics::Measurement>,
     pub(super) resume: ResumeRuns,
     pub(super) failover: Runs<failover::Options, failover::Measurement>,
-    pub(super) scale: Runs<scale::Options, scale::Measurement>,
 }
 
 pub(super) struct Plan<'a> {
@@ -93,8 +91,6 @@ impl Measurements {
             topics: plan.topics(unpinned(&[Repl])).await,
             resume: plan.resume(unpinned(&[Repl]), 1_000, options.repeat).await,
             failover: plan.failover().await,
-            // Last, since it leaves the disk busy.
-            scale: plan.scale(unpinned(&[Repl])).await,
         }
     }
 }
@@ -116,17 +112,22 @@ impl Plan<'_> {
         self.runner.measure(self.options.repeat, run).await
     }
 
-    pub(super) async fn users(&mut self, under_test: SystemsUnderTest) -> Runs<delivery::Options, users::Measurement> {
+    pub(super) async fn users(
+        &mut self,
+        under_test: SystemsUnderTest,
+        rate: f64,
+        publishers: usize,
+    ) -> Runs<delivery::Options, users::Measurement> {
         let workload = delivery::Options {
             under_test,
             subscribers: self.options.scaled_counts(&[2_000]),
-            publishers: 8,
-            limit: LoadLimit::Rate(1_000.0),
+            publishers,
+            limit: LoadLimit::Rate(rate),
             batch: 1,
             value_bytes: self.value_bytes,
             seconds: 1.5 * self.options.seconds,
             // Until every user has had a message.
-            warm_up_seconds: self.options.seconds.min(2.0),
+            warm_up_seconds: self.options.seconds.min(2_000.0 / rate),
         };
         let run = async || delivery::run("users", &workload, users::Measurement).await;
         self.runner.measure(self.options.repeat, run).await
@@ -218,23 +219,11 @@ impl Plan<'_> {
         let workload = failover::Options { setup, rounds: self.options.rounds, value_bytes: self.value_bytes };
         self.runner.measure(usize::from(!systems.is_empty()), async || failover::run(&workload).await).await
     }
-
-    async fn scale(&mut self, mut under_test: SystemsUnderTest) -> Runs<scale::Options, scale::Measurement> {
-        under_test.setup.timeout = self.options.timeout(SCALE_TIMEOUT);
-        let workload = scale::Options {
-            under_test,
-            topics: self.options.scaled_counts(&[100_000, 1_000_000]),
-            history: 10,
-            value_bytes: 80,
-            seconds: 2.0 * self.options.seconds,
-        };
-        self.runner.measure(1, async || scale::run(&workload).await).await
-    }
 }
 
 impl Options {
     /// The subset of `systems` selected on the command line.
-    fn selected(&self, systems: &[System]) -> SystemsUnderTest {
+    pub(super) fn selected(&self, systems: &[System]) -> SystemsUnderTest {
         let systems = self.under_test.systems.iter().copied().filter(|system| systems.contains(system)).collect();
         SystemsUnderTest { systems, setup: Setup { timeout: self.timeout(TIMEOUT), ..self.under_test.setup.clone() } }
     }
@@ -250,7 +239,7 @@ impl Options {
         margin + Duration::from_secs_f64(2.0 * self.seconds)
     }
 
-    fn scaled_counts(&self, counts: &[usize]) -> Vec<usize> {
+    pub(super) fn scaled_counts(&self, counts: &[usize]) -> Vec<usize> {
         let mut counts: Vec<_> = counts.iter().map(|count| self.scaled(*count)).collect();
         counts.dedup();
         counts

@@ -10,7 +10,7 @@ use super::plan::{FanoutRuns, IN_FLIGHT, IdleRuns, PacedRuns, Plan, ResumeRuns};
 use super::runs::{Runner, Runs};
 use crate::load::audience::Audience;
 use crate::modes::{delivery, users};
-use crate::report::Table;
+use crate::report::{Table, number, optional};
 use crate::systems::Clients;
 use crate::systems::System::{self, Centrifugo, Nchan, Repl};
 use crate::wire::Transport;
@@ -21,12 +21,14 @@ const VALUE_BYTES: usize = 130;
 /// Messages that a reconnecting subscriber has missed. Few, so that the handshakes dominate.
 const BEHIND: usize = 10;
 
+/// Messages per second to single users. At the low rate each has an fsync of its own, and at the high one they share it.
+const LOW_RATE: f64 = 1_000.0;
+const HIGH_RATE: f64 = 8_000.0;
+
 const SYSTEMS: &[System] = &[Repl, Centrifugo, Nchan];
 
-const PLAIN: Clients =
-    Clients { transport: Transport::Http1, tokens: true, compress: false, audience: Audience::Everyone };
-const TLS: Clients = Clients { transport: Transport::Tls, ..PLAIN };
-const HTTP2: Clients = Clients { transport: Transport::Http2, ..PLAIN };
+const TLS: Clients = Clients { transport: Transport::Tls, tokens: true, compress: false, audience: Audience::Everyone };
+const HTTP2: Clients = Clients { transport: Transport::Http2, ..TLS };
 const COMPRESSED: Clients = Clients { compress: true, ..HTTP2 };
 const USERS: Clients = Clients { audience: Audience::OneUser, ..HTTP2 };
 
@@ -49,7 +51,7 @@ impl Production {
         };
         let mut plan = Plan { options, runner, value_bytes: VALUE_BYTES };
         let mut paced = plan.paced(serving(&[Repl], COMPRESSED)).await;
-        for clients in [HTTP2, TLS, PLAIN] {
+        for clients in [HTTP2, TLS] {
             paced = paced.merge(plan.paced(serving(SYSTEMS, clients)).await);
         }
         let mut idle = plan.idle(serving(&[Repl], COMPRESSED), 5_000, options.repeat).await;
@@ -59,7 +61,10 @@ impl Production {
         Self {
             paced,
             idle,
-            users: plan.users(serving(SYSTEMS, USERS)).await,
+            users: Runs::merge(
+                plan.users(serving(SYSTEMS, USERS), LOW_RATE, 8).await,
+                plan.users(serving(SYSTEMS, USERS), HIGH_RATE, 64).await,
+            ),
             saturated: plan.fanout(serving(SYSTEMS, HTTP2), &[1_000], IN_FLIGHT).await,
             resume: Runs::merge(
                 plan.resume(serving(&[Repl], HTTP2), BEHIND, options.repeat).await,
@@ -81,17 +86,26 @@ impl Production {
             }
         };
         let compressed_memory = [COMPRESSED, HTTP2].map(|clients| memory(clients)(Repl));
-        let message = |system| self.users.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
+        let users = |rate| {
+            let cpu = |system| {
+                self.users.median(
+                    |row| (row.0.system, row.0.rate()) == (system, Some(rate)),
+                    |row| row.0.server_us_per_delivery,
+                )
+            };
+            let what = format!("HTTP/2, a topic for each user, {}/s: CPU per message", number(rate));
+            Target::against(&what, cpu, [Repl, Centrifugo], AtMost(1.0))
+        };
         vec![
-            // These two keep what was reached before HTTP/2 was made cheaper: 0.85 and 0.70, and a margin for noise.
-            Target::against("HTTP/1.1, paced: CPU per delivery", cpu(PLAIN), [Repl, Nchan], AtMost(0.9)),
+            // This keeps what was reached before HTTP/2 was made cheaper: 0.70, and a margin for noise.
             Target::against("TLS and HTTP/1.1, paced: CPU per delivery", cpu(TLS), [Repl, Nchan], AtMost(0.75)),
             Target::against("HTTP/2, paced: CPU per delivery", cpu(HTTP2), [Repl, Nchan], AtMost(0.75)),
             Target::new("TLS and HTTP/1.1, idle: memory per stream", memory(TLS)(Repl), AtMost(8.0), " KiB"),
             Target::against("HTTP/2, idle: memory per stream", memory(HTTP2), [Repl, Nchan], AtMost(0.4)),
             Target::ratio("HTTP/2 and gzip, idle: memory per stream, against no gzip", compressed_memory, AtMost(1.05)),
             Target::ratio("HTTP/2 and gzip, paced: bytes per delivery, against nchan", bytes, AtMost(0.7)),
-            Target::against("HTTP/2, a topic for each user: CPU per message", message, [Repl, Centrifugo], AtMost(1.0)),
+            users(LOW_RATE),
+            users(HIGH_RATE),
         ]
     }
 
@@ -116,9 +130,10 @@ impl Production {
         );
         let users = table(
             &self.users,
-            &["System"],
-            |row| vec![name(row.0.system)],
+            &["System", "Offered/s"],
+            |row| vec![name(row.0.system), optional(row.0.rate())],
             &[
+                ("Acks/s", |row| Some(row.0.publishes_per_second)),
                 ("CPU µs/message", |row| Some(row.0.server_us_per_delivery)),
                 ("Messages/fsync", |row| row.0.messages_per_fsync),
                 ("Ack p50 ms", |row| Some(ms(row.0.ack.p50_us))),

@@ -1,0 +1,244 @@
+//! The operations of `repl` that go through many topics, each beside a paced publisher.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Error, Result, ensure};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::client::JSON;
+use super::measurement::Cost;
+use super::{Figure, Operation, Run, mib, wait_until_idle};
+use crate::load::pace::Pace;
+use crate::load::publishers::{Load, Publishers};
+use crate::meter::counts::to_f64;
+use crate::meter::process;
+use crate::modes::wait_until;
+use crate::systems::Cluster;
+use crate::wire::PublishRequest;
+use crate::wire::http::Connection;
+
+/// The indexes of the nodes.
+const LEADER: usize = 0;
+const LEARNER: usize = 1;
+
+/// Messages per second of the publisher whose longest wait is reported. It underrates a pause by at most 5 ms.
+const PACED_RATE: f64 = 200.0;
+
+/// The writes that cause checkpoints: 10,000 messages a second.
+const WRITE_BATCH: usize = 100;
+const WRITE_EVERY: Duration = Duration::from_millis(10);
+
+/// The first one may have begun before the measurement.
+const CHECKPOINTS_MIN: usize = 3;
+
+/// A longer listing is cut short.
+const LISTING_MAX: Duration = Duration::from_secs(30);
+
+/// A request that fills the log: about 1 MB.
+const FILLER_BATCH: usize = 20;
+const FILLER_VALUE_BYTES: usize = 50_000;
+
+const POLL_EVERY: Duration = Duration::from_millis(20);
+
+/// What an operation reports itself.
+#[derive(Default)]
+struct Done {
+    /// How many it went through, unless that is always all.
+    topics: Option<usize>,
+    other_peak_kib: Option<u64>,
+}
+
+impl Run<'_> {
+    /// Goes on after a failure with what doesn't depend on it, and returns the failures.
+    pub(super) async fn maintain(&mut self) -> Vec<Error> {
+        let joined = self.observe(Operation::Join, Self::add_learner).await;
+        // A leader keeps its log for a minute for a node that is down. The next operations use that time.
+        self.kill_learner();
+        let mut results = vec![
+            self.observe(Operation::Checkpoints, Self::cause_checkpoints).await,
+            self.observe(Operation::Listing, Self::list).await,
+            self.observe(Operation::Backup, Self::save_backup).await,
+        ];
+        results.push(if joined.is_ok() { self.bring_learner_back().await } else { joined });
+        self.kill_learner();
+        results.push(self.expire().await);
+        results.into_iter().filter_map(Result::err).collect()
+    }
+
+    async fn observe(&mut self, operation: Operation, work: impl AsyncFnOnce(&mut Self) -> Result<Done>) -> Result<()> {
+        let observed = async |run: &mut Self| {
+            let (pid, endpoint) = (run.running.first_pid()?, run.running.publish_endpoint.clone());
+            let paced = Publishers::start(Load::new(endpoint, 1, run.options.value_bytes, Pace::Rate(PACED_RATE)))?;
+            paced.measure(true);
+            process::reset_peak(pid)?;
+            let (began, acknowledged) = (Instant::now(), paced.acknowledged());
+            let done = work(run).await?;
+            let seconds = began.elapsed().as_secs_f64();
+            wait_until(|| paced.acknowledged() > acknowledged).await;
+            let totals = paced.stop().await?;
+            run.row.record_cost(Cost {
+                operation,
+                topics: done.topics.unwrap_or(run.dataset.topics),
+                seconds,
+                peak_mib: mib(process::peak_kib(pid)?),
+                other_peak_mib: done.other_peak_kib.map(mib),
+                longest_publish_ms: to_f64(totals.latencies.summary().max_us) / 1_000.0,
+            });
+            totals.ensure_all_acknowledged()
+        };
+        self.step(operation.name(), observed).await
+    }
+
+    async fn cause_checkpoints(&mut self) -> Result<Done> {
+        let (cluster, mut client) = (self.cluster()?, self.client().await?);
+        let (earlier, deadline) = (cluster.checkpoints_ms().len(), Instant::now() + self.options.duration());
+        let mut ticks = interval(WRITE_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        while Instant::now() < deadline || cluster.checkpoints_ms().len() < earlier + CHECKPOINTS_MIN {
+            ticks.tick().await;
+            client.publish(&self.dataset, (0..WRITE_BATCH).map(|_| self.dataset.random())).await?;
+        }
+        let took_ms = cluster.checkpoints_ms().split_off(earlier);
+        self.row.record(Figure::CheckpointMs, took_ms.iter().sum::<f64>() / to_f64(took_ms.len() as u64));
+        Ok(Done::default())
+    }
+
+    async fn list(&mut self) -> Result<Done> {
+        #[derive(Deserialize)]
+        struct Page {
+            topics: Vec<IgnoredAny>,
+            next: Option<String>,
+        }
+        let (mut connection, began) = (self.connect().await?, Instant::now());
+        let (mut listed, mut query) = (0, Some(String::new()));
+        while let Some(after) = &query
+            && began.elapsed() < LISTING_MAX
+        {
+            let page: Page = connection.get(&format!("/topics?prefix=user:{after}")).await?.json(&[200])?;
+            listed += page.topics.len();
+            query = page.next.map(|next| format!("&after={next}"));
+        }
+        ensure!(query.is_some() || listed == self.dataset.topics, "the list has {listed} topics");
+        Ok(Done { topics: Some(listed), ..Done::default() })
+    }
+
+    async fn save_backup(&mut self) -> Result<Done> {
+        let file = self.cluster()?.first_dir()?.join("backup");
+        let done = self.administer(&["backup", "save", &file.to_string_lossy()]).await?;
+        fs::remove_file(file).context("can't remove the backup")?;
+        Ok(done)
+    }
+
+    async fn add_learner(&mut self) -> Result<Done> {
+        self.cluster_mut()?.add_learner().await?;
+        self.wait_for_learner().await
+    }
+
+    async fn bring_learner_back(&mut self) -> Result<()> {
+        self.step("purge the log", Self::purge_log).await?;
+        self.observe(Operation::Snapshot, Self::restart_learner).await?;
+        self.observe(Operation::Verify, async |run| run.administer(&["cluster", "verify"]).await).await
+    }
+
+    /// Publishes to a topic that keeps one message, until the log has none of the entries that it has now.
+    async fn purge_log(&mut self) -> Result<()> {
+        let cluster = self.cluster()?;
+        cluster.create_topic_with_retention("filler:0", 1).await?;
+        let mut publisher = cluster.publish_endpoint("filler").open(0).await?;
+        let values = vec![json!("x".repeat(FILLER_VALUE_BYTES)).to_string(); FILLER_BATCH];
+        let request = PublishRequest { values, ..PublishRequest::default() };
+        let last = self.metric(LEADER, "raft_last_log_index").await?;
+        while self.metric(LEADER, "raft_purged_index").await? < last {
+            publisher.publish(&request).await.into_result()?;
+            sleep(POLL_EVERY).await;
+        }
+        wait_until_idle(self.running.first_pid()?).await
+    }
+
+    async fn restart_learner(&mut self) -> Result<Done> {
+        self.cluster_mut()?.restart(LEARNER).await?;
+        let done = self.wait_for_learner().await?;
+        ensure!(self.cluster()?.log(LEARNER).contains("installed a snapshot"), "the learner needed no snapshot");
+        Ok(done)
+    }
+
+    /// Waits until the learner has applied what the leader has now.
+    async fn wait_for_learner(&self) -> Result<Done> {
+        let position = self.metric(LEADER, "position").await?;
+        let pid = self.cluster()?.pids().nth(LEARNER).context("the learner is down")?;
+        loop {
+            // A node that loads a snapshot need not respond.
+            let has_caught_up = self.metric(LEARNER, "position").await.is_ok_and(|reached| reached >= position);
+            let peak_kib = process::peak_kib(pid).context("the learner has exited")?;
+            if has_caught_up {
+                return Ok(Done { other_peak_kib: Some(peak_kib), ..Done::default() });
+            }
+            sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn kill_learner(&mut self) {
+        if let Some(cluster) = &mut self.running.cluster {
+            cluster.kill(LEARNER);
+        }
+    }
+
+    async fn expire(&mut self) -> Result<()> {
+        let before = self.metric(LEADER, "topics").await?;
+        let expiring = self.step("set an expiry", Self::set_expiry).await?;
+        let wait = async |run: &mut Self| {
+            while run.metric(LEADER, "topics").await? > before - to_f64(expiring as u64) {
+                sleep(POLL_EVERY).await;
+            }
+            Ok(Done { topics: Some(expiring), ..Done::default() })
+        };
+        self.observe(Operation::Expiry, wait).await
+    }
+
+    /// Changes as many topics as it can in `--seconds`, so that they expire soon after that, and returns their number.
+    async fn set_expiry(&mut self) -> Result<usize> {
+        #[derive(Deserialize)]
+        struct Changed {
+            topics: usize,
+            #[serde(default)]
+            more: bool,
+        }
+        let duration = self.options.duration();
+        let body = json!({ "expireAfterSeconds": duration.as_secs() + 1 }).to_string();
+        let (mut connection, began, mut topics) = (self.connect().await?, Instant::now(), 0);
+        loop {
+            let changed: Changed = connection.send("PATCH", "/topics?match=user:*", JSON, &body).await?.json(&[200])?;
+            topics += changed.topics;
+            if !changed.more || began.elapsed() >= duration {
+                return Ok(topics);
+            }
+        }
+    }
+
+    /// Runs a command of `repl` against the leader.
+    async fn administer(&self, arguments: &[&str]) -> Result<Done> {
+        let data = format!("--data-dir={}", self.cluster()?.first_dir()?.join("data").display());
+        let other_peak_kib = self.cluster()?.run_command(&[arguments, &[&data]].concat()).await?;
+        Ok(Done { other_peak_kib, ..Done::default() })
+    }
+
+    async fn metric(&self, node: usize, name: &str) -> Result<f64> {
+        Ok(self.cluster()?.counters_of(node).await?.get(name))
+    }
+
+    async fn connect(&self) -> Result<Connection> {
+        Ok(Connection::open(*self.cluster()?.addresses().first().context("the leader is down")?).await?)
+    }
+
+    fn cluster(&self) -> Result<&Cluster> {
+        self.running.cluster.as_ref().context("only repl has these operations")
+    }
+
+    fn cluster_mut(&mut self) -> Result<&mut Cluster> {
+        self.running.cluster.as_mut().context("only repl has these operations")
+    }
+}
