@@ -22,5 +22,5 @@ ENV REPL_DATA_DIR=/var/lib/repl REPL_LISTEN=0.0.0.0:7375 REPL_LOG_FORMAT=json
 VOLUME /var/lib/repl
 EXPOSE 7375 7376
 # Uses the admin socket, which needs no token or certificate. Load balancers should use /readyz.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=2m CMD ["/usr/local/bin/repl", "cluster", "status"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=15m CMD ["/usr/local/bin/repl", "cluster", "status"]
 ENTRYPOINT ["/usr/local/bin/repl"]

@@ -136,15 +136,18 @@ impl Consensus {
 
     /// The last entry that is not kept for followers.
     fn purgeable(&self, options: CheckpointOptions) -> Option<u64> {
-        let crate::consensus::Inner { log, replica, .. } = &*self.inner;
+        let crate::consensus::Inner { log, replica, exports, .. } = &*self.inner;
         let headroom = replica.disk_space().headroom();
         let kept = if headroom == Headroom::Plenty { options.log_keep_segments } else { 1 };
         let upto = log.last_before(kept)?.get();
-        // Otherwise a follower that needs a large snapshot would need the next one when it is done.
-        if headroom != Headroom::None && log.metrics().disk_bytes < replica.store().segments_bytes() {
-            return self.replicated(upto, FOLLOWER_SILENCE_MAX);
-        }
-        Some(upto)
+        let is_smaller_than_snapshot = log.metrics().disk_bytes < replica.store().segments_bytes();
+        let waits = match headroom {
+            // Otherwise a follower that needs a large snapshot would need the next one when it is done.
+            Headroom::Plenty => is_smaller_than_snapshot || exports.is_follower_catching_up(),
+            Headroom::Low => is_smaller_than_snapshot,
+            Headroom::None => false,
+        };
+        if waits { self.replicated(upto, FOLLOWER_SILENCE_MAX) } else { Some(upto) }
     }
 
     /// One step of compacting the store, which gets the free bytes of its disk. `None` if it has failed, but the store still

@@ -29,6 +29,8 @@ pub(in crate::consensus) struct SnapshotExports {
     active_at: Arc<Mutex<Option<Instant>>>,
     /// The number of [`Transfer`]s.
     transfers: Arc<AtomicUsize>,
+    /// Until when a follower that has installed one may take for the entries that have come meanwhile.
+    catch_up_until: Arc<Mutex<Option<Instant>>>,
     /// Held during an export.
     exporting: Arc<tokio::sync::Mutex<()>>,
 }
@@ -39,35 +41,52 @@ struct Exported {
     content: Arc<VirtualExport>,
     made: Instant,
     used: Instant,
-    /// Whether the chunk that was read last has others after it.
-    is_in_transit: bool,
+    reading: Reading,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reading {
+    NotBegun,
+    /// The chunk that was read last has others after it.
+    UnderWay,
+    Finished,
 }
 
 /// A follower is getting a snapshot, from its export to its installation.
 #[derive(Debug)]
-pub(in crate::consensus) struct Transfer(SnapshotExports);
+pub(in crate::consensus) struct Transfer {
+exports: SnapshotExports,
+begun: Instant,
+}
 
 impl Transfer {
     pub(in crate::consensus) fn complete(self) {
-        self.0.record_activity();
+        self.exports.record_activity();
+        let mut until = self.exports.catch_up_until.lock().expect(LOCK);
+        *until = (*until).max(Some(Instant::now() + self.begun.elapsed()));
     }
 }
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        self.0.transfers.fetch_sub(1, Ordering::Relaxed);
+        self.exports.transfers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl SnapshotExports {
     pub(in crate::consensus) fn begin_transfer(&self) -> Transfer {
         self.transfers.fetch_add(1, Ordering::Relaxed);
-        Transfer(self.clone())
+        Transfer { exports: self.clone(), begun: Instant::now() }
     }
 
     /// Whether a node is getting a snapshot, or has got one within this time.
     pub(super) fn is_in_use(&self, within: Duration) -> bool {
-        self.transfers.load(Ordering::Relaxed) > 0 || self.was_active(within)
+        self.is_follower_catching_up() || self.was_active(within)
+    }
+
+    /// From the export of a snapshot to its installation, and as long again.
+    pub(super) fn is_follower_catching_up(&self) -> bool {
+        self.has_transfers() || *self.catch_up_until.lock().expect(LOCK) > Some(Instant::now())
     }
 
     /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an interrupted
@@ -83,13 +102,20 @@ impl SnapshotExports {
 
     /// Forgets the snapshots that nobody reads any more, and those that hold more than `bytes_max` of segments.
     pub(super) fn remove_unwanted(&self, bytes_max: u64) {
-        self.remove(|exported| exported.used.elapsed() >= IDLE_MAX || exported.content.segments_bytes() > bytes_max);
+        // A follower begins to read when it is done with the snapshot of an earlier attempt, which can take minutes.
+        let is_awaited = |exported: &Exported| exported.reading == Reading::NotBegun && self.has_transfers();
+        let is_idle = |exported: &Exported| exported.used.elapsed() >= IDLE_MAX && !is_awaited(exported);
+        self.remove(|exported| is_idle(exported) || exported.content.segments_bytes() > bytes_max);
     }
 
     /// Forgets old snapshots, unless they are being read.
     pub(in crate::consensus) fn remove_older_than(&self, age: Duration) {
         let is_read = self.was_active(CHUNK_TIMEOUT);
-        self.remove(|exported| exported.made.elapsed() >= age && !(exported.is_in_transit && is_read));
+        self.remove(|exported| exported.made.elapsed() >= age && !(exported.reading == Reading::UnderWay && is_read));
+    }
+
+    fn has_transfers(&self) -> bool {
+        self.transfers.load(Ordering::Relaxed) > 0
     }
 
     fn was_active(&self, within: Duration) -> bool {
@@ -125,7 +151,7 @@ impl SnapshotExports {
         info!(entry = last.index, bytes = content.bytes(), "exported a snapshot");
         let offer = SnapshotOffer { meta, bytes: content.bytes(), digest: content.digest };
         let (content, made) = (Arc::new(content), Instant::now());
-        self.lock().push(Exported { offer: offer.clone(), content, made, used: made, is_in_transit: false });
+        self.lock().push(Exported { offer: offer.clone(), content, made, used: made, reading: Reading::NotBegun });
         Ok(offer)
     }
 
@@ -133,7 +159,7 @@ impl SnapshotExports {
         let content =
             self.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
                 exported.used = Instant::now();
-                exported.is_in_transit = true;
+                exported.reading = Reading::UnderWay;
                 Arc::clone(&exported.content)
             });
         let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
@@ -147,7 +173,8 @@ impl SnapshotExports {
         let mut data = read.await.expect("reading never panics")?;
         data.truncate(CHUNK_BYTES);
         for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
-            exported.is_in_transit = offset + (data.len() as u64) < exported.offer.bytes;
+            let has_more = offset + (data.len() as u64) < exported.offer.bytes;
+exported.reading = if has_more { Reading::UnderWay } else { Reading::Finished };
         }
         Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
     }
@@ -185,4 +212,38 @@ async fn freeze(replica: &Replica) -> Result<(SnapshotMeta, FrozenRows), StoreEr
     let _lock = replica.lock_store().await;
     let (meta, store) = (replica.last_checkpoint().into(), replica.store());
     Ok((meta, tokio::task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::consensus::disk::replica::StoreMetadata;
+    use crate::state::Machine;
+    use crate::storage::Store;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_may_take_minutes_to_begin_to_install_and_to_catch_up() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(dir.path()).expect("an empty store");
+        let applied = Some(LogId { leader_id: 1.into(), index: 7 });
+        let replica = Replica::new(Machine::new(), StoreMetadata { applied, ..StoreMetadata::default() }, store);
+        let exports = SnapshotExports::default();
+        let pass = async |minutes: u64| {
+            advance(Duration::from_secs(60 * minutes)).await;
+            exports.remove_unwanted(u64::MAX);
+        };
+        let transfer = exports.begin_transfer();
+        let digest = exports.offer(&replica, applied).await.expect("exported").digest;
+        pass(3).await;
+        assert!(exports.read(&ReadSnapshot { digest, offset: 0 }).await.expect("readable").data.is_some());
+        pass(5).await;
+        assert!(exports.current().is_none() && exports.is_follower_catching_up());
+        transfer.complete();
+        pass(7).await;
+        assert!(exports.is_follower_catching_up());
+        pass(2).await;
+        assert!(!exports.is_follower_catching_up());
+    }
 }

@@ -73,8 +73,8 @@ pub enum RecoveryError {
 /// How many times each of the other nodes is asked.
 const REPAIR_ROUNDS: usize = 3;
 
-/// Timeout for a node to export its snapshot: it reads its whole store.
-const OFFER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// Timeout for a node to export its snapshot: it reads its whole store, perhaps after a checkpoint and another export.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How often a start that lacks disk space is tried again.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -46,6 +46,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The pause after a follower has refused a snapshot: this much, and a multiple of what its export took.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(2);
 const SNAPSHOT_PAUSE_FACTOR: u32 = 4;
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(2 * 60);
 
 /// An append whose proposals have this size takes longer to send than it takes to ask whether the follower needs it.
 const PROBE_BYTES_MIN: usize = 1024 * 1024;
@@ -197,7 +198,7 @@ impl Connection {
                 // It may have no room for long. While there is an export, the store can neither free space nor erase.
                 drop(transfer);
                 self.network.exports.remove_older_than(Duration::ZERO);
-                sleep(SNAPSHOT_PAUSE_MIN + export_time * SNAPSHOT_PAUSE_FACTOR).await;
+                sleep(SNAPSHOT_PAUSE_MAX.min(SNAPSHOT_PAUSE_MIN + export_time * SNAPSHOT_PAUSE_FACTOR)).await;
                 Err(Unreachable::from_string(reason).into())
             }
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -84,9 +85,7 @@ impl Node {
         let limit = if headroom == Headroom::Plenty { ENDED_AFTER } else { ENDED_WITHOUT_SPACE_AFTER };
         for reading in self.inner.backups.stalled_for(limit) {
             warn!("ended a backup that was not read for {} s: it kept deleted messages on disk", limit.as_secs());
-            let export = lock(&reading).export.take();
-            // It may delete files.
-            tokio::task::spawn_blocking(move || drop(export));
+            end(&reading);
         }
     }
 
@@ -121,6 +120,12 @@ impl Backup {
     }
 }
 
+impl Drop for Backup {
+    fn drop(&mut self) {
+        end(&self.reading);
+    }
+}
+
 impl Backups {
     fn stalled_for(&self, time: Duration) -> Vec<Arc<Mutex<Reading>>> {
         let mut all = lock(&self.0);
@@ -130,6 +135,14 @@ impl Backups {
             reading.export.is_some() && reading.read_at.elapsed() >= time
         };
         all.iter().filter_map(Weak::upgrade).filter(is_stalled).collect()
+    }
+}
+
+/// Deleting files and freeing millions of rows takes too long for a thread that serves requests.
+fn end(reading: &Mutex<Reading>) {
+    let export = lock(reading).export.take();
+    if let Ok(runtime) = Handle::try_current() {
+        runtime.spawn_blocking(move || drop(export));
     }
 }
 

@@ -28,13 +28,23 @@ pub(crate) fn are_neighbours(one: &PackedKey, other: &PackedKey) -> bool {
 
 /// The smallest key among the neighbours of `key` whose row has no evicted record. `None` if `topic` can't be decoded.
 pub(crate) fn boundary(key: &PackedKey, topic: &[u8]) -> Option<PackedKey> {
-    let (row, ..) = rows::decode_topic(topic).ok()?;
-    let boundary = match RowKey::parse(key)? {
-        RowKey::Messages(id, _) => RowKey::Messages(id, row.evicted.position.next()),
-        RowKey::IdempotencyKeys(id, _) => RowKey::IdempotencyKeys(id, row.first_key),
-        _ => return None,
-    };
-    rows::packed_key(&boundary.encode())
+    boundaries(&topic_key(key), topic)?.into_iter().find(|boundary| are_neighbours(boundary, key))
+}
+
+/// If this is the row of a topic, the [`boundary`] of its messages and that of its keys.
+pub(crate) fn boundaries(key: &[u8], value: &[u8]) -> Option<[PackedKey; 2]> {
+    let RowKey::Topic(id) = RowKey::parse(key)? else { return None };
+    let (row, ..) = rows::decode_topic(value).ok()?;
+    let keys = rows::packed_key(&RowKey::IdempotencyKeys(id, row.first_key).encode())?;
+    Some([rows::message_key(id, row.evicted.position.next()), keys])
+}
+
+/// The greatest smaller key among the neighbours of `key`.
+pub(crate) fn key_before(key: &PackedKey) -> Option<PackedKey> {
+    let mut before = *key;
+    let number = before.last_chunk_mut()?;
+    *number = u64::from_be_bytes(*number).checked_sub(1)?.to_be_bytes();
+    Some(before)
 }
 
 /// Whether `topic` has ever had the record with which this key begins.

@@ -1,14 +1,17 @@
 //! Commits: new segments first, then one sled batch with the other rows and the manifest.
 
+use std::cell::LazyCell;
 use std::io;
 use std::ops::{Range, RangeInclusive};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::database::{Batch, SledChanges};
+use super::segment::Segment;
 use super::segments::{Edit, Update};
+use super::view::Views;
 use super::{Change, Store, StoreError, layout};
-use crate::state::rows::packed_key;
+use crate::state::rows::{PACKED_ROWS, packed_key};
 
 /// What only the one writer uses.
 #[derive(Debug)]
@@ -22,6 +25,7 @@ pub(super) struct Writer {
     pub(super) is_reopened: bool,
     /// The numbers of segments that the manifest doesn't name. They are kept while one that it names is unreadable.
     pub(super) leftovers: Vec<u64>,
+    pub(super) views: Views,
 }
 
 /// Whether commits are possible.
@@ -41,7 +45,13 @@ impl Store {
     /// [`StoreError::Replaced`]. After [`StoreError::Io`], or any error of sled, further commits may be refused.
     pub fn commit(&self, changes: impl IntoIterator<Item = Change>) -> Result<(), StoreError> {
         let mut writer = self.write()?;
-        let (update, rows) = self.prepare(changes, |keys| self.database().keys(keys))?;
+        // A node has no other rows among the packed ones. One seek shows that, and saves one for each topic that has evicted.
+        let packed = PACKED_ROWS.start.to_vec()..PACKED_ROWS.end.to_vec();
+        let is_unmixed = LazyCell::new(|| self.database().chunk(&packed, false).is_ok_and(|rows| rows.is_empty()));
+        let (update, rows) = self.prepare(changes, |keys| {
+            let is_packed = packed.contains(&keys.start) && packed.contains(&keys.end) && *is_unmixed;
+            if is_packed { Ok(Vec::new()) } else { self.database().keys(keys) }
+        })?;
         self.complete(&mut writer, update, rows)
     }
 
@@ -91,19 +101,25 @@ impl Store {
         if rows.is_empty() && manifest.is_empty() {
             return Ok(());
         }
+        writer.views.preserve(&self.database(), &rows)?;
         let batch = Batch::of(&self.database(), rows, manifest)?;
         writer.state = WriteState::Failed;
         update.keep();
-        let mut database = self.inner.database.write().unwrap_or_else(PoisonError::into_inner);
+        let mut database = self.database_mut();
         database.apply(batch.clone())?;
         database.sync()?;
         database.rebalance(batch)?;
-        let emptied = self.segments_mut().apply(update);
+        let emptied = self.apply(update);
         drop(database);
         self.database().sync()?;
         drop(emptied);
         writer.state = WriteState::Open;
         Ok(())
+    }
+
+    /// As [`Segments::apply`](super::Segments::apply), with pauses: threads that serve publishes need the same lock.
+    pub(super) fn apply(&self, update: Update) -> Vec<Arc<Segment>> {
+        update.into_steps().flat_map(|step| self.segments_mut().apply(step)).collect()
     }
 
     /// Waits for other commits.

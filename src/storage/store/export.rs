@@ -70,7 +70,12 @@ impl Block {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes.len() >= Self::HEADER_BYTES + BLOCK_BYTES
+        self.room() == 0
+    }
+
+    /// How many more bytes make it full.
+    pub(super) fn room(&self) -> usize {
+        (Self::HEADER_BYTES + BLOCK_BYTES).saturating_sub(self.bytes.len())
     }
 
     pub(super) fn push(&mut self, key: &[u8], value: &[u8]) {
@@ -217,7 +222,7 @@ impl<'a> Reader<'a> {
             if self.last_key.as_ref().is_some_and(|last| last.as_slice() >= key) {
                 return Err(self.bad("its rows are not sorted"));
             }
-            self.last_key = Some(key.to_vec());
+            key.clone_into(self.last_key.get_or_insert_default());
             rows.push((key.to_vec(), value.to_vec()));
             block = rest;
         }

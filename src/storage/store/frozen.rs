@@ -5,10 +5,12 @@ use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 
+use super::bulk::{self, ReadRow};
 use super::export::{self, Block, Export, Trailer};
 use super::scrub::ignore_damage;
 use super::segments::{RowRef, Segments};
-use super::trim::Trimmer;
+use super::trim::Boundaries;
+use super::view::View;
 use super::{Row, Store, StoreError, layout};
 use crate::state::eviction::{self, LeftOut};
 use crate::storage::durable::write_atomically;
@@ -17,10 +19,10 @@ use crate::storage::durable::write_atomically;
 const WRITE_BYTES: usize = 1024 * 1024;
 
 /// The rows of a store at one moment. Commits go on, but the segments that they empty stay on disk until this is dropped. It
-/// takes no other disk space, and memory for a copy of the index and of the rows that aren't packed.
+/// takes no other disk space, and memory for what they change.
 #[derive(Debug)]
 pub(crate) struct FrozenRows {
-    in_sled: Vec<Row>,
+    in_sled: View,
     segments: Segments,
     /// Whether the rows of topics say that all damaged rows are evicted.
     skips_damage: bool,
@@ -30,6 +32,7 @@ pub(crate) struct FrozenRows {
 #[derive(Debug)]
 pub(crate) struct VirtualExport {
     rows: FrozenRows,
+    boundaries: Boundaries,
     /// The offset of each block, and a key at which it begins.
     blocks: Vec<(u64, Vec<u8>)>,
     trailer_offset: u64,
@@ -39,17 +42,20 @@ pub(crate) struct VirtualExport {
     pub(crate) digest: [u8; 32],
 }
 
+/// A row as the store has it.
+enum Stored {
+    InSled(Row),
+    Packed(ReadRow),
+}
+
 impl Store {
+    /// Reads no row.
+    ///
     /// # Errors
-    /// [`StoreError::Damaged`], [`StoreError::Replaced`], [`StoreError::Io`].
+    /// [`StoreError::Replaced`], [`StoreError::Io`].
     pub(crate) fn freeze(&self) -> Result<FrozenRows, StoreError> {
-        let _commits_wait = self.write()?;
-        let mut in_sled = Vec::new();
-        let read = self.for_each_chunk_in_sled(|rows| {
-            in_sled.extend(rows);
-            Ok(())
-        });
-        read.inspect_err(|error| self.note_database_damage(error))?;
+        let mut writer = self.write()?;
+        let in_sled = writer.views.open(self.clone());
         Ok(FrozenRows { in_sled, segments: self.segments().clone(), skips_damage: false })
     }
 
@@ -72,7 +78,7 @@ impl FrozenRows {
     /// Lets each topic begin after the last of its messages that can't be read, and likewise its keys. Reads all rows.
     ///
     /// # Errors
-    /// [`StoreError::Io`].
+    /// [`StoreError::Io`], or [`StoreError::Damaged`] for a row in sled.
     pub(crate) fn leave_out_damage(&mut self) -> Result<Vec<LeftOut>, StoreError> {
         let newest_first = |keys: Range<Vec<u8>>| {
             let rows: Vec<_> = self.segments.range(&keys).collect();
@@ -80,8 +86,13 @@ impl FrozenRows {
             rows.into_iter().rev().map_while(intact)
         };
         let mut left_out = Vec::new();
-        for (key, value) in &mut self.in_sled {
-            left_out.extend(eviction::evict_lost(key, value, newest_first)?);
+        for row in self.in_sled.range(layout::all_keys()) {
+            let (key, stored) = row?;
+            let mut value = stored.clone();
+            left_out.extend(eviction::evict_lost(&key, &mut value, newest_first)?);
+            if value != stored {
+                self.in_sled.put(key, value);
+            }
         }
         self.skips_damage = true;
         Ok(left_out)
@@ -93,51 +104,63 @@ impl FrozenRows {
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub(crate) fn export(self) -> Result<VirtualExport, StoreError> {
         let (mut blocks, mut offset, mut trailer) = (Vec::new(), export::HEADER.len() as u64, Trailer::new());
-        let mut from = Vec::new();
-        while let Some((block, next)) = self.block(&from)? {
+        let (mut from, mut boundaries) = (Vec::new(), Boundaries::default());
+        let mut push = |block: &mut Block, row| {
+            if let Stored::InSled((key, value)) = &row {
+                boundaries.collect(key, value, &self.segments.index);
+            }
+            self.push_retained(block, row, &boundaries)
+        };
+        while let Some((block, next)) = self.block(&from, &mut push)? {
             trailer.add(&block);
             blocks.push((offset, std::mem::replace(&mut from, next)));
             offset += block.bytes().len() as u64;
         }
         let row_count = trailer.rows();
         let (trailer, digest) = trailer.finish();
-        Ok(VirtualExport { rows: self, blocks, trailer_offset: offset, trailer, row_count, digest })
+        Ok(VirtualExport { rows: self, boundaries, blocks, trailer_offset: offset, trailer, row_count, digest })
     }
 
     /// The block that begins at a key, and where the next one begins. `None` after the last row.
-    fn block(&self, from: &[u8]) -> Result<Option<(Block, Vec<u8>)>, StoreError> {
+    fn block(
+        &self,
+        from: &[u8],
+        mut push: impl FnMut(&mut Block, Stored) -> Result<(), StoreError>,
+    ) -> Result<Option<(Block, Vec<u8>)>, StoreError> {
         let keys = from.to_vec()..layout::all_keys().end;
-        let skipped = self.in_sled.partition_point(|(key, _)| *key < keys.start);
-        let mut in_sled = self.in_sled.get(skipped..).unwrap_or_default().iter().peekable();
-        let mut packed = self.segments.range(&keys).peekable();
-        let (mut block, mut next) = (Block::new(), None);
-        let mut trimmer = Trimmer::new(|key: &[u8]| Ok(self.get(key)));
+        let (mut in_sled, mut packed) = (self.in_sled.range(keys.clone()), self.segments.range(&keys).peekable());
+        let (mut next_in_sled, mut read_ahead) = (in_sled.next().transpose()?, Vec::<ReadRow>::new().into_iter());
+        let (mut block, mut last) = (Block::new(), Vec::new());
         while !block.is_full() {
-            let is_first = |(key, _): &&Row| packed.peek().is_none_or(|row| key.as_slice() < row.key.as_slice());
-            if let Some((key, value)) = in_sled.next_if(is_first) {
-                block.push(key, value);
-                next = Some(layout::key_after(key));
-            } else if let Some(row) = packed.next() {
-                let retained = match trimmer.read(&row) {
-                    Err(StoreError::Damaged { .. })
-                        if self.skips_damage && trimmer.boundary_after(&row.key)?.is_some() =>
-                    {
-                        None
-                    }
-                    read => read?,
-                };
-                retained.inspect(|(key, value)| block.push(key, value));
-                next = Some(layout::key_after(&row.key));
+            let is_first = |row: &RowRef| next_in_sled.as_ref().is_none_or(|(key, _)| row.key.as_slice() < key.as_slice());
+            if let Some((key, value)) = read_ahead.next() {
+                key.as_slice().clone_into(&mut last);
+                push(&mut block, Stored::Packed((key, value)))?;
+            } else if packed.peek().is_some_and(is_first) {
+                read_ahead = bulk::read_batch(&bulk::take(&mut packed, block.room(), is_first)).into_iter();
+            } else if let Some((key, value)) = next_in_sled {
+                last.clone_from(&key);
+                push(&mut block, Stored::InSled((key, value)))?;
+                next_in_sled = in_sled.next().transpose()?;
             } else {
                 break;
             }
         }
-        Ok(next.filter(|_| !block.is_empty()).map(|next| (block.sealed(), next)))
+        Ok((!block.is_empty()).then(|| (block.sealed(), layout::key_after(&last))))
     }
 
-    fn get(&self, wanted: &[u8]) -> Option<Vec<u8>> {
-        let found = self.in_sled.binary_search_by(|(key, _)| key.as_slice().cmp(wanted)).ok()?;
-        self.in_sled.get(found).map(|(_, value)| value.clone())
+    fn push_retained(&self, block: &mut Block, row: Stored, boundaries: &Boundaries) -> Result<(), StoreError> {
+        match row {
+            Stored::InSled((key, value)) => block.push(&key, &value),
+            Stored::Packed((key, value)) => match (boundaries.after(&key), value) {
+                (None, value) => block.push(&key, &value?),
+                (Some(_), Err(StoreError::Damaged { .. })) if self.skips_damage => {}
+                (Some(boundary), value) => {
+                    eviction::trim(key, value?, boundary).inspect(|(key, value)| block.push(key, value));
+                }
+            },
+        }
+        Ok(())
     }
 }
 
@@ -167,7 +190,7 @@ impl VirtualExport {
             match begun.checked_sub(1).and_then(|index| self.blocks.get(index)) {
                 _ if at >= self.trailer_offset => append(self.trailer_offset, &self.trailer),
                 None => append(0, &export::HEADER),
-                Some((start, from)) => append(*start, self.rows.block(from)?.expect("rows are frozen").0.bytes()),
+                Some((start, from)) => append(*start, self.block(from)?.bytes()),
             }
         }
         Ok(out)
@@ -183,5 +206,10 @@ impl VirtualExport {
             offset += bytes.len() as u64;
         }
         Ok(())
+    }
+
+    fn block(&self, from: &[u8]) -> Result<Block, StoreError> {
+        let found = self.rows.block(from, |block, row| self.rows.push_retained(block, row, &self.boundaries))?;
+        Ok(found.expect("rows are frozen").0)
     }
 }

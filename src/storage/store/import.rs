@@ -3,18 +3,15 @@
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::commit::WriteState;
 use super::database::{Database, Flush};
 use super::export::Reader;
-use super::segment::BYTES_MAX;
+use super::segment::{BYTES_MAX, ROWS_MAX};
 use super::segments::{Segments, Usage};
 use super::{Change, Row, Store, StoreError};
 use crate::state::rows::packed_key;
-
-/// The rows of one commit, which sled needs memory for.
-const COMMIT_ROWS: usize = 10_000;
 
 /// The rows of an exported file in new files, which are not in place yet. Dropping it removes them.
 #[derive(Debug)]
@@ -39,7 +36,7 @@ impl Drop for Import {
 }
 
 impl Store {
-    /// Replaces all rows with those of an exported file. They are verified and written to new files, in bounded commits.
+    /// Replaces all rows with those of an exported file. They are verified and written to new files, in bounded steps.
     /// Then these replace the old ones, atomically: a crash leaves the old rows or the new ones. Use the returned store from
     /// then on. This one still reads the old rows, and frees their disk space when its last clone is dropped.
     ///
@@ -71,7 +68,7 @@ impl Store {
         writer.state = WriteState::Failed;
         directory.install(new.database().dir(), generation)?;
         let moved = directory.database_path(generation);
-        new.inner.database.write().unwrap_or_else(PoisonError::into_inner).moved_to(moved);
+        new.database_mut().moved_to(moved);
         new.write()?.generation = generation;
         writer.state = WriteState::Replaced;
         self.segments().all().for_each(Usage::retire);
@@ -87,11 +84,12 @@ impl Store {
         import.store().fill(reader).map(|()| import)
     }
 
+    /// Adds as many rows at a time as fit into one segment.
     fn fill(&self, mut reader: Reader<'_>) -> Result<(), StoreError> {
         let (mut pending, mut bytes) = (Vec::new(), 0);
         while let Some(rows) = reader.next_block()? {
             let block_bytes: u64 = rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-            if bytes + block_bytes > BYTES_MAX || pending.len() >= COMMIT_ROWS {
+            if bytes + block_bytes > BYTES_MAX || pending.len() + rows.len() > ROWS_MAX {
                 self.add(std::mem::take(&mut pending))?;
                 bytes = 0;
             }
@@ -101,12 +99,19 @@ impl Store {
         self.add(pending)
     }
 
+    /// Unlike a commit it isn't atomic, which saves most of sled's memory.
     fn add(&self, rows: Vec<Row>) -> Result<(), StoreError> {
         if !self.reserve_for(rows.iter().filter(|(key, _)| packed_key(key).is_none()).count())? {
             return Err(StoreError::io("cannot import", self.inner.directory.path())(
                 io::ErrorKind::StorageFull.into(),
             ));
         }
-        self.commit(rows.into_iter().map(|(key, value)| Change::Put { key, value }))
+        let changes = rows.into_iter().map(|(key, value)| Change::Put { key, value });
+        let (update, rows) = self.prepare(changes, |_| Ok(Vec::new()))?;
+        self.database_mut().fill(rows, update.manifest())?;
+        update.keep();
+        self.segments_mut().apply(update);
+        // The next reservation begins where sled has written to.
+        self.database().sync()
     }
 }

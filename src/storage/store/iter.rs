@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::vec;
 
-use super::database::{CHUNK_BYTES, CHUNK_ROWS};
+use super::database::CHUNK_BYTES;
 use super::segments::RowRef;
-use super::{Row, Store, StoreError, layout};
+use super::{Row, Store, StoreError, bulk, layout};
 
 /// An iterator over the key-value pairs of a range. It verifies their checksums, reads chunks of bounded size, and
 /// holds no lock in between, so a slow consumer blocks no commit.
@@ -23,19 +23,23 @@ impl Rows {
         Self { store, rest: Some(keys), reverse, ahead: Vec::new().into_iter() }
     }
 
-    /// Reads a chunk from the segments and one from sled, both up to where the shorter one ends.
+    /// Reads a chunk from sled and one from the segments, both up to where the shorter one ends.
     fn read_ahead(&mut self) -> Result<(), StoreError> {
         let Some(mut rest) = self.rest.take() else { return Ok(()) };
+        let (database, mut covered) = (self.store.database(), rest.clone());
+        let mut rows = database.chunk(&covered, self.reverse)?;
+        rows.last().inspect(|(key, _)| self.end_at(&mut covered, key));
         let packed = {
             let segments = self.store.segments();
-            if self.reverse { chunk(segments.range(&rest).rev()) } else { chunk(segments.range(&rest)) }
+            if self.reverse { chunk(segments.range(&covered).rev()) } else { chunk(segments.range(&covered)) }
         };
-        let mut covered = rest.clone();
-        packed.last().inspect(|row| self.end_at(&mut covered, &row.key));
-        let mut rows = self.store.database().chunk(&covered, self.reverse)?;
-        rows.last().inspect(|(key, _)| self.end_at(&mut covered, key));
-        for row in packed.iter().filter(|row| covered.contains(&row.key.to_vec())) {
-            rows.push((row.key.to_vec(), row.read()?));
+        drop(database);
+        if let Some(last) = packed.last() {
+            self.end_at(&mut covered, &last.key);
+            rows.retain(|(key, _)| covered.contains(key));
+        }
+        for (key, value) in bulk::read(packed) {
+            rows.push((key.to_vec(), value?));
         }
         rows.sort_by(|(one, _), (other, _)| if self.reverse { other.cmp(one) } else { one.cmp(other) });
         if self.reverse {
@@ -75,13 +79,7 @@ impl Store {
 }
 
 fn chunk(rows: impl Iterator<Item = RowRef>) -> Vec<RowRef> {
-    let mut bytes = 0;
-    let fits = |row: &RowRef| {
-        let has_room = bytes < CHUNK_BYTES as u64;
-        bytes += row.bytes();
-        has_room
-    };
-    rows.take(CHUNK_ROWS).take_while(fits).collect()
+    bulk::take(&mut rows.peekable(), CHUNK_BYTES, |_| true)
 }
 
 impl Iterator for Rows {

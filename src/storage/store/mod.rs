@@ -18,6 +18,7 @@
 //! What it takes to make sled 0.34 durable is explained in [database]. It needs about 4 KiB of memory for each row of a
 //! batch, so a commit should have no more than some ten thousand rows that aren't packed.
 
+mod bulk;
 mod commit;
 mod database;
 mod directory;
@@ -32,6 +33,8 @@ mod migration;
 mod opening;
 mod reclaim;
 mod renewal;
+#[cfg(test)]
+mod scale_tests;
 mod scrub;
 mod segment;
 mod segments;
@@ -39,16 +42,20 @@ mod sled_file;
 #[cfg(test)]
 mod tests;
 mod trim;
+mod view;
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, };
+
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::commit::{WriteState, Writer, half_open};
 use self::database::{Database, Flush};
 use self::directory::Directory;
 use self::segments::Segments;
+use self::view::Views;
 use super::{SetAside, Space};
 use crate::state::rows::{PackedKey, packed_key};
 
@@ -96,7 +103,8 @@ pub struct Store {
 /// The locks ignore poisoning: what they protect is replaced in one step, so a panic leaves it consistent.
 struct Inner {
     database: RwLock<Database>,
-    /// Changes while `database` is locked for a commit, so that readers see both change at once.
+    /// Changes while `database` is locked for a commit, so that readers of both see them change at once. The lock is fair:
+    /// those who need only this one get in between the [steps](segments::Update::into_steps) of a commit.
     segments: RwLock<Segments>,
     writer: Mutex<Writer>,
     /// See [`Store::database_damage`].
@@ -143,6 +151,7 @@ impl Store {
             copied_at: None,
             is_reopened: false,
             leftovers: Vec::new(),
+views: Views::default(),
         });
         let (database, segments, database_damage) = (database.into(), segments.into(), Mutex::default());
         Self { inner: Arc::new(Inner { database, segments, writer, database_damage, directory }) }
@@ -168,10 +177,9 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match packed_key(key) {
-            Some(key) => Ok(self.packed_row(&key)?.and_then(|(found, value)| (found == key).then_some(value))),
-            None => self.get_from_sled(key),
-        }
+        let Some(key) = packed_key(key) else { return self.get_from_sled(key) };
+        let _between_commits = self.database();
+        Ok(self.packed_row(&key)?.and_then(|(found, value)| (found == key).then_some(value)))
     }
 
     /// The last row in a range, verified. Costs a seek.
@@ -179,8 +187,8 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn last(&self, keys: &RangeInclusive<Vec<u8>>) -> Result<Option<Row>, StoreError> {
-        let keys = half_open(keys);
-        let in_sled = self.database().last(&keys)?;
+        let (database, keys) = (self.database(), half_open(keys));
+        let in_sled = database.last(&keys)?;
         let packed = self.segments().range(&keys).next_back();
         match packed.filter(|row| in_sled.as_ref().is_none_or(|(key, _)| key.as_slice() < row.key.as_slice())) {
             Some(row) => Ok(Some((row.key.to_vec(), row.read()?))),
@@ -286,15 +294,19 @@ impl Store {
     }
 
     fn database(&self) -> RwLockReadGuard<'_, Database> {
-        self.inner.database.read().unwrap_or_else(PoisonError::into_inner)
+        self.inner.database.read()
+    }
+
+    fn database_mut(&self) -> RwLockWriteGuard<'_, Database> {
+        self.inner.database.write()
     }
 
     fn segments(&self) -> RwLockReadGuard<'_, Segments> {
-        self.inner.segments.read().unwrap_or_else(PoisonError::into_inner)
+        self.inner.segments.read()
     }
 
     fn segments_mut(&self) -> RwLockWriteGuard<'_, Segments> {
-        self.inner.segments.write().unwrap_or_else(PoisonError::into_inner)
+        self.inner.segments.write()
     }
 }
 

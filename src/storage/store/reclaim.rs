@@ -10,7 +10,7 @@ use super::database::SledChanges;
 use super::segment::{BYTES_MAX, ROWS_MAX};
 use super::segments::{Edit, Segments, Usage};
 use super::trim::Trimmer;
-use super::{Store, StoreError};
+use super::{Store, StoreError, bulk};
 
 /// With plenty of space, dead rows may take a segment and this fraction of the living ones. At worst, four bytes are then copied
 /// to free one.
@@ -112,11 +112,11 @@ impl Store {
         }
         rows.sort_unstable_by_key(|row| row.key);
         let mut edit = Edit::new(&segments, &self.inner.directory);
-        let mut trimmer = Trimmer::new(|key: &[u8]| self.get_from_sled(key));
-        for row in rows {
-            let retained = trimmer.read(&row)?;
-            if retained.as_ref().is_none_or(|(key, _)| *key != row.key) {
-                edit.delete(&row.key);
+        let mut trimmer = Trimmer::new(self);
+        for (old, value) in bulk::read(rows) {
+            let retained = trimmer.trim(old, value?)?;
+            if retained.as_ref().is_none_or(|(key, _)| *key != old) {
+                edit.delete(&old);
             }
             retained.map_or(Ok(()), |(key, value)| edit.put(&key, &value))?;
         }
@@ -127,11 +127,12 @@ impl Store {
 
     /// Reads only the rows that begin with evicted records. The caller is the writer.
     fn count_evicted(&self, usage: &Usage) -> Result<(), StoreError> {
-        let (mut trimmer, mut bytes) = (Trimmer::new(|key: &[u8]| self.get_from_sled(key)), 0);
+        let (mut trimmer, mut bytes) = (Trimmer::new(self), 0);
         let rows = self.segments().live_rows(usage)?;
         for row in rows {
             if trimmer.boundary_after(&row.key)?.is_some() {
-                bytes += row.bytes().saturating_sub(trimmer.read(&row)?.map_or(0, |(_, value)| value.len() as u64));
+                let retained = trimmer.trim(row.key, row.read()?)?;
+bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
             }
         }
         self.segments_mut().set_evicted_bytes(usage.segment.number(), bytes);

@@ -1,10 +1,10 @@
 //! Replaces sled's database by a new one: when its file has grown too large, is damaged, or may hold old messages.
 
-use std::sync::PoisonError;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::commit::{WriteState, Writer};
-use super::database::{CHUNK_ROWS, Database, Flush, SledChanges};
+use super::database::{Database, Flush, SledChanges};
 use super::{Change, Store, StoreError};
 use crate::state::rows::packed_key;
 
@@ -12,9 +12,8 @@ use crate::state::rows::packed_key;
 const SLACK_BYTES: u64 = 24 * 1024 * 1024;
 const GROWTH_MAX: u64 = 12;
 
-/// A database that had no messages left when it was converted was not copied then. If it has grown beyond this, its file is long
-/// overwritten, and a copy would delay commits for seconds.
-const REMAINS_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Copying more rows than this delays commits for seconds.
+const QUICKLY_COPIED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// In case the copy is no smaller.
 const COPY_PAUSE: Duration = Duration::from_secs(60);
@@ -35,26 +34,22 @@ impl Store {
     pub(crate) fn commit_anew(&self, changes: impl IntoIterator<Item = Change>) -> Result<(), StoreError> {
         let mut writer = self.write()?;
         let (update, rows) = self.prepare(changes, |_| Ok(Vec::new()))?;
-        let new = self.new_database(|new| {
-            new.fill(SledChanges::new(), update.manifest())?;
-            let mut rows = rows.into_iter().peekable();
-            while rows.peek().is_some() {
-                new.fill(rows.by_ref().take(CHUNK_ROWS).collect(), Vec::new())?;
-            }
-            Ok(())
-        })?;
+        let new = self.new_database(|new| new.fill(rows, update.manifest()))?;
         update.keep();
         self.switch_to(&mut writer, new)?;
-        let emptied = self.segments_mut().apply(update);
-        drop(emptied);
+        drop(self.apply(update));
         Ok(())
     }
 
-    /// Copies the database if its file is mostly unused, or may have remains of messages. `false` if there was nothing to do.
+    /// Copies the database if its file is mostly unused, or may have remains of messages. A large one is copied only if the disk
+    /// is filling up. `false` if there was nothing to do.
     pub(super) fn shrink_database(&self, writer: &mut Writer, free_bytes: u64) -> Result<bool, StoreError> {
         let (content, file) = (self.database().content_bytes(), self.database().file_bytes()?);
-        let has_remains = content <= REMAINS_BYTES_MAX && self.database().may_have_had_messages();
-        let is_due = (has_remains || file > SLACK_BYTES + GROWTH_MAX * content)
+        let is_quick = content <= QUICKLY_COPIED_BYTES_MAX;
+        // One that had no messages left when it was converted was not copied then. If it has grown large, they are overwritten.
+        let has_remains = is_quick && self.database().may_have_had_messages();
+        let is_wasteful = file > SLACK_BYTES + GROWTH_MAX * content && (is_quick || free_bytes < file);
+        let is_due = (has_remains || is_wasteful)
             && writer.copied_at.is_none_or(|at| at.elapsed() >= COPY_PAUSE)
             && self.has_room_for_copy(free_bytes);
         if is_due { self.switch_to(writer, self.copy_database()?).map(|()| true) } else { Ok(false) }
@@ -65,8 +60,7 @@ impl Store {
         self.new_database(|copy| {
             self.for_each_chunk_in_sled(|rows| {
                 let rows = rows.into_iter().filter(|(key, _)| packed_key(key).is_none());
-                let rows: SledChanges = rows.map(|(key, value)| (key, Some(value))).collect();
-                if rows.is_empty() { Ok(()) } else { copy.fill(rows, Vec::new()) }
+                copy.fill(rows.map(|(key, value)| (key, Some(value))).collect(), Vec::new())
             })
         })
     }
@@ -77,7 +71,10 @@ impl Store {
         (writer.state, writer.generation) = (WriteState::Failed, writer.generation + 1);
         directory.install(new.dir(), writer.generation)?;
         new.moved_to(directory.database_path(writer.generation));
-        let old = std::mem::replace(&mut *self.inner.database.write().unwrap_or_else(PoisonError::into_inner), new);
+        let mut database = self.database_mut();
+        let old = Arc::new(std::mem::replace(&mut *database, new));
+        writer.views.detach(&old);
+        drop(database);
         (writer.state, writer.copied_at) = (WriteState::Open, Some(Instant::now()));
         self.set_database_damage(None);
         drop(old);

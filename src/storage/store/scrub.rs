@@ -7,7 +7,7 @@ use super::database::{Database, FilesCopy, Flush};
 use super::index::Place;
 use super::segment::is_bad_sector;
 use super::segments::{RowRef, Segments, Usage};
-use super::{Store, StoreError, layout};
+use super::{Store, StoreError, bulk, layout};
 use crate::state::rows::PackedKey;
 
 /// Opening verifies the newest segments up to this size: all of a small store, and what a crash is most likely to have hit.
@@ -157,16 +157,14 @@ impl Store {
         failed: impl Fn(StoreError) -> E,
         mut each: impl FnMut(&PackedKey, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.segments().range(&layout::all_keys()).try_for_each(|row| {
-            ignore_damage(row.read()).map_err(&failed)?.map_or(Ok(()), |value| each(&row.key, &value))
+        bulk::read(self.segments().range(&layout::all_keys())).try_for_each(|(key, value)| {
+            ignore_damage(value).map_err(&failed)?.map_or(Ok(()), |value| each(&key, &value))
         })
     }
 
     fn read_whole(&self, usage: &Usage) -> Result<(), StoreError> {
         usage.segment.evict_from_cache();
-        for row in rows_in_table(usage)?.unwrap_or_else(|| self.segments().rows_in_index(usage)) {
-            ignore_damage(row.read())?;
-        }
+        verify(rows_in_table(usage)?.unwrap_or_else(|| self.segments().rows_in_index(usage)))?;
         usage.segment.damage().is_new = false;
         Ok(())
     }
@@ -186,7 +184,7 @@ impl Segments {
                 break;
             }
             bytes += usage.live_bytes;
-            self.live_rows(usage)?.iter().try_for_each(|row| ignore_damage(row.read()).map(drop))?;
+            verify(self.live_rows(usage)?)?;
         }
         Ok(())
     }
@@ -196,6 +194,11 @@ impl Segments {
         let is_here = |(_, place): &(PackedKey, Place)| place.segment() == usage.segment.number();
         self.index.all().filter(is_here).map(|found| self.row(found)).collect()
     }
+}
+
+/// Reads rows, so that their segments note the damage.
+fn verify(rows: Vec<RowRef>) -> Result<(), StoreError> {
+    bulk::read(rows).try_for_each(|(_, value)| ignore_damage(value).map(drop))
 }
 
 /// `None` if the table is damaged.

@@ -38,6 +38,9 @@ const CRC_BYTES: usize = 4;
 
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
+/// Rows with no more than this between them are read together: copying it is cheaper than another system call.
+const GAP_BYTES_MAX: u32 = 2048;
+
 /// Where a segment's table is.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct TableRef {
@@ -269,6 +272,37 @@ impl Segment {
         value
     }
 
+    /// As [`Self::read`] for each of these rows, which are in the order of the file. Neighbours take one system call together.
+    pub(super) fn read_many(&self, rows: &[(u16, &PackedKey)]) -> Vec<Result<Vec<u8>, StoreError>> {
+        let file = File::open(&self.file.path).ok();
+        let mut values = Vec::with_capacity(rows.len());
+        for run in rows.chunk_by(|(one, _), (next, _)| self.span(*next).0 <= self.end(*one) + GAP_BYTES_MAX) {
+            match file.as_ref().and_then(|file| self.read_intact(file, run)) {
+                Some(intact) => values.extend(intact.into_iter().map(Ok)),
+                // To find out which of them fail, and why.
+                None => values.extend(run.iter().map(|(row, key)| self.read(*row, key))),
+            }
+        }
+        values
+    }
+
+    /// The values of neighbouring rows. `None` if anything is wrong with one, or was the last time.
+    fn read_intact(&self, file: &File, run: &[(u16, &PackedKey)]) -> Option<Vec<Vec<u8>>> {
+        let (first, last) = (run.first()?.0, run.last()?.0);
+        if self.damage().rows.range(first..=last).next().is_some() {
+            return None;
+        }
+        let (start, _) = self.span(first);
+        let mut bytes = vec![0; (self.end(last) - start) as usize];
+        file.read_exact_at(&mut bytes, start.into()).ok()?;
+        let verified = |(row, key): &(u16, &PackedKey)| {
+            let (offset, len) = self.span(*row);
+            let (found, value) = bytes.get((offset - start) as usize..)?.get(..len as usize)?.split_first_chunk()?;
+            (*found == crc(key, value)).then(|| value.to_vec())
+        };
+        run.iter().map(verified).collect()
+    }
+
     pub(super) fn read_table(&self) -> Result<Table, StoreError> {
         let table = self.file.read_table(self.table);
         self.damage().table = matches!(table, Ok(Table { was_damaged: true, .. }) | Err(StoreError::Damaged { .. }));
@@ -296,6 +330,12 @@ impl Segment {
         let rest = self.offsets.get(row.into()..).unwrap_or_default();
         let [start, end] = rest.first_chunk().expect("places are those of existing rows");
         (*start, end - start)
+    }
+
+    /// The offset after a row.
+    fn end(&self, row: u16) -> u32 {
+        let (offset, len) = self.span(row);
+        offset + len
     }
 }
 

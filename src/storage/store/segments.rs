@@ -4,6 +4,7 @@
 //! replaced. So deleting a gigabyte changes a few kilobytes, and a segment's file goes with its last row.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +15,11 @@ use super::directory::Directory;
 use super::error::StoreError;
 use super::index::{Index, Place};
 use super::segment::{Segment, SegmentWriter, TableRef};
+use crate::state::eviction::are_neighbours;
 use crate::state::rows::PackedKey;
+
+/// A large index takes about a millisecond for this many changes.
+const STEP_CHANGES: usize = 1024;
 
 /// Records of the manifest, by the number of their segment. `None` removes one.
 pub(super) type ManifestChanges = Vec<(u64, Option<Vec<u8>>)>;
@@ -60,8 +65,8 @@ pub(super) struct Usage {
 #[derive(Debug)]
 pub(super) struct RowRef {
     pub(super) key: PackedKey,
-    segment: Arc<Segment>,
-    row: u16,
+    pub(super) segment: Arc<Segment>,
+    pub(super) row: u16,
 }
 
 impl RowRef {
@@ -265,6 +270,32 @@ impl Update {
 
     pub(super) fn keep(&self) {
         self.changed.values().for_each(|usage| usage.segment.keep());
+    }
+
+    /// Small updates that add up to this one. After each, a topic has all of its old messages or all of its new ones.
+    pub(super) fn into_steps(self) -> impl Iterator<Item = Self> {
+        let Self { changed, mut removed, added, forgotten } = self;
+        let (emptied, living) = changed.into_iter().partition(|(_, usage)| usage.live_rows == 0);
+        removed.sort_unstable();
+        let (mut removed, mut added) = (removed.into_iter().peekable(), added.into_iter().peekable());
+        let of_index = iter::from_fn(move || {
+            let mut step = Self::default();
+            while step.index_changes() < STEP_CHANGES {
+                let next = [removed.peek().map(|(first, _)| *first), added.peek().map(|(key, _)| *key)];
+                let Some(next) = next.into_iter().flatten().min() else { break };
+                step.removed.extend(iter::from_fn(|| removed.next_if(|(first, _)| are_neighbours(first, &next))));
+                step.added.extend(iter::from_fn(|| added.next_if(|(key, _)| are_neighbours(key, &next))));
+            }
+            (step.index_changes() > 0).then_some(step)
+        });
+        // A segment is there as long as the index has a row of it.
+        let first = Self { changed: living, ..Self::default() };
+        let last = Self { changed: emptied, forgotten, ..Self::default() };
+        iter::once(first).chain(of_index).chain([last])
+    }
+
+    fn index_changes(&self) -> usize {
+        self.removed.len() + self.added.len()
     }
 }
 

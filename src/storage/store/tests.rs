@@ -11,23 +11,23 @@ use crate::fuzz::{Target, tmpfs_dir};
 
 const PLENTY: u64 = u64::MAX / 2;
 
-fn key(topic: u64, position: u64) -> Vec<u8> {
+pub(super) fn key(topic: u64, position: u64) -> Vec<u8> {
     [&[3][..], &topic.to_be_bytes(), &position.to_be_bytes()].concat()
 }
 
-fn put(topic: u64, position: u64, bytes: usize) -> Change {
+pub(super) fn put(topic: u64, position: u64, bytes: usize) -> Change {
     Change::Put { key: key(topic, position), value: vec![(topic + position).to_le_bytes()[0]; bytes] }
 }
 
-fn delete_topic(topic: u64) -> Change {
+pub(super) fn delete_topic(topic: u64) -> Change {
     Change::DeleteRange { keys: key(topic, 0)..=key(topic, u64::MAX), keep_last: false }
 }
 
-fn rows(store: &Store) -> BTreeMap<Vec<u8>, Vec<u8>> {
+pub(super) fn rows(store: &Store) -> BTreeMap<Vec<u8>, Vec<u8>> {
     store.all().collect::<Result<_, _>>().expect("intact rows")
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn files(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> =
         fs::read_dir(dir.join("segments")).expect("reads").map(|it| it.expect("reads").path()).collect();
     files.sort();
@@ -45,14 +45,14 @@ fn mixed_store(dir: &Path) -> Store {
     store
 }
 
-fn flip_a_bit(file: &Path, at: impl FnOnce(usize) -> usize) {
+pub(super) fn flip_a_bit(file: &Path, at: impl FnOnce(usize) -> usize) {
     let mut bytes = fs::read(file).expect("reads");
     let at = at(bytes.len());
     bytes[at] ^= 1;
     fs::write(file, bytes).expect("writes");
 }
 
-fn scrub_all(store: &Store) {
+pub(super) fn scrub_all(store: &Store) {
     let mut after = 0;
     while let Some(step) = store.scrub(after).expect("no I/O error") {
         after = step.segment;
@@ -291,7 +291,7 @@ fn packed_rows_in_sled_are_moved_into_segments() {
     let expected: BTreeMap<_, _> =
         (0..3_000).map(|position| (key(position % 7, position), vec![7; 3_000])).chain([(vec![1], vec![8])]).collect();
     let store = Store::open(dir.path()).expect("opens");
-    let mut database = store.inner.database.write().expect("not poisoned");
+    let mut database = store.database_mut();
     let old = expected.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
     let batch = Batch::of(&database, old, Vec::new()).expect("fits");
     database.apply(batch).and_then(|()| database.sync()).expect("commits");

@@ -12,6 +12,7 @@ mod files;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::ops::Range;
@@ -43,6 +44,9 @@ const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A chunk of a range ends when it has this many rows, or this many bytes of values.
 pub(super) const CHUNK_ROWS: usize = 64;
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
+
+/// The rows of one batch while a database is filled. sled needs 4 MiB of memory for them.
+const FILL_ROWS: usize = 1024;
 
 /// A file beside a database that never had messages. In one of version 1, unused pages may keep their text for ever.
 const NO_MESSAGES: &str = "no-messages";
@@ -119,6 +123,12 @@ impl Drop for Database {
             #[allow(clippy::mem_forget, reason = "so that sled's own drop never runs")]
             std::mem::forget(self.db.clone());
         }
+    }
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Database").field("dir", &self.dir).finish_non_exhaustive()
     }
 }
 
@@ -200,10 +210,15 @@ impl Database {
         self.apply(batch)
     }
 
-    /// Changes a database that is not in place yet, and so needs no sync in between.
-    pub(super) fn fill(&mut self, rows: SledChanges, manifest: ManifestChanges) -> Result<(), StoreError> {
-        let batch = Batch::of(self, rows, manifest)?;
-        self.apply(batch.clone()).and_then(|()| self.rebalance(batch))
+    /// Changes a database that is not in place yet, and so needs neither one batch nor a sync in between.
+    pub(super) fn fill(&mut self, rows: SledChanges, mut manifest: ManifestChanges) -> Result<(), StoreError> {
+        let mut rows = rows.into_iter();
+        while rows.len() > 0 || !manifest.is_empty() {
+            let batch = Batch::of(self, rows.by_ref().take(FILL_ROWS).collect(), std::mem::take(&mut manifest))?;
+            self.apply(batch.clone())?;
+            self.rebalance(batch)?;
+        }
+        Ok(())
     }
 
     /// Makes everything that was applied durable.
