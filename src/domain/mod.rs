@@ -38,6 +38,7 @@ mod origin_pattern;
 mod part;
 mod pattern;
 mod pattern_index;
+mod sorted_set;
 mod temporary_cluster;
 mod timestamp;
 mod token_identity;
@@ -47,6 +48,7 @@ pub(crate) mod topic_settings;
 mod trace_context;
 mod user_id;
 
+pub(crate) use self::sorted_set::SortedSet;
 pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
 pub use ids::{LogIndex, NodeId, Position, Seq};

@@ -99,11 +99,6 @@ impl TopicName {
         matches!(self.as_str(), HUB | HUB_SUBSCRIPTIONS)
     }
 
-    /// Any text, as the bound of a range of names.
-    pub(crate) fn bound(text: &str) -> Self {
-        Self(text.into())
-    }
-
     /// An internal name, for the presence events of this topic in the broker.
     pub(crate) fn presence(&self) -> Self {
         Self(format!("$presence:{self}").into())

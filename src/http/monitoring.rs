@@ -41,7 +41,7 @@ impl Service for MonitoringPort {
     type Stream = Events;
 
     async fn handle(&self, request: Request) -> ServiceResponse<Events> {
-        let router = match self.gate.api() {
+        let router = match self.gate.api().await {
             Some(api) => self.router.get_or_init(|| routes().with_state(Arc::clone(api.app()))).clone(),
             None => Router::new().route("/livez", get(health::live)).fallback(async || Problem::starting()),
         };

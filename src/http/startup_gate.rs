@@ -1,4 +1,4 @@
-//! Handles requests while the node is starting.
+//! Handles requests while the node is starting, or loads a large snapshot.
 
 use std::sync::{Arc, OnceLock};
 
@@ -45,12 +45,13 @@ impl StartupGate {
         let _ = self.api.set(api);
     }
 
-    pub(super) fn api(&self) -> Option<&Api> {
-        self.api.get()
+    pub(super) async fn api(&self) -> Option<&Api> {
+        let api = self.api.get()?;
+        api.app().node.takes_requests().await.then_some(api)
     }
 
     pub(super) async fn handle(&self, request: Request) -> ServiceResponse<Events> {
-        match self.api.get() {
+        match self.api().await {
             Some(api) => api.handle_streaming(request).await,
             None => {
                 let (uri, page) = (request.uri().clone(), origin::page_among_all(&self.origins, request.headers()));

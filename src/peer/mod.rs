@@ -188,6 +188,9 @@ impl Service {
         let Some(call) = NodeCall::decode(kind, payload) else {
             return self.consensus.handle_request(kind, payload).await;
         };
+        if !self.node.takes_requests().await {
+            return None;
+        }
         let Self { node, consensus } = self;
         Some(match call {
             NodeCall::Join(Join { .. }, respond) => respond(&consensus.join().await),

@@ -84,6 +84,9 @@ impl Reporter<'_> {
 
 /// The status of a node in one line.
 fn status_line(node: &Node) -> String {
+    if node.is_loading() {
+        return format!("node {}, not ready: it loads a snapshot", node.consensus().node());
+    }
     let ClusterView { node: id, nodes, .. } = node.cluster();
     let role = nodes.iter().find(|view| view.id == id).map_or("not yet a member", |view| match view.role {
         Role::Leader => "leader",

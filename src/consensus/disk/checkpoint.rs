@@ -75,7 +75,9 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
         if anew {
             state.machine.touch_all_rows();
         }
-        (anew || metadata != replica.last_checkpoint()).then(|| (state.machine.begin_checkpoint(), metadata))
+        // It has none after an installation that failed, or that a stop has left to finish by itself.
+        (state.has_topics && (anew || metadata != replica.last_checkpoint()))
+            .then(|| (state.machine.begin_checkpoint(), metadata))
     });
     let Some((checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = Arc::new(checkpoint.expect("one at a time, within lock_store"));

@@ -55,8 +55,8 @@ enum Reading {
 /// A follower is getting a snapshot, from its export to its installation.
 #[derive(Debug)]
 pub(in crate::consensus) struct Transfer {
-exports: SnapshotExports,
-begun: Instant,
+    exports: SnapshotExports,
+    begun: Instant,
 }
 
 impl Transfer {
@@ -174,7 +174,7 @@ impl SnapshotExports {
         data.truncate(CHUNK_BYTES);
         for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
             let has_more = offset + (data.len() as u64) < exported.offer.bytes;
-exported.reading = if has_more { Reading::UnderWay } else { Reading::Finished };
+            exported.reading = if has_more { Reading::UnderWay } else { Reading::Finished };
         }
         Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
     }

@@ -117,10 +117,10 @@ pub fn force_new_cluster(
     if purged.is_some() && Store::is_blank(state_dir) {
         return Err(hole);
     }
-    let store =
-        Store::open_if(state_dir, |store| if loading::metadata(store)?.applied < purged { Err(hole) } else { Ok(()) })?;
+    let is_recent = |store: &Store| if loading::metadata(store)?.applied < purged { Err(hole) } else { Ok(()) };
+    let (store, loaded) = loading::open(state_dir, is_recent)?;
     // As a sole member, the node will start with whatever is intact.
-    let (machine, checkpoint_meta) = loading::load(&store).or_else(|_| loading::salvage(&store))?;
+    let (machine, checkpoint_meta) = loaded.or_else(|_| loading::salvage(&store))?;
     let mut last = checkpoint_meta.applied.max(purged);
     let mut membership = checkpoint_meta.membership.membership().clone();
     let mut time = machine.time();

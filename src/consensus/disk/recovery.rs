@@ -31,7 +31,7 @@ use crate::consensus::transport::wire::OpenSnapshot;
 use crate::consensus::types::{LogId, RaftEntry};
 use crate::domain::LogIndex;
 use crate::rpc::{Channel, Peer};
-use crate::state::{self, Machine};
+use crate::state::{self, Machine, UnindexedTopics};
 use crate::storage::{Log, SetAside, Store, StoreError};
 
 /// The state that consensus starts with.
@@ -194,7 +194,11 @@ impl Replacement<'_> {
         let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.ok();
         let offer = offer.filter(|offer| offer.meta.last_log_id >= purged).ok_or(SnapshotError::NoOffer)?;
         let received = snapshot::receive(source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
-        Ok(received.put_in_place(self.store()?).await?)
+        let store = received.put_in_place(self.store()?).await?;
+        let load = move || {
+            loading::load(&store, UnindexedTopics::default()).map(|(machine, metadata)| (store, machine, metadata))
+        };
+        tokio::task::spawn_blocking(load).await.expect("loading never panics")
     }
 
     /// The first call sets the lost store aside.
@@ -243,14 +247,14 @@ impl Recovery {
             return Err(Unusable::Lost("it is missing".to_owned()));
         }
         let unusable = |error| Unusable::of(error, dir);
-        let store = Store::open_if(dir, |store| match loading::metadata(store).map_err(unusable)? {
+        let (store, loaded) = loading::open(dir, |store| match loading::metadata(store).map_err(unusable)? {
             StoreMetadata { applied: Some(_), .. } if log.state().is_blank() => {
                 Err(Unusable::Refused(RecoveryError::LogMissing { dir: dir.clone() }))
             }
             metadata if metadata.applied < *purged => Err(Unusable::Lost("it is older than the log".to_owned())),
             _ => store.unreadable().filter(|_| !self.is_last_copy(store)).map_or(Ok(()), |error| Err(error.into())),
         })?;
-        let (machine, metadata) = match loading::load(&store).map_err(unusable) {
+        let (machine, metadata) = match loaded.map_err(unusable) {
             Err(Unusable::Lost(why)) if self.is_last_copy(&store) => {
                 warn!(error = why, "the checkpoint is damaged, and there is no other node; reading all that is intact");
                 let (mut machine, metadata) = loading::salvage(&store).map_err(unusable)?;
@@ -331,6 +335,6 @@ mod tests {
         let RecoveryError::Version { source, .. } = error else { panic!("{error}") };
         assert!(matches!(source, state::CodecError::Version { found: 99, .. }));
         let store = Store::open(&state).expect("still there");
-        assert!(matches!(loading::load(&store), Err(SnapshotError::Version(_))));
+        assert!(matches!(loading::load(&store, UnindexedTopics::default()), Err(SnapshotError::Version(_))));
     }
 }

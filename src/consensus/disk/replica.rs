@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tracing::warn;
 
@@ -18,7 +19,7 @@ use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
 use crate::state::log::{Command, Entry, Outcome};
-use crate::state::{Event, Machine};
+use crate::state::{Event, Machine, UnindexedTopics};
 use crate::storage::{ScrubOccasion, Store, StoreError};
 
 /// How far this node has applied.
@@ -46,6 +47,8 @@ struct Inner {
     /// With the standard lock, a search that takes one short step after another gets it back before the woken writer runs, and
     /// can keep entries from being applied for many steps.
     state: parking_lot::RwLock<State>,
+    /// Locked while a snapshot is loaded.
+    loading: parking_lot::RwLock<()>,
     /// Replaced when a snapshot is installed.
     store: RwLock<Store>,
     last_checkpoint: RwLock<StoreMetadata>,
@@ -67,6 +70,8 @@ pub(in crate::consensus) struct State {
     pub(in crate::consensus) applied: Option<LogId>,
     pub(in crate::consensus) membership: StoredMembership,
     pub(in crate::consensus) departed: BTreeSet<NodeId>,
+    /// Not while a snapshot is loaded.
+    pub(super) has_topics: bool,
     /// Stays set if a write panics, since this lock isn't poisoned. Half an entry must be neither served nor saved.
     is_torn: bool,
 }
@@ -89,6 +94,7 @@ impl Replica {
         let progress = watch::Sender::new(state.progress());
         let inner = Inner {
             state: parking_lot::RwLock::new(state),
+            loading: parking_lot::RwLock::default(),
             store: RwLock::new(store),
             last_checkpoint: RwLock::new(checkpoint_meta),
             failure: OnceLock::new(),
@@ -102,9 +108,21 @@ impl Replica {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Reads the state machine. `read` must be short: applying waits for it.
+    /// Reads the state machine. `read` must be short: applying waits for it. Blocks while the node loads a snapshot.
     pub fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
-        self.read_state(|state| read(&state.machine))
+        let mut state = self.inner.state.read();
+        if !state.has_topics {
+            drop(state);
+            let _loaded = block(|| self.inner.loading.read());
+            state = self.inner.state.read();
+        }
+        assert!(state.has_topics && !state.is_torn, "{LOCK}");
+        read(&state.machine)
+    }
+
+    /// Whether [`Self::read`] would wait for a snapshot.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.inner.loading.is_locked_exclusive()
     }
 
     /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
@@ -156,6 +174,7 @@ impl Replica {
         *self.inner.last_revocation.read().expect(LOCK)
     }
 
+    /// Doesn't wait for a snapshot, so that Raft goes on. Read topics only within [`Self::lock_store`].
     pub(in crate::consensus) fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         let state = self.inner.state.read();
         assert!(!state.is_torn, "{LOCK}");
@@ -244,16 +263,30 @@ impl Replica {
         self.inner.disk_space.forget_refused_snapshot();
     }
 
-    /// Switches to the content of an installed snapshot, within [`Self::lock_store`]. Call [`Self::publish_progress`] afterwards.
-    pub(in crate::consensus) fn replace(&self, machine: Machine, checkpoint_meta: StoreMetadata, store: Store) {
-        self.write_state(|state| {
-            *self.inner.store.write().expect(LOCK) = store;
-            *state = State::new(machine, &checkpoint_meta);
+    /// Switches to the store of a snapshot, and to the state that `load` writes over the old topics: there may be no memory for
+    /// both. Blocks. Call it within [`Self::lock_store`], and [`Self::publish_progress`] afterwards.
+    ///
+    /// # Errors
+    /// That of `load`. There is no state then, and this node must stop.
+    pub(super) fn replace<E>(
+        &self,
+        store: Store,
+        load: impl FnOnce(UnindexedTopics) -> Result<(Machine, StoreMetadata), E>,
+    ) -> Result<(), E> {
+        let loading = self.inner.loading.write();
+        let (topics, old_store) = self.write_state(|state| {
+            state.has_topics = false;
+            (state.machine.take_topics(), std::mem::replace(&mut *self.inner.store.write().expect(LOCK), store))
         });
+        drop(old_store);
+        let (machine, checkpoint_meta) = load(topics)?;
+        drop(self.write_state(|state| std::mem::replace(state, State::new(machine, &checkpoint_meta))));
         self.set_last_checkpoint(checkpoint_meta);
         // The snapshot replaces all revocations; they are not diffed.
         self.announce_revocations(self.read(Machine::revocations));
         self.signal_all_credentials();
+        drop(loading);
+        Ok(())
     }
 
     fn announce_revocations(&self, revocation_version: u64) {
@@ -264,6 +297,12 @@ impl Replica {
 
 const LOCK: &str = "applying an entry never panics";
 
+/// Lets another thread run the other tasks of this one meanwhile, if its runtime can.
+fn block<T>(wait: impl FnOnce() -> T) -> T {
+    let has_threads = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_threads { tokio::task::block_in_place(wait) } else { wait() }
+}
+
 enum Change {
     Nothing,
     Commands(Entry),
@@ -273,7 +312,7 @@ enum Change {
 impl State {
     fn new(machine: Machine, checkpoint_meta: &StoreMetadata) -> Self {
         let StoreMetadata { applied, membership, departed } = checkpoint_meta.clone();
-        Self { machine, applied, membership, departed, is_torn: false }
+        Self { machine, applied, membership, departed, has_topics: true, is_torn: false }
     }
 
     /// The metadata of a store that holds this state.
@@ -301,5 +340,38 @@ impl State {
 
     fn progress(&self) -> Progress {
         Progress { index: self.applied.map(|applied| LogIndex::new(applied.index)), position: self.machine.position() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_reader_waits_for_the_snapshot_that_is_loaded_and_raft_does_not() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(dir.path()).expect("an empty store");
+        let replica = Replica::new(Machine::new(), StoreMetadata::default(), store.clone());
+        let [installer, reader, raft] = [(); 3].map(|()| replica.clone());
+        let [(begin, begun), (end, ended)] = [(); 2].map(|()| oneshot::channel());
+        let load = move |_| {
+            begin.send(()).expect("the test waits");
+            let mut machine = Machine::new();
+            machine.skip(LogIndex::new(7));
+            ended.blocking_recv().map(|()| (machine, StoreMetadata::default()))
+        };
+        let installed = tokio::task::spawn_blocking(move || installer.replace(store, load));
+        begun.await.expect("it loads");
+        assert!(replica.is_loading());
+        let read = tokio::spawn(async move {
+            // The only worker gets to this task once the reader waits.
+            tokio::spawn(async move { raft.read_state(|_| end.send(())) });
+            reader.read(Machine::applied)
+        });
+        assert_eq!(read.await.expect("no panic"), LogIndex::new(7));
+        installed.await.expect("no panic").expect("loaded");
+        assert!(!replica.is_loading());
     }
 }

@@ -3,7 +3,8 @@
 //! A snapshot is the store's rows (key-value records) at one checkpoint, in the format of an exported file. The
 //! receiver reads it in chunks, at its own pace, and can resume after an interruption. The leader tells a follower to
 //! [`receive`] it and [`install`] it; a node that has lost its store asks for one at startup. openraft stops a node whose
-//! installation fails, so all that needs space or may fail is done before it hears of the snapshot.
+//! installation fails, so the rows are checked and written before it hears of the snapshot. Installing only loads them,
+//! [in place of](Replica::replace) the old state.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ use crate::consensus::transport::call::AskError;
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotOffer};
 use crate::consensus::types::SnapshotMeta;
 use crate::rpc::{CallError, Peer};
-use crate::state::{self, Machine};
+use crate::state::{self, Machine, UnindexedTopics};
 use crate::storage::{self, Import, Space, Store, StoreError};
 
 /// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
@@ -33,6 +34,8 @@ pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most that an import writes before it has freed as much of its file.
 const IMPORT_BYTES: u64 = 32 * 1024 * 1024;
+
+const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a damaged store that was set aside is removed.
 pub(super) const NEEDS_THE_ROOM: &str = "a snapshot of another node needs the room";
@@ -87,30 +90,26 @@ impl SnapshotError {
     }
 }
 
-/// A snapshot in new files of the store, and the state that it holds. Dropping it removes the files.
+/// A snapshot that is checked, and in new files of the store. Dropping it removes the files.
 #[derive(Debug)]
 pub(in crate::consensus) struct Received {
     import: Import,
-    machine: Machine,
     metadata: StoreMetadata,
 }
 
 impl Received {
     /// Reads a file, and deletes it. Blocks.
     pub(super) fn read(store: &Store, file: &Path) -> Result<Self, SnapshotError> {
-        let import = store.begin_import(file);
+        let received =
+            loading::check(file).and_then(|(_, metadata)| Ok(Self { import: store.begin_import(file)?, metadata }));
         // Delete the file either way: if it is damaged, the next attempt must not resume it.
         std::fs::remove_file(file)?;
-        let import = import?;
-        let (machine, metadata) = loading::load(import.store())?;
-        Ok(Self { import, machine, metadata })
+        received
     }
 
     /// Replaces the store's rows.
-    pub(super) async fn put_in_place(self, store: Store) -> Result<(Store, Machine, StoreMetadata), StoreError> {
-        let Self { import, machine, metadata } = self;
-        let finished = tokio::task::spawn_blocking(move || store.finish_import(import));
-        Ok((finished.await.expect("an import never panics")?, machine, metadata))
+    pub(super) async fn put_in_place(self, store: Store) -> Result<Store, StoreError> {
+        tokio::task::spawn_blocking(move || store.finish_import(self.import)).await.expect("an import never panics")
     }
 }
 
@@ -208,12 +207,26 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), 
 }
 
 /// Replaces this node's state, on disk and in memory, by a received snapshot.
-pub(super) async fn install(replica: &Replica, received: Received) -> Result<(), StoreError> {
+pub(super) async fn install(replica: &Replica, received: Received) -> Result<(), SnapshotError> {
     let _lock = replica.lock_store().await;
-    let (store, machine, checkpoint_meta) = received.put_in_place(replica.store()).await?;
-    info!(entry = checkpoint_meta.applied.map(|last| last.index), "installed a snapshot");
-    replica.replace(machine, checkpoint_meta, store);
+    let entry = received.metadata.applied.map(|last| last.index);
+    let (store, replica) = (received.put_in_place(replica.store()).await?, replica.clone());
+    let replace = move || replica.replace(store.clone(), |topics| load_patiently(&store, topics));
+    tokio::task::spawn_blocking(replace).await.expect("loading never panics")?;
+    info!(entry, "installed a snapshot");
     Ok(())
+}
+
+/// Waits for a file descriptor, since there is no way back to the old state.
+fn load_patiently(store: &Store, mut topics: UnindexedTopics) -> Result<(Machine, StoreMetadata), SnapshotError> {
+    loop {
+        match loading::load(store, std::mem::take(&mut topics)) {
+            Err(SnapshotError::Store(error)) if error.lacks_descriptors() => {
+                std::thread::park_timeout(LOAD_RETRY_INTERVAL)
+            }
+            loaded => return loaded,
+        }
+    }
 }
 
 #[cfg(test)]

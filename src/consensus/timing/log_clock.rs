@@ -20,7 +20,6 @@ use tracing::{info, warn};
 use crate::consensus::disk::replica::Replica;
 use crate::domain::{ClockOffset, NodeId, Timestamp};
 use crate::platform;
-use crate::state::Machine;
 
 /// A jump is accepted after this fraction of its length: a VM that was paused for a night keeps the old time for
 /// five more minutes, and a clock that is a year ahead for an hour has no effect.
@@ -111,7 +110,7 @@ impl LogClock {
     }
 
     fn readings(&self) -> Readings {
-        let log = self.replica.read(Machine::time);
+        let log = self.replica.read_state(|state| state.machine.time());
         let mut clocks = self.clocks.lock().expect(LOCK);
         let readings = clocks.read(Timestamp::now(), monotonic(), log);
         let offset = readings.offset();

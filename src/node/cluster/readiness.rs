@@ -4,8 +4,10 @@
 //! although it serves: until it votes, and if it is new, until the cluster could lose another voter.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use thiserror::Error;
+use tokio::time::timeout;
 
 use crate::domain::NodeId;
 use crate::health::Finding;
@@ -13,6 +15,9 @@ use crate::node::{ClusterView, Node, NodeState};
 
 /// How many log entries a ready node may lag behind: about as many as commit within a heartbeat.
 const READY_LAG: u64 = 256;
+
+/// How long a request waits while a snapshot is loaded. That is enough for a small one, and less than a probe's usual timeout.
+const LOADING_WAIT: Duration = Duration::from_millis(500);
 
 /// Why a node is not ready to serve.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -95,6 +100,17 @@ impl Node {
             behind if behind > READY_LAG => Err(NotReady::CatchingUp { behind }),
             _ => Ok(()),
         }
+    }
+
+    /// Whether this node loads a snapshot. Until it is done, whatever reads its state blocks a thread.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.inner.consensus.replica().is_loading()
+    }
+
+    /// Waits a moment if this node [is loading](Self::is_loading). If it still is, refuse the request as during a start.
+    pub(crate) async fn takes_requests(&self) -> bool {
+        let loaded = async { self.inner.consensus.progress().wait_for(|_| !self.is_loading()).await.is_ok() };
+        !self.is_loading() || Box::pin(timeout(LOADING_WAIT, loaded)).await == Ok(true)
     }
 
     /// Answers a readiness probe: this node [serves](Self::readiness), and the next one may be stopped.

@@ -13,3 +13,4 @@ pub(super) mod row_set;
 pub mod rows;
 pub(super) mod salvage;
 pub(super) mod topic_digests;
+mod topics_builder;

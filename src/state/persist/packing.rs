@@ -1,7 +1,7 @@
 //! Packs consecutive records (messages or idempotency keys) of one topic into one row (key-value pair) of the
 //! checkpoint store.
 //!
-//! A row costs the store a system call to read and 20 bytes of memory, however short it is. So a topic's new records since
+//! A row costs the store a system call to read and 30 bytes of memory, however short it is. So a topic's new records since
 //! the last checkpoint are packed into as few rows as possible. Rows are never appended to. A row is deleted when the last
 //! of its records has been removed.
 

@@ -56,8 +56,8 @@ const REVOCATION: u8 = 0x07;
 const MEMBER: u8 = 0x08;
 const POLICY: u8 = 0x09;
 
-/// The keys of all rows of messages.
-pub(crate) const MESSAGE_ROWS: Range<[u8; 1]> = [MESSAGES]..[KEYS];
+/// The keys of all rows of idempotency keys.
+pub(crate) const KEY_ROWS: Range<[u8; 1]> = [KEYS]..[TOMBSTONE];
 
 /// The keys of all rows of messages and idempotency keys.
 pub(crate) const PACKED_ROWS: Range<[u8; 1]> = [MESSAGES]..[TOMBSTONE];

@@ -11,16 +11,19 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::restore::{MachineBuilder, RestoreError, TopicBuilder};
-use super::rows::{self, PackedKey, RowKey};
+use super::restore::{MachineBuilder, RestoreError};
+use super::rows::{self, RowKey, TopicRow};
 use crate::domain::{Position, Timestamp, TopicName};
 use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 use crate::state::{Inconsistency, Machine};
 
-/// The packed rows that could be read.
+/// The rows of the topics, and the packed rows that could be read.
 #[derive(Debug, Default)]
-pub(crate) struct Salvage(BTreeMap<TopicId, Found>);
+pub(crate) struct Salvage {
+    topics: Vec<(TopicId, TopicRow)>,
+    found: BTreeMap<TopicId, Found>,
+}
 
 /// Sorted by seq, and by number.
 #[derive(Debug, Default)]
@@ -50,43 +53,45 @@ impl StandIns {
 }
 
 impl Salvage {
-    /// Rows must come sorted by key.
-    pub(crate) fn add<E>(&mut self, key: &PackedKey, value: &[u8]) -> Result<(), RestoreError<E>> {
+    /// Rows must come sorted by key. It ignores those of other kinds.
+    pub(crate) fn add<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let undecodable = |source| RestoreError::Row { key: key.to_vec(), source };
         match RowKey::parse(key) {
             Some(RowKey::Messages(id, first)) => {
                 let messages = rows::unpack_messages(&TopicName::hub(), first, value).map_err(undecodable)?;
                 let metas = messages.iter().map(|message| (message.seq.get(), MessageMeta::of(message)));
-                self.0.entry(id).or_default().messages.extend(metas);
+                self.found.entry(id).or_default().messages.extend(metas);
             }
             Some(RowKey::IdempotencyKeys(id, first)) => {
                 let records = rows::unpack_idempotency_keys(first, value).map_err(undecodable)?;
-                self.0.entry(id).or_default().keys.extend(records);
+                self.found.entry(id).or_default().keys.extend(records);
             }
-            _ => return Err(RestoreError::UnknownKey { key: key.to_vec() }),
+            Some(RowKey::Topic(id)) => self.topics.push((id, rows::decode_topic(value).map_err(undecodable)?.0)),
+            _ => {}
         }
         Ok(())
     }
 
-    /// `builder` has read all other rows. Take a checkpoint before anything else uses the store: the rows of topics may have
+    /// `builder` has read the rows that aren't packed. Take a checkpoint before anything else uses the store: the rows of topics may have
     /// been written with stand-ins for messages that are back.
     pub(crate) fn finish(mut self, mut builder: MachineBuilder) -> Result<Machine, Inconsistency> {
-        let taken = Taken::of(self.0.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
+        let taken = Taken::of(self.found.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
         let (mut stand_ins, mut changed) = (BTreeMap::new(), Vec::new());
-        for (id, TopicBuilder { topic, row }) in &mut builder.topics {
-            let Found { messages, keys } = self.0.remove(id).unwrap_or_default();
+        for (id, row) in self.topics {
+            let topic = builder.topics.get(id)?;
+            let Found { messages, keys } = self.found.remove(&id).unwrap_or_default();
             let end = (row.last_position.next(), builder.meta.time);
             let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &taken);
             let lost = StandIns { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
-            stand_ins.extend(lost.is_any().then_some((*id, lost)));
+            stand_ins.extend(lost.is_any().then_some((id, lost)));
             topic.last_position = row.last_position;
             let sums = (topic.evicted, topic.bytes, topic.digest, topic.keys.digest());
-            changed.extend((sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest)).then_some(*id));
-            (row.evicted, row.bytes, row.messages_digest, row.keys_digest) = sums;
+            changed.extend((sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest)).then_some(id));
         }
+        builder.topics.accept_contents();
         let mut machine = builder.finish()?;
         // What is left belongs to topics that were deleted while their rows were away.
-        machine.topics.touch(changed, self.0.into_keys());
+        machine.topics.touch(changed, self.found.into_keys());
         Ok(Machine { stand_ins, ..machine })
     }
 }

@@ -9,13 +9,20 @@ use bytes::Bytes;
 use crate::domain::{LogIndex, Message};
 use crate::state::log::{Entry, Outcome};
 use crate::state::persist::rows::{self, RowChange, RowKey, TopicRow};
-use crate::state::{Checkpoint, Event, Machine, MessageSource, RestoreError};
+use crate::state::{Checkpoint, Event, Machine, MachineBuilder, MessageSource, RestoreError};
 
 /// The key-value records of the checkpoint store.
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 pub(super) fn restore(rows: Rows) -> Result<Machine, RestoreError<Infallible>> {
     Machine::restore(rows.into_iter().map(Ok))
+}
+
+/// As when a snapshot is installed.
+pub(super) fn restore_over(machine: &mut Machine, rows: &Rows) {
+    let mut builder = MachineBuilder::over(machine.take_topics());
+    rows.iter().try_for_each(|(key, value)| builder.row::<Infallible>(key, value)).expect("the rows of a checkpoint");
+    *machine = builder.finish().expect("the rows of a checkpoint");
 }
 
 #[derive(Default)]
@@ -76,7 +83,7 @@ impl Replica {
     /// Crashes, then restarts from the store and the log.
     pub(super) fn restart(&mut self) {
         self.checkpoint = None;
-        self.machine = restore(self.rows.clone()).expect("the rows of a checkpoint");
+        restore_over(&mut self.machine, &self.rows);
         for at in usize::try_from(self.machine.applied().get()).expect("a short log")..self.log.len() {
             self.replay(at);
         }

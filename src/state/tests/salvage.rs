@@ -63,7 +63,7 @@ fn packed(rows: &Rows) -> impl DoubleEndedIterator<Item = (PackedKey, Vec<u8>)> 
 fn salvage(rows: &Rows) -> Machine {
     let others = rows.clone().into_iter().filter(|(key, _)| rows::packed_key(key).is_none());
     let mut salvage = Salvage::default();
-    packed(rows).try_for_each(|(key, value)| salvage.add::<Infallible>(&key, &value)).expect("decodable");
+    rows.iter().try_for_each(|(key, value)| salvage.add::<Infallible>(key, value)).expect("decodable");
     salvage.finish(MachineBuilder::read(others.map(Ok::<_, Infallible>)).expect("intact")).expect("consistent")
 }
 

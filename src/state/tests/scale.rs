@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::replica::{Replica, restore};
+use super::replica::{Replica, restore, restore_over};
 use super::{entry_at, locate_all, name, survey};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{
@@ -208,14 +208,36 @@ proptest! {
     }
 }
 
+const USERS: i64 = 5_000;
+
+fn publish_to_users(machine: &mut Machine, users: impl Iterator<Item = i64>) {
+    apply(machine, 0, users.map(|user| publish(&format!("user:{user:08}"), None)));
+}
+
 #[test]
-fn an_idle_topic_is_small() {
-    const TOPICS: i64 = 5_000;
-    let mut replica = Replica::default();
-    apply(&mut replica.machine, 0, (0..TOPICS).map(|user| publish(&format!("user:{user:08}"), None)));
-    replica.checkpoint();
-    let mut restored = None;
-    let allocated = allocation_counter::measure(|| restored = restore(replica.rows.clone()).ok());
-    assert!(restored.is_some_and(|machine| machine.has_topic(&name("user:00004999"))));
-    assert!(allocated.bytes_current / TOPICS <= 550, "{allocated:?}");
+fn an_idle_topic_is_small_without_a_restart() {
+    let mut machine = Machine::new();
+    let allocated = allocation_counter::measure(|| {
+        publish_to_users(&mut machine, 0..USERS);
+        let checkpoint = machine.begin_checkpoint().expect("the first");
+        machine.end_checkpoint(&checkpoint);
+    });
+    assert!(allocated.bytes_current / USERS <= 420, "{allocated:?}");
+}
+
+#[test]
+fn a_later_state_takes_the_place_and_the_memory_of_an_earlier_one() {
+    let mut leader = Replica::default();
+    publish_to_users(&mut leader.machine, 0..USERS);
+    leader.checkpoint();
+    let mut follower = restore(leader.rows.clone()).expect("the rows of a checkpoint");
+    let deleted = (0..3).chain(60..130).chain([USERS - 1]);
+    apply(&mut leader.machine, 0, deleted.map(|user| Command::DeleteTopic { name: name(&format!("user:{user:08}")) }));
+    publish_to_users(&mut leader.machine, (1..USERS + 100).step_by(7));
+    leader.checkpoint();
+    let allocated = allocation_counter::measure(|| restore_over(&mut follower, &leader.rows));
+    assert!(allocated.bytes_max / USERS.unsigned_abs() <= 60, "{allocated:?}");
+    assert_eq!(follower.topic_infos("", None, usize::MAX), leader.machine.topic_infos("", None, usize::MAX));
+    let found = |machine| search(machine, Search::new(["*:00000064", "*:00000065", "*:00005006"].map(pattern))).0;
+    assert_eq!(found(&follower), ["user:00000064", "user:00005006"].map(name));
 }

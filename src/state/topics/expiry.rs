@@ -1,10 +1,9 @@
 //! Expiry of messages, idempotency keys and idle topics.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::topic::TopicId;
-use crate::domain::Timestamp;
+use crate::domain::{SortedSet, Timestamp};
 
 /// Bounds the expiry work of one log entry: messages evicted, keys forgotten, topics checked and deleted. Thousands of topics may be
 /// due at once; the next entries continue. Each step takes well under a microsecond, so an entry is delayed by a few
@@ -29,11 +28,12 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
 /// corrected when it is reached. It is stored with the topic, so that a restored state machine checks the same topics
 /// in the same entries.
 #[derive(Debug, Default)]
-pub(in crate::state) struct ExpiryQueue(BTreeSet<(Timestamp, TopicId)>);
+pub(in crate::state) struct ExpiryQueue(SortedSet<(Timestamp, TopicId)>);
 
 impl ExpiryQueue {
-    pub(super) fn of(due: Vec<(Timestamp, TopicId)>) -> Self {
-        Self(BTreeSet::from_iter(due))
+    pub(super) fn refill(&mut self, mut due: Vec<(Timestamp, TopicId)>) {
+        due.sort_unstable();
+        self.0.refill(due.into_iter());
     }
 
     pub(super) fn reschedule(&mut self, id: TopicId, from: Option<Timestamp>, to: Option<Timestamp>) {
@@ -50,6 +50,6 @@ impl ExpiryQueue {
 
     /// The topic that is due first.
     pub(in crate::state) fn first(&self) -> Option<(Timestamp, TopicId)> {
-        self.0.first().copied()
+        self.0.get(self.0.all().start).copied()
     }
 }

@@ -14,5 +14,6 @@ pub(super) mod sums;
 pub(super) mod tombstones;
 pub(super) mod topic;
 pub(super) mod topic_map;
+pub(super) mod topic_table;
 
 pub(crate) use self::topic::TopicInfo;

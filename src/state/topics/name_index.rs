@@ -1,23 +1,24 @@
-//! Finds the names that a pattern matches.
+//! Finds a topic by its name, and the names that a pattern matches.
 
-use std::collections::BTreeSet;
-use std::collections::btree_set::Range;
 use std::iter;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
-use crate::domain::{Pattern, TopicName, lookup_hash};
+use crate::domain::{Pattern, SortedSet, TopicName, lookup_hash};
 
 /// Deeper levels are not indexed, so that a name takes little memory whatever its form.
 const LEVELS_MAX: usize = 8;
 
-/// An inverted index: one sorted list of names for each [`List`], under its hash.
+/// Names, each with the id of its topic or tombstone.
 #[derive(Debug, Default)]
-pub(in crate::state) struct NameIndex(BTreeSet<(u64, TopicName)>);
+pub(in crate::state) struct NameIndex {
+    /// It also serves as the list for the first level, by which it is sorted.
+    ids: SortedSet<(TopicName, u64)>,
+    /// An inverted index: the names of each [`List`], under its hash. A collision only adds candidates.
+    lists: SortedSet<(u32, TopicName)>,
+}
 
 #[derive(Clone, Copy, Hash)]
 enum List<'a> {
-    /// It also serves for the first level, by which it is sorted.
-    All,
     /// The names with this text at this depth.
     Level(usize, &'a str),
     /// The names with this many levels.
@@ -25,21 +26,52 @@ enum List<'a> {
 }
 
 impl NameIndex {
-    /// Quickest with sorted names: a stable sort by hash then needs to read none of them.
-    pub(super) fn of<'a>(names: impl Iterator<Item = &'a TopicName>) -> Self {
-        let mut entries: Vec<_> = names.flat_map(entries).collect();
-        entries.sort_by_key(|(list, _)| *list);
-        Self(BTreeSet::from_iter(entries))
-    }
-
-    pub(in crate::state) fn insert(&mut self, name: &TopicName) {
-        self.0.extend(entries(name));
-    }
-
-    pub(in crate::state) fn remove(&mut self, name: &TopicName) {
-        for entry in entries(name) {
-            self.0.remove(&entry);
+    /// Replaces all names, without a search for each.
+    ///
+    /// # Errors
+    /// The higher id of a name that is there twice.
+    pub(super) fn refill(&mut self, mut ids: Vec<(&TopicName, u64)>) -> Result<(), u64> {
+        ids.sort_unstable();
+        if let Some([_, (_, id)]) = ids.array_windows().find(|[(name, _), (next, _)]| name == next) {
+            return Err(*id);
         }
+        // With their ranks in their place, sorting reads no names.
+        let mut entries = Vec::with_capacity(ids.iter().map(|(name, _)| lists_of(name).count()).sum());
+        for (rank, (name, _)) in (0_u32..).zip(&ids) {
+            entries.extend(lists_of(name).map(|list| (list.key(), rank)));
+        }
+        entries.sort_unstable();
+        entries.dedup();
+        self.lists
+            .refill(entries.into_iter().filter_map(|(list, rank)| Some((list, ids.get(rank as usize)?.0.clone()))));
+        self.ids.refill(ids.into_iter().map(|(name, id)| (name.clone(), id)));
+        Ok(())
+    }
+
+    pub(super) fn get(&self, wanted: &TopicName) -> Option<u64> {
+        let (name, id) = self.ids.get(self.ids.partition_point(|(name, _)| name < wanted))?;
+        (name == wanted).then_some(*id)
+    }
+
+    /// The names from one on, sorted.
+    pub(super) fn from<'a>(&'a self, start: Bound<&str>) -> impl Iterator<Item = &'a (TopicName, u64)> + use<'a> {
+        let start = self
+            .ids
+            .partition_point(|(name, _)| !RangeBounds::<str>::contains(&(start, Bound::Unbounded), name.as_str()));
+        self.ids.range(start..self.ids.all().end)
+    }
+
+    /// The name must be free.
+    pub(super) fn insert(&mut self, name: &TopicName, id: u64) {
+        self.ids.insert((name.clone(), id));
+        lists_of(name).for_each(|list| self.lists.insert((list.key(), name.clone())));
+    }
+
+    pub(super) fn remove(&mut self, name: &TopicName) -> Option<u64> {
+        let id = self.get(name)?;
+        self.ids.remove(&(name.clone(), id));
+        lists_of(name).for_each(|list| self.lists.remove(&(list.key(), name.clone())));
+        Some(id)
     }
 
     /// Each name that it looks at, in order, and whether the pattern matches it. These include all matches that start with
@@ -55,33 +87,39 @@ impl NameIndex {
         let is_name = literal == pattern.as_str();
         let first = prefix.max(literal);
         let start = match after {
-            Some(after) if after.as_str() >= first => Bound::Excluded(after.clone()),
-            Some(_) | None => Bound::Included(TopicName::bound(first)),
+            Some(after) if after.as_str() >= first => Bound::Excluded(after.as_str()),
+            Some(_) | None => Bound::Included(first),
         };
-        let (mut list, mut names) = self.seek(List::All, start);
+        let (mut all, mut list) = (self.from(start).map(|(name, _)| name), None);
         iter::from_fn(move || {
-            let (_, name) = names.next().filter(|(found, _)| *found == list)?;
+            let name: &TopicName = list.as_mut().map_or_else(|| all.next(), Iterator::next)?;
             let text = name.as_str();
             if !text.starts_with(prefix) || !text.starts_with(literal) || is_name && text != literal {
                 return None;
             }
             let matches = pattern.matches(name);
             if !matches && let Some(next) = list_without(name, pattern) {
-                (list, names) = self.seek(next, Bound::Excluded(name.clone()));
+                list = Some(self.list_after(next.key(), name));
             }
             Some((name, matches))
         })
     }
 
-    fn seek(&self, list: List<'_>, start: Bound<TopicName>) -> (u64, Range<'_, (u64, TopicName)>) {
-        let list = lookup_hash(list);
-        (list, self.0.range((start.map(|name| (list, name)), Bound::Unbounded)))
+    fn list_after(&self, list: u32, after: &TopicName) -> impl Iterator<Item = &TopicName> {
+        let start = self.lists.partition_point(|(key, name)| (*key, name) <= (list, after));
+        self.lists.range(start..self.lists.all().end).map_while(move |(key, name)| (*key == list).then_some(name))
     }
 }
 
-fn entries(name: &TopicName) -> impl Iterator<Item = (u64, TopicName)> {
+impl List<'_> {
+    fn key(self) -> u32 {
+        (lookup_hash(self) >> u32::BITS) as u32
+    }
+}
+
+fn lists_of(name: &TopicName) -> impl Iterator<Item = List<'_>> {
     let levels = name.levels().enumerate().take(LEVELS_MAX).skip(1).map(|(depth, text)| List::Level(depth, text));
-    levels.chain([List::All, List::Length(name.levels().count())]).map(|list| (lookup_hash(list), name.clone()))
+    levels.chain([List::Length(name.levels().count())])
 }
 
 /// A list that has all matches of the pattern, but not this name.

@@ -1,6 +1,7 @@
 //! A queue with numbered items.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 
 /// A FIFO queue whose items have stable, consecutive sequence numbers. Holds a topic's messages or idempotency keys.
@@ -18,6 +19,12 @@ pub(in crate::state) struct Queue<T, const BLOCK_ITEMS: usize = 32_768> {
 impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
         Self { first, older: None, newest: VecDeque::new() }
+    }
+
+    /// Takes the memory of the newest block of another queue. This one must be empty.
+    pub(super) fn reuse(&mut self, other: Self) {
+        self.newest = other.newest;
+        self.newest.clear();
     }
 
     /// The numbers of the items. The end is the number of the next item.
@@ -57,13 +64,28 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         self.numbers().end - 1
     }
 
-    /// Numbers the items anew, in another order.
-    pub(in crate::state) fn sort_by_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K) {
-        let Some(older) = self.older.take() else { return self.newest.make_contiguous().sort_unstable_by_key(key) };
-        let mut items: Vec<T> = older.into_iter().flatten().chain(std::mem::take(&mut self.newest)).collect();
-        items.sort_unstable_by_key(key);
-        for item in items {
-            self.push(item);
+    /// Numbers the items anew, in another order. It merges its sorted blocks, so that it needs little more memory.
+    pub(in crate::state) fn sort_by_key<K: Ord>(&mut self, key: impl Fn(&T) -> K) {
+        let Some(mut blocks) = self.older.take() else {
+            return self.newest.make_contiguous().sort_unstable_by_key(key);
+        };
+        blocks.push_back(std::mem::take(&mut self.newest));
+        blocks.iter_mut().for_each(|block| block.make_contiguous().sort_unstable_by_key(&key));
+        let head = |number: usize, block: &VecDeque<T>| Some(Reverse((key(block.front()?), number)));
+        let mut heads: BinaryHeap<_> =
+            blocks.iter().enumerate().filter_map(|(number, block)| head(number, block)).collect();
+        while let Some(Reverse((_, number))) = heads.pop()
+            && let Some(block) = blocks.get_mut(number)
+        {
+            while let Some(item) =
+                block.pop_front_if(|item| heads.peek().is_none_or(|Reverse((next, _))| key(item) <= *next))
+            {
+                self.push(item);
+            }
+            match head(number, block) {
+                Some(head) => heads.push(head),
+                None => *block = VecDeque::new(),
+            }
         }
     }
 
@@ -88,7 +110,7 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
 
     /// Frees the first block if it is empty. The only one shrinks when it has become shorter by a fifth, at an amortised constant
     /// cost.
-    fn shrink(&mut self) {
+    pub(in crate::state) fn shrink(&mut self) {
         let len = self.newest.len();
         if let Some(older) = &mut self.older {
             older.pop_front_if(|first| first.is_empty());
@@ -168,7 +190,7 @@ mod tests {
             prop_assert_eq!(queue.partition_point(|number| *number < from), clamped);
             let end = queue.numbers().end;
             queue.remove_before(from);
-            queue.sort_by_key(|number| std::cmp::Reverse(*number));
+            queue.sort_by_key(|number| Reverse(*number));
             prop_assert_eq!(queue.numbers(), clamped..end);
             prop_assert!(queue.range(0..u64::MAX).rev().copied().eq(clamped..end));
         }

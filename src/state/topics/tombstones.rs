@@ -1,7 +1,5 @@
 //! Tombstones of deleted topics.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::forgotten::Forgotten;
@@ -48,14 +46,13 @@ impl Tombstone {
 #[derive(Debug)]
 pub(in crate::state) struct Tombstones {
     pub(in crate::state) rows: RowSet<Tombstone>,
-    row_ids: BTreeMap<TopicName, u64>,
     names: NameIndex,
     pub(in crate::state) forgotten: Forgotten,
 }
 
 impl Tombstones {
     pub(in crate::state) fn new(next: u64, forgotten: Forgotten) -> Self {
-        Self { rows: RowSet::starting_at(next), row_ids: BTreeMap::new(), names: NameIndex::default(), forgotten }
+        Self { rows: RowSet::starting_at(next), names: NameIndex::default(), forgotten }
     }
 
     pub(in crate::state) fn names(&self) -> &NameIndex {
@@ -69,13 +66,13 @@ impl Tombstones {
     }
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Tombstone> {
-        self.rows.get(*self.row_ids.get(name)?)
+        self.rows.get(self.names.get(name)?)
     }
 
     /// Adds a tombstone, and drops the oldest ones if there are too many.
     pub(in crate::state) fn add(&mut self, tombstone: Tombstone, format: FormatVersion) {
-        self.names.insert(&tombstone.name);
-        self.row_ids.insert(tombstone.name.clone(), self.rows.insert(tombstone));
+        self.names.insert(&tombstone.name, self.rows.next());
+        self.rows.insert(tombstone);
         let excess = self.rows.len().saturating_sub(TOMBSTONES_MAX);
         if format < FormatVersion::ADDED {
             for (_, last) in self.drop_oldest(excess) {
@@ -91,7 +88,6 @@ impl Tombstones {
         let oldest = std::iter::from_fn(|| self.rows.remove_first()).take(count);
         let dropped: Vec<_> = oldest.map(|tombstone| (tombstone.name, tombstone.offsets.last_position)).collect();
         for (name, _) in &dropped {
-            self.row_ids.remove(name);
             self.names.remove(name);
         }
         dropped
@@ -101,17 +97,16 @@ impl Tombstones {
     /// new topic to inherit.
     pub(in crate::state) fn take_last_offsets(&mut self, name: &TopicName) -> LastOffsets {
         let offsets = self.last_offsets(name);
-        if let Some(row_id) = self.row_ids.remove(name) {
+        if let Some(row_id) = self.names.remove(name) {
             self.rows.remove(row_id);
-            self.names.remove(name);
         }
         offsets
     }
 
     /// Adds a tombstone from the store. `false` if its name is taken, or its row id is invalid.
     pub(in crate::state) fn restore(&mut self, row_id: u64, tombstone: Tombstone) -> bool {
-        self.names.insert(&tombstone.name);
-        let name_is_free = self.row_ids.insert(tombstone.name.clone(), row_id).is_none();
+        let name_is_free = self.names.remove(&tombstone.name).is_none();
+        self.names.insert(&tombstone.name, row_id);
         self.rows.restore(row_id, tombstone) && name_is_free
     }
 }

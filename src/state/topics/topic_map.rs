@@ -1,6 +1,5 @@
 //! All topics, by name and by id.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryQueue};
@@ -11,6 +10,7 @@ use super::payloads::Payloads;
 use super::settings_cache::SettingsCache;
 use super::tombstones::LastOffsets;
 use super::topic::{Topic, TopicId};
+use super::topic_table::TopicTable;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
@@ -24,9 +24,7 @@ const END_STEPS: usize = 10;
 /// changed since the last checkpoint.
 #[derive(Debug)]
 pub(in crate::state) struct TopicMap {
-    ids: BTreeMap<TopicName, TopicId>,
-    /// Boxed: ids only rise, which leaves the nodes of the tree half empty.
-    by_id: BTreeMap<TopicId, Box<Topic>>,
+    by_id: TopicTable,
     pub(in crate::state) settings: SettingsCache,
     names: NameIndex,
     keys: KeyCounts,
@@ -42,6 +40,16 @@ pub(in crate::state) struct TopicMap {
     pub(in crate::state) has_ended_and_expiring: bool,
 }
 
+/// Topics that a restore writes over, and indexes that are only kept for their memory.
+///
+/// Freeing them first would not do: the allocator keeps freed memory for the thread that has allocated it.
+#[derive(Debug, Default)]
+pub(crate) struct UnindexedTopics {
+    pub(in crate::state) by_id: TopicTable,
+    names: NameIndex,
+    due: ExpiryQueue,
+}
+
 /// What a topic is due for.
 #[derive(Debug)]
 pub(in crate::state) enum Due {
@@ -52,8 +60,7 @@ pub(in crate::state) enum Due {
 impl TopicMap {
     pub(in crate::state) fn new(next_id: TopicId) -> Self {
         Self {
-            ids: BTreeMap::new(),
-            by_id: BTreeMap::new(),
+            by_id: TopicTable::default(),
             settings: SettingsCache::default(),
             names: NameIndex::default(),
             keys: KeyCounts::default(),
@@ -67,56 +74,58 @@ impl TopicMap {
         }
     }
 
-    /// With the topics of the store. Indexes that are built at once have full nodes, and take no search for each topic.
+    /// With the topics of the store. Builds each index at once, in the memory of an old one.
     ///
     /// # Errors
     /// The id of a topic whose name is taken.
-    pub(in crate::state) fn restore(
-        next_id: TopicId,
-        mut by_id: BTreeMap<TopicId, Box<Topic>>,
-    ) -> Result<Self, TopicId> {
-        let mut map = Self::new(next_id);
-        let (mut ids, mut due) = (Vec::with_capacity(by_id.len()), Vec::with_capacity(by_id.len()));
-        for topic in by_id.values_mut() {
+    pub(in crate::state) fn restore(next_id: TopicId, topics: UnindexedTopics) -> Result<Self, TopicId> {
+        let UnindexedTopics { mut by_id, names, due } = topics;
+        let mut map = Self { names, due, ..Self::new(next_id) };
+        let mut due = Vec::with_capacity(by_id.len());
+        for topic in by_id.all_mut() {
             topic.row_digest = digest::of_topic(topic);
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
-            ids.push((topic.name.clone(), topic.id));
             due.extend(topic.expiry_check_at.map(|at| (at, topic.id)));
         }
-        ids.sort_unstable();
-        if let Some([_, (_, id)]) = ids.array_windows().find(|[(name, _), (next, _)]| name == next) {
-            return Err(*id);
-        }
-        let (ids, due) = (BTreeMap::from_iter(ids), ExpiryQueue::of(due));
-        Ok(Self { names: NameIndex::of(ids.keys()), ids, by_id, due, ..map })
+        map.due.refill(due);
+        let mut ids = Vec::with_capacity(by_id.len());
+        ids.extend(by_id.all().map(|topic| (&topic.name, topic.id.get())));
+        map.names.refill(ids).map_err(TopicId::new)?;
+        Ok(Self { by_id, ..map })
+    }
+
+    /// Leaves no topics.
+    pub(in crate::state) fn take(&mut self) -> UnindexedTopics {
+        let Self { by_id, names, due, .. } = std::mem::replace(self, Self::new(self.next_id));
+        UnindexedTopics { by_id, names, due }
     }
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
-        self.by_id(*self.ids.get(name)?)
+        self.by_id(TopicId::new(self.names.get(name)?))
     }
 
     pub(in crate::state) fn contains(&self, name: &TopicName) -> bool {
-        self.ids.contains_key(name)
+        self.names.get(name).is_some()
     }
 
     pub(in crate::state) fn by_id(&self, id: TopicId) -> Option<&Topic> {
-        self.by_id.get(&id).map(Box::as_ref)
+        self.by_id.get(id)
     }
 
     /// Sorted by id.
     pub(in crate::state) fn all(&self) -> impl Iterator<Item = &Topic> {
-        self.by_id.values().map(Box::as_ref)
+        self.by_id.all()
     }
 
     /// The topics after an id, sorted by id.
     pub(in crate::state) fn after(&self, id: TopicId) -> impl Iterator<Item = &Topic> {
-        self.by_id.range((Bound::Excluded(id), Bound::Unbounded)).map(|(_, topic)| &**topic)
+        self.by_id.from(id).skip_while(move |topic| topic.id == id)
     }
 
     pub(in crate::state) fn len(&self) -> usize {
-        self.ids.len()
+        self.by_id.len()
     }
 
     pub(in crate::state) fn next_id(&self) -> TopicId {
@@ -130,7 +139,7 @@ impl TopicMap {
 
     /// The topics from a name on, sorted by name.
     pub(in crate::state) fn from(&self, start: Bound<&str>) -> impl Iterator<Item = &Topic> {
-        self.ids.range::<str, _>((start, Bound::Unbounded)).filter_map(|(_, id)| self.by_id(*id))
+        self.names.from(start).filter_map(|(_, id)| self.by_id(TopicId::new(*id)))
     }
 
     pub(in crate::state) fn names(&self) -> &NameIndex {
@@ -147,27 +156,25 @@ impl TopicMap {
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name.clone(), self.settings.share(settings), created_at, predecessor_offsets);
+        let mut topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
         topic.expiry_check_at = topic.ends_at().or(topic.expires_at());
         self.due.reschedule(id, None, topic.expiry_check_at);
-        self.names.insert(&name);
-        self.ids.insert(name, id);
-        let topic = self.by_id.entry(id).or_insert(Box::new(topic));
+        self.names.insert(&topic.name, id.get());
+        let topic = self.by_id.insert(topic);
         self.digests.insert(topic);
         mark_changed(&mut self.changed, &mut self.digests, topic);
         topic
     }
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
-        let topic = self.by_id.remove(&self.ids.remove(name)?)?;
+        let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
         self.due.reschedule(topic.id, topic.expiry_check_at, None);
-        self.names.remove(name);
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
         }
-        Some(*topic)
+        Some(topic)
     }
 
     /// Changes a topic, and reschedules its expiry check if necessary.
@@ -177,7 +184,7 @@ impl TopicMap {
         window: DedupWindow,
         change: impl FnOnce(&mut Topic) -> R,
     ) -> Option<R> {
-        let topic = self.by_id.get_mut(&id)?;
+        let topic = self.by_id.get_mut(id)?;
         let keys = topic.keys.len();
         let result = change(topic);
         self.has_ended_and_expiring |= topic.has_ended_and_expires();
@@ -205,7 +212,7 @@ impl TopicMap {
             && let Some((due, id)) = self.due.first()
             && due <= now
         {
-            let topic = self.by_id.get_mut(&id).expect("only topics that exist are due");
+            let topic = self.by_id.get_mut(id).expect("only topics that exist are due");
             steps_left -= 1;
             let keys = topic.keys.len();
             steps_left -= topic.expire(now, window, steps_left, payloads);
@@ -243,7 +250,7 @@ impl TopicMap {
     pub(in crate::state) fn touch(&mut self, ids: Vec<TopicId>, deleted: impl IntoIterator<Item = TopicId>) {
         for id in ids {
             self.by_id
-                .get_mut(&id)
+                .get_mut(id)
                 .into_iter()
                 .for_each(|topic| mark_changed(&mut self.changed, &mut self.digests, topic));
         }
@@ -267,7 +274,7 @@ impl TopicMap {
         changed.sort_unstable();
         let mut rows = Vec::with_capacity(changed.len());
         for id in changed {
-            if let Some(topic) = self.by_id.get_mut(&id) {
+            if let Some(topic) = self.by_id.get_mut(id) {
                 topic.changed = false;
                 let keys = topic.keys.take_changes();
                 rows.push(row(topic, keys));

@@ -132,7 +132,8 @@ impl FrozenRows {
         let (mut next_in_sled, mut read_ahead) = (in_sled.next().transpose()?, Vec::<ReadRow>::new().into_iter());
         let (mut block, mut last) = (Block::new(), Vec::new());
         while !block.is_full() {
-            let is_first = |row: &RowRef| next_in_sled.as_ref().is_none_or(|(key, _)| row.key.as_slice() < key.as_slice());
+            let is_first =
+                |row: &RowRef| next_in_sled.as_ref().is_none_or(|(key, _)| row.key.as_slice() < key.as_slice());
             if let Some((key, value)) = read_ahead.next() {
                 key.as_slice().clone_into(&mut last);
                 push(&mut block, Stored::Packed((key, value)))?;

@@ -47,7 +47,7 @@ mod view;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, };
+use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -151,7 +151,7 @@ impl Store {
             copied_at: None,
             is_reopened: false,
             leftovers: Vec::new(),
-views: Views::default(),
+            views: Views::default(),
         });
         let (database, segments, database_damage) = (database.into(), segments.into(), Mutex::default());
         Self { inner: Arc::new(Inner { database, segments, writer, database_damage, directory }) }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::database::{Database, FilesCopy, Flush, Found, SledChanges};
+use super::database::{Database, FilesCopy, Flush, Found, SledChanges, Visitor};
 use super::directory::Directory;
 use super::scrub::ignore_damage;
 use super::segment::{Segment, TableEntry};
@@ -34,14 +34,15 @@ impl Store {
     /// As [`Self::open`], or that of `check`: then no file has changed.
     pub(crate) fn open_if<E: From<StoreError>>(
         dir: &Path,
+        visit: Visitor<'_>,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
-        Self::open_in(&Arc::new(Directory::open(dir)?), Flush::Synced, check)
+        Self::open_in(&Arc::new(Directory::open(dir)?), Flush::Synced, visit, check)
     }
 
     /// Refuses a store with any damage that opening finds.
     pub(super) fn open_intact(directory: &Arc<Directory>, flush: Flush) -> Result<Self, StoreError> {
-        Self::open_in(directory, flush, |store| store.damage().map_or(Ok(()), Err))
+        Self::open_in(directory, flush, &mut |_, _| {}, |store| store.damage().map_or(Ok(()), Err))
     }
 
     /// Removes the segments that were unreadable when the store was opened. Nothing that is retained may be in them.
@@ -59,6 +60,7 @@ impl Store {
     fn open_in<E: From<StoreError>>(
         directory: &Arc<Directory>,
         flush: Flush,
+        visit: Visitor<'_>,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
         let Some(generation) = directory.newest()? else { return Ok(Self::create(Arc::clone(directory), flush)?) };
@@ -66,7 +68,7 @@ impl Store {
         let is_small = dir.join("db").metadata().is_ok_and(|metadata| metadata.len() <= COPIED_BYTES_MAX);
         let staging = directory.reset_staging()?;
         let original = is_small.then(|| FilesCopy::make(&dir, staging).ok()).flatten();
-        let checked = Self::read(directory, generation, flush).map_err(E::from);
+        let checked = Self::read(directory, generation, flush, visit).map_err(E::from);
         let checked = checked.and_then(|(store, found)| check(&store).map(|()| (store, found)));
         if let Some(Err(error)) = original.filter(|_| checked.is_err()).map(|original| original.put_back(&dir)) {
             warn!(error = &error as &dyn std::error::Error, "can't undo what sled has written to {}", dir.display());
@@ -86,8 +88,13 @@ impl Store {
         Ok(Self::new(database, Segments::default(), 1, directory))
     }
 
-    fn read(directory: &Arc<Directory>, generation: u64, flush: Flush) -> Result<(Self, Found), StoreError> {
-        let (database, found) = Database::open(&directory.database_path(generation), flush)?;
+    fn read(
+        directory: &Arc<Directory>,
+        generation: u64,
+        flush: Flush,
+        visit: Visitor<'_>,
+    ) -> Result<(Self, Found), StoreError> {
+        let (database, found) = Database::open(&directory.database_path(generation), flush, visit)?;
         let named: Vec<u64> = found.manifest.iter().map(|(number, _)| *number).collect();
         let leftovers = directory.other_segments(&named)?;
         let segments = Segments::open(directory, &found.manifest)?;

@@ -132,7 +132,7 @@ impl Store {
         for row in rows {
             if trimmer.boundary_after(&row.key)?.is_some() {
                 let retained = trimmer.trim(row.key, row.read()?)?;
-bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
+                bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
             }
         }
         self.segments_mut().set_evicted_bytes(usage.segment.number(), bytes);

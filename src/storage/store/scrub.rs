@@ -91,7 +91,8 @@ impl Store {
         let copy = FilesCopy::read_from_disk(&dir, self.inner.directory.temporary_path());
         drop(writer);
         let found = match copy {
-            Ok(copy) => ignore_damage(Database::open(copy.dir(), Flush::SledOnly))?.map(|(copy, _)| copy.checksum()),
+            Ok(copy) => ignore_damage(Database::open(copy.dir(), Flush::SledOnly, &mut |_, _| {}))?
+                .map(|(copy, _)| copy.checksum()),
             Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_bad_sector(&error) => None,
             Err(error) => return Err(StoreError::io("cannot copy", &dir)(error)),

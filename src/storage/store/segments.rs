@@ -149,7 +149,7 @@ fn is_set(bits: &[u8], row: u16) -> bool {
 impl Segments {
     /// Reads the table of each segment in the manifest.
     pub(super) fn open(directory: &Arc<Directory>, manifest: &[(u64, Vec<u8>)]) -> Result<Self, StoreError> {
-        let mut segments = Self::default();
+        let (mut segments, mut rows) = (Self::default(), Vec::new());
         for (number, record) in manifest {
             let ManifestRecord { table, dead } = postcard::from_bytes(record)
                 .map_err(|_| directory.damaged(format!("the record of segment {number} can't be read")))?;
@@ -167,13 +167,12 @@ impl Segments {
                 if is_set(dead, row) {
                     usage.kill(row);
                 } else {
-                    segments.index.push(&entry.key, Place::new(*number, row));
+                    rows.push((entry.key, Place::new(*number, row)));
                 }
             }
             segments.by_number.insert(*number, usage);
         }
-        segments.index.sort();
-        Ok(segments)
+        Ok(Self { index: Index::of(rows), ..segments })
     }
 
     /// Oldest first.

@@ -249,7 +249,7 @@ fn a_leftover_that_can_not_be_read_stays_while_a_segment_is_missing() {
     fs::remove_file(&files(dir.path())[0]).and_then(|()| fs::write(&leftover, [3; 200])).expect("writes");
 
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
-    let store = Store::open_if(dir.path(), |_| Ok::<_, StoreError>(())).expect("opens");
+    let store = Store::open_if(dir.path(), &mut |_, _| {}, |_| Ok::<_, StoreError>(())).expect("opens");
     assert!(store.unreadable().is_some() && leftover.exists());
     store.forget_unreadable().expect("commits");
     assert!(store.damage().is_none() && files(dir.path()).is_empty());

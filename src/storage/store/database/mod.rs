@@ -58,6 +58,9 @@ const CHECKSUM: &str = "tally";
 /// Rows to write. `None` deletes one.
 pub(super) type SledChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
+/// Gets the key and the value of each row that isn't packed, in order, before it is known that none is missing.
+pub(super) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
+
 /// What a flush does.
 pub(super) enum Flush {
     /// Makes the data durable. sled 0.34 only calls `sync_file_range` on Linux, which neither flushes the disk's cache nor
@@ -177,7 +180,7 @@ impl Database {
     }
 
     /// Opens a database and reads all of it, to detect damage before anything is served.
-    pub(super) fn open(dir: &Path, flush: Flush) -> Result<(Self, Found), StoreError> {
+    pub(super) fn open(dir: &Path, flush: Flush, visit: Visitor<'_>) -> Result<(Self, Found), StoreError> {
         let path = dir.join("db");
         let file = match File::open(&path) {
             // sled would create a new one.
@@ -190,7 +193,7 @@ impl Database {
         remove_unfinished_snapshots(dir).map_err(StoreError::io("cannot clean up", dir))?;
         let mut database = Self { db: start(dir)?, file, dir: dir.to_owned(), flush, totals: Totals::default() };
         database.check_version()?;
-        let found = database.check_rows()?;
+        let found = database.check_rows(visit)?;
         // Opening has rewritten sled's index of the file, and zeroed what a crash had left after the last commit.
         database.sync_all()?;
         Ok((database, found))
@@ -335,17 +338,19 @@ impl Database {
     }
 
     /// sled's recovery skips what it can't read, so all rows have to be read to know that none is missing.
-    fn check_rows(&mut self) -> Result<Found, StoreError> {
+    fn check_rows(&mut self, visit: Visitor<'_>) -> Result<Found, StoreError> {
         let expected = StoreChecksum::decode(self.meta(CHECKSUM)?);
         let (mut totals, mut found) = (Totals::default(), Found::default());
         let mut rows = self.headers(&layout::all_keys());
         while let Some((header, first)) = self.guard(|| rows.next().transpose())? {
             let key = layout::row_key(&header);
-            let (header, _) = self.assemble(key, &first)?;
+            let (header, value) = self.assemble(key, &first)?;
             totals.add(key, header);
             if let Some(packed) = packed_key(key) {
                 found.unconverted.keys.push(packed);
                 found.unconverted.checksum.add(key, header);
+            } else {
+                visit(key, &value);
             }
         }
         let mut records = self.db.range(layout::segment_key(0)..=layout::segment_key(u64::MAX));

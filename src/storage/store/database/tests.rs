@@ -77,7 +77,7 @@ fn check_damage(damage: impl FnOnce(&sled::Db)) -> (Result<Option<Vec<u8>>, Stor
     let read = database.get(b"b");
     database.sync().expect("syncs");
     drop(database);
-    match Database::open(&path, Flush::Synced) {
+    match Database::open(&path, Flush::Synced, &mut |_, _| {}) {
         Err(StoreError::Damaged { what, .. }) => (read, what),
         Err(error) => panic!("{error}"),
         Ok(_) => panic!("the damage was not detected"),
@@ -128,6 +128,6 @@ fn another_version_is_refused() {
     database.db.insert(layout::meta_key(VERSION), add_crc(VERSION, &7_u32.to_le_bytes())).expect("writes");
     database.sync().expect("syncs");
     drop(database);
-    let refused = Database::open(&path, Flush::Synced);
+    let refused = Database::open(&path, Flush::Synced, &mut |_, _| {});
     assert!(matches!(refused, Err(StoreError::Version { found: 7, known: FORMAT_VERSION, .. })));
 }

@@ -1,0 +1,221 @@
+//! A sorted set for millions of small items.
+
+use std::mem;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A B*-tree of two levels. A full leaf shares its items with a neighbour before it splits, so leaves are more than four fifths full
+/// in any order of insertion. The nodes of a `BTreeSet` stay half empty if items come in order, as ids and times do.
+///
+/// A clone shares each leaf until that changes.
+#[derive(Clone, Debug)]
+pub(crate) struct SortedSet<T, const LEAF_ITEMS: usize = 256> {
+    leaves: Vec<Leaf<T>>,
+}
+
+#[derive(Clone, Debug)]
+struct Leaf<T> {
+    /// A copy, so that a search reads the items of only one leaf.
+    last: T,
+    items: Arc<Vec<T>>,
+}
+
+/// Where an item is in a [`SortedSet`], until that changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Offset {
+    leaf: usize,
+    item: usize,
+}
+
+impl<T, const LEAF_ITEMS: usize> Default for SortedSet<T, LEAF_ITEMS> {
+    fn default() -> Self {
+        Self { leaves: Vec::new() }
+    }
+}
+
+impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
+    /// A leaf with more items takes none from a neighbour. That would soon have to be repeated.
+    const NEARLY_FULL: usize = LEAF_ITEMS - LEAF_ITEMS / 32 - 2;
+
+    /// Replaces all items by these, which must be sorted and distinct. They take the memory of the old ones.
+    pub(crate) fn refill(&mut self, mut sorted: impl Iterator<Item = T>) {
+        let mut unused = mem::take(&mut self.leaves).into_iter().filter_map(|leaf| Arc::into_inner(leaf.items));
+        self.leaves.extend(std::iter::from_fn(|| {
+            let mut items = unused.next().unwrap_or_else(|| Vec::with_capacity(LEAF_ITEMS));
+            items.clear();
+            items.extend(sorted.by_ref().take(Self::NEARLY_FULL));
+            Leaf::new(items)
+        }));
+    }
+
+    /// The first item for which `is_before` doesn't hold, or the end. It must hold for all items before that one.
+    pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> Offset {
+        let leaf = self.leaves.partition_point(|leaf| is_before(&leaf.last));
+        Offset { leaf, item: self.items(leaf).partition_point(is_before) }
+    }
+
+    pub(crate) fn get(&self, at: Offset) -> Option<&T> {
+        self.items(at.leaf).get(at.item)
+    }
+
+    pub(crate) fn all(&self) -> Range<Offset> {
+        Offset { leaf: 0, item: 0 }..Offset { leaf: self.leaves.len(), item: 0 }
+    }
+
+    pub(crate) fn range(&self, range: Range<Offset>) -> impl DoubleEndedIterator<Item = &T> + use<'_, T, LEAF_ITEMS> {
+        (range.start.leaf..range.end.leaf + 1)
+            .flat_map(move |leaf| self.items(leaf).get(self.part(leaf, &range)).unwrap_or_default())
+    }
+
+    /// Replaces an equal item.
+    pub(crate) fn insert(&mut self, item: T) {
+        let Some(last) = self.leaves.len().checked_sub(1) else { return self.refill([item].into_iter()) };
+        let end = Offset { leaf: last, item: self.items(last).len() };
+        let at = self.partition_point(|other| *other < item).min(end);
+        let replaced = usize::from(self.get(at) == Some(&item));
+        if self.items(at.leaf).len() - replaced < LEAF_ITEMS {
+            self.edit(at.leaf, |items| drop(items.splice(at.item..at.item + replaced, [item])));
+        } else {
+            self.make_room(at.leaf);
+            self.insert(item);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, item: &T) {
+        let at = self.partition_point(|other| other < item);
+        if self.get(at) == Some(item) {
+            self.remove_range(&(at..Offset { item: at.item + 1, ..at }));
+        }
+    }
+
+    pub(crate) fn remove_range(&mut self, range: &Range<Offset>) {
+        if range.is_empty() {
+            return;
+        }
+        let (first, last) = (range.start.leaf, range.end.leaf);
+        if first < last {
+            self.edit(last, |items| drop(items.drain(..range.end.item)));
+            self.leaves.drain(first + 1..last);
+        }
+        let part = self.part(first, range);
+        self.edit(first, |items| drop(items.drain(part)));
+        (first.saturating_sub(1)..first + 2).rev().for_each(|leaf| self.merge_if_sparse(leaf));
+    }
+
+    /// Moves some items of a full leaf to a neighbour, or else half of them to a new leaf.
+    fn make_room(&mut self, full: usize) {
+        let neighbours = [full.wrapping_sub(1), full + 1].into_iter();
+        let emptier = neighbours.filter_map(|leaf| Some((self.leaves.get(leaf)?.items.len(), leaf))).min();
+        let mut moved = Vec::with_capacity(LEAF_ITEMS);
+        match emptier.filter(|(len, _)| *len <= Self::NEARLY_FULL) {
+            Some((len, left)) if left < full => {
+                self.edit(full, |items| moved.extend(items.drain(..(LEAF_ITEMS - len) / 2)));
+                self.edit(left, |items| items.extend(moved));
+            }
+            Some((len, right)) => {
+                self.edit(full, |items| moved.extend(items.drain((LEAF_ITEMS + len) / 2..)));
+                self.edit(right, |items| drop(items.splice(..0, moved)));
+            }
+            None => {
+                self.edit(full, |items| moved.extend(items.drain(LEAF_ITEMS / 2..)));
+                self.leaves.splice(full + 1..full + 1, Leaf::new(moved));
+            }
+        }
+    }
+
+    /// Merges a leaf with the next one.
+    fn merge_if_sparse(&mut self, leaf: usize) {
+        if leaf + 1 < self.leaves.len() && self.items(leaf).len() + self.items(leaf + 1).len() <= Self::NEARLY_FULL {
+            let next = self.leaves.remove(leaf + 1);
+            self.edit(leaf, |items| items.extend(Arc::unwrap_or_clone(next.items)));
+        }
+    }
+
+    /// Changes a leaf, if it exists, and removes it if that leaves it empty.
+    fn edit(&mut self, number: usize, change: impl FnOnce(&mut Vec<T>)) {
+        let Some(leaf) = self.leaves.get_mut(number) else { return };
+        let items = Arc::make_mut(&mut leaf.items);
+        items.reserve_exact(LEAF_ITEMS - items.len());
+        change(items);
+        match items.last() {
+            Some(last) => leaf.last = last.clone(),
+            None => drop(self.leaves.remove(number)),
+        }
+    }
+
+    fn items(&self, leaf: usize) -> &[T] {
+        self.leaves.get(leaf).map_or(&[], |leaf| &leaf.items)
+    }
+
+    /// The items that a range has in one of its leaves.
+    fn part(&self, leaf: usize, Range { start, end }: &Range<Offset>) -> Range<usize> {
+        let first = if leaf == start.leaf { start.item } else { 0 };
+        first..if leaf == end.leaf { end.item } else { self.items(leaf).len() }
+    }
+}
+
+impl<T: Clone> Leaf<T> {
+    /// No leaf is empty.
+    fn new(items: Vec<T>) -> Option<Self> {
+        Some(Self { last: items.last()?.clone(), items: Arc::new(items) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_has_what_a_btree_set_has_and_so_has_an_earlier_clone(steps in prop::collection::vec((0..40, 0..120_u8, 0..120_u8), 0..200)) {
+            let (mut set, mut model) = (SortedSet::<u8, 7>::default(), BTreeSet::new());
+            let mut earlier = (set.clone(), model.clone());
+            for (kind, from, to) in steps {
+                let range = set.partition_point(|item| *item < from)..set.partition_point(|item| *item < to);
+                let is_within = |item: &u8| (from..to).contains(item);
+                prop_assert!(set.range(range.clone()).rev().copied().eq(model.iter().rev().copied().filter(is_within)));
+                prop_assert_eq!(set.get(range.start), model.range(from..).next());
+                match kind {
+                    0 => earlier = (set.clone(), model.clone()),
+                    1 => {
+                        model = (from..to).step_by(2).collect();
+                        set.refill(model.iter().copied());
+                    }
+                    2..4 => {
+                        set.remove_range(&range);
+                        model.retain(|item| !is_within(item));
+                    }
+                    4..12 => {
+                        set.remove(&from);
+                        model.remove(&from);
+                    }
+                    _ => {
+                        set.insert(from);
+                        model.insert(from);
+                    }
+                }
+                prop_assert!(set.range(set.all()).eq(&model) && earlier.0.range(earlier.0.all()).eq(&earlier.1));
+            }
+        }
+    }
+
+    #[test]
+    fn leaves_are_nearly_full_in_any_order_and_go_with_their_items() {
+        const ITEMS: usize = 40_000;
+        let rising: Vec<_> = (0..ITEMS).collect();
+        let (falling, mut random) = (rising.iter().rev().copied().collect(), rising.clone());
+        fastrand::Rng::with_seed(1).shuffle(&mut random);
+        for order in [rising, falling, random] {
+            let mut set = SortedSet::<usize>::default();
+            let room = |set: &SortedSet<usize>| set.leaves.iter().map(|leaf| leaf.items.capacity()).sum::<usize>();
+            order.iter().for_each(|item| set.insert(*item));
+            assert!(room(&set) <= ITEMS * 5 / 4, "{}", room(&set));
+            order.iter().filter(|item| *item % 10 != 0).for_each(|item| set.remove(item));
+            assert!(room(&set) <= ITEMS / 4, "{}", room(&set));
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The topics of a state machine while its rows are being read.
+
+use super::checkpoint;
+use super::digest::Digest;
+use super::restore::{Inconsistency, check};
+use super::rows::{MetaRow, TopicAdditions, TopicLifetime, TopicRow};
+use crate::domain::Message;
+use crate::domain::topic_settings::TopicSettings;
+use crate::state::log::encoding::Settings9;
+use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
+use crate::state::topics::queue::Queue;
+use crate::state::topics::settings_cache::SettingsCache;
+use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
+use crate::state::topics::topic_map::{TopicMap, UnindexedTopics};
+
+#[derive(Debug, Default)]
+pub(super) struct TopicsBuilder {
+    topics: UnindexedTopics,
+    /// The topics from this id on are still those of an earlier state.
+    end: TopicId,
+    /// For each topic, by id.
+    expected: Vec<Contents>,
+    settings: SettingsCache,
+}
+
+/// What the row of a topic says about its messages and keys, in a tenth of its size.
+#[derive(Debug)]
+struct Contents {
+    messages: Digest,
+    keys: Digest,
+}
+
+impl Contents {
+    fn of(row: &TopicRow) -> Self {
+        Self {
+            messages: Digest::of([row.next_seq.get(), row.bytes, row.last_position.get(), row.messages_digest.get()]),
+            keys: Digest::of([row.next_key, row.keys_digest.get()]),
+        }
+    }
+}
+
+impl TopicsBuilder {
+    pub(super) fn over(topics: UnindexedTopics) -> Self {
+        Self { topics, ..Self::default() }
+    }
+
+    /// Rows must come sorted by id.
+    pub(super) fn topic(
+        &mut self,
+        id: TopicId,
+        row: TopicRow,
+        lifetime: TopicLifetime,
+        added: TopicAdditions,
+    ) -> Result<(), Inconsistency> {
+        check(id >= self.end, Inconsistency::Topic(id))?;
+        self.expected.push(Contents::of(&row));
+        let Settings9 { end, presence_log } = added.settings;
+        let settings = self.settings.share(TopicSettings {
+            retention: row.retention,
+            presence: row.presence,
+            presence_log,
+            expiry: lifetime.expiry,
+            end,
+        });
+        // `predecessor_offsets` mark where deleted topics of the same name ended.
+        let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_offsets);
+        topic.expiry_set_at = lifetime.expiry_set_at;
+        topic.end_set_at = added.end_set_at;
+        topic.closed = lifetime.closed;
+        topic.evicted = row.evicted;
+        topic.last_position = row.evicted.position;
+        topic.retained = Queue::starting_at(row.first_seq.get());
+        topic.keys = IdempotencyKeys::starting_at(row.first_key);
+        topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
+        topic.expiry_check_at = row.expiry_check_at;
+        self.topics.by_id.remove_range(&(self.end..id));
+        self.topics.by_id.overwrite(topic);
+        self.end = TopicId::new(id.get().saturating_add(1));
+        Ok(())
+    }
+
+    pub(super) fn get(&mut self, id: TopicId) -> Result<&mut Topic, Inconsistency> {
+        self.topics.by_id.get_mut(id).filter(|_| id < self.end).ok_or(Inconsistency::Orphan(id))
+    }
+
+    pub(super) fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
+        let topic = self.get(id)?;
+        if message.position > topic.evicted.position {
+            let is_next = message.seq == topic.next_seq() && message.position > topic.last_position;
+            check(is_next, Inconsistency::Messages(id))?;
+            topic.retain(MessageMeta::of(message));
+        }
+        Ok(())
+    }
+
+    pub(super) fn key(&mut self, id: TopicId, number: u64, record: IdempotencyRecord) -> Result<(), Inconsistency> {
+        let keys = &mut self.get(id)?.keys;
+        if number >= keys.retained().start {
+            check(number == keys.retained().end, Inconsistency::Keys(id))?;
+            keys.restore(record);
+        }
+        Ok(())
+    }
+
+    /// Accepts the messages and keys that the topics have now, whatever their rows say.
+    pub(super) fn accept_contents(&mut self) {
+        self.expected = self.topics.by_id.all().map(|topic| Contents::of(&checkpoint::row(topic))).collect();
+    }
+
+    /// Checks that each topic has what its row says. Also returns the size of all messages.
+    pub(super) fn finish(mut self, meta: &MetaRow) -> Result<(TopicMap, u64), Inconsistency> {
+        self.topics.by_id.remove_range(&(self.end..TopicId::new(u64::MAX)));
+        let mut bytes = 0;
+        for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {
+            topic.retained.shrink();
+            topic.retained.sort_by_key(|meta| meta.position);
+            topic.block_sums.update(&topic.retained);
+            bytes += topic.bytes;
+            let found = Contents::of(&checkpoint::row(topic));
+            let messages_match = found.messages == expected.messages && topic.last_position <= meta.position;
+            check(topic.id < meta.next_topic, Inconsistency::Topic(topic.id))?;
+            check(messages_match, Inconsistency::Messages(topic.id))?;
+            check(found.keys == expected.keys, Inconsistency::Keys(topic.id))?;
+        }
+        Ok((TopicMap::restore(meta.next_topic, self.topics).map_err(Inconsistency::Topic)?, bytes))
+    }
+}
