@@ -204,10 +204,10 @@ impl Machine {
         let (now, payloads) = (self.time, &mut self.payloads);
         let info = self.topics.update(id, window, |topic| {
             if settings.end.after_seconds != before.end.after_seconds {
-                topic.end_set_at = now;
+                topic.change_rare(|rare| rare.end_set_at = now);
             }
             if settings.expiry != before.expiry {
-                topic.expiry_set_at = now;
+                topic.change_rare(|rare| rare.expiry_set_at = now);
             }
             topic.settings = settings;
             topic.enforce_retention(now, payloads);
@@ -235,7 +235,7 @@ impl Machine {
             self.reset_presence(id, window, events);
         }
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
-        let last_position = topic.last_position.max(topic.predecessor_offsets.last_position);
+        let last_position = topic.last_position.max(topic.predecessor_offsets().last_position);
         if !topic.keys.retained().is_empty() {
             self.lost_keys.add(name.clone(), self.time);
         }

@@ -230,7 +230,7 @@ impl Machine {
         if messages.iter().all(is_known) {
             return window.max_age();
         }
-        let deleted = topic.map_or_else(|| self.tombstones.last_offsets(name), |topic| topic.predecessor_offsets);
+        let deleted = topic.map_or_else(|| self.tombstones.last_offsets(name), |topic| topic.predecessor_offsets());
         let lost_at = self.lost_keys.last(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
         let has_lost = deleted.last_position > Position::ZERO && lost_at > Timestamp::default();
         let own = topic.map_or(window.max_age(), |topic| topic.keys.effective_window(window, now));

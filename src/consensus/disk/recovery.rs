@@ -136,7 +136,13 @@ pub async fn recover(
     let replacement =
         Replacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
     match Box::pin(wait_for_space(|| replacement.ask_any(peers, addresses))).await? {
-        Some(loaded) => Ok(recovery.finish(loaded)),
+        Some(store) => {
+            let load = move || {
+                let (machine, metadata) = loading::load(&store, UnindexedTopics::default())?;
+                Ok(recovery.finish((store, machine, metadata)))
+            };
+            tokio::task::spawn_blocking(load).await.expect("loading never panics")
+        }
         None => Err(RecoveryError::Lost { dir: state_dir.to_owned(), why, first: recovery.log.state().first }),
     }
 }
@@ -171,12 +177,12 @@ struct Replacement<'a> {
 
 impl Replacement<'_> {
     /// `None` if no node gives one.
-    async fn ask_any(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Loaded>, RecoveryError> {
+    async fn ask_any(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Store>, RecoveryError> {
         for address in addresses.iter().cycle().take(REPAIR_ROUNDS * addresses.len()) {
             match self.ask(&peers.connect(address, None, Channel::Snapshot)).await {
-                Ok(loaded) => {
+                Ok(store) => {
                     info!(peer = address, "restored the checkpoint from another node's snapshot");
-                    return Ok(Some(loaded));
+                    return Ok(Some(store));
                 }
                 Err(error) if error.is_disk_full() => return Err(error.into()),
                 Err(error) => warn!(
@@ -189,16 +195,12 @@ impl Replacement<'_> {
         Ok(None)
     }
 
-    async fn ask(&self, source: &Peer) -> Result<Loaded, SnapshotError> {
+    async fn ask(&self, source: &Peer) -> Result<Store, SnapshotError> {
         let purged = self.recovery.purged;
         let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.ok();
         let offer = offer.filter(|offer| offer.meta.last_log_id >= purged).ok_or(SnapshotError::NoOffer)?;
         let received = snapshot::receive(source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
-        let store = received.put_in_place(self.store()?).await?;
-        let load = move || {
-            loading::load(&store, UnindexedTopics::default()).map(|(machine, metadata)| (store, machine, metadata))
-        };
-        tokio::task::spawn_blocking(load).await.expect("loading never panics")
+        Ok(received.put_in_place(self.store()?).await?)
     }
 
     /// The first call sets the lost store aside.

@@ -116,7 +116,8 @@ impl Replica {
             let _loaded = block(|| self.inner.loading.read());
             state = self.inner.state.read();
         }
-        assert!(state.has_topics && !state.is_torn, "{LOCK}");
+        assert!(state.has_topics, "a node that can't load its snapshot stops");
+        assert!(!state.is_torn, "{LOCK}");
         read(&state.machine)
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
-use tracing::info;
+use tracing::{error, info};
 
 use super::disk_space::DiskSpace;
 use super::loading;
@@ -222,9 +222,12 @@ fn load_patiently(store: &Store, mut topics: UnindexedTopics) -> Result<(Machine
     loop {
         match loading::load(store, std::mem::take(&mut topics)) {
             Err(SnapshotError::Store(error)) if error.lacks_descriptors() => {
-                std::thread::park_timeout(LOAD_RETRY_INTERVAL)
+                std::thread::park_timeout(LOAD_RETRY_INTERVAL);
             }
-            loaded => return loaded,
+            loaded => {
+                return loaded
+                    .inspect_err(|error| error!(error = error as &dyn std::error::Error, "can't load the snapshot"));
+            }
         }
     }
 }

@@ -166,7 +166,7 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
         presence: topic.settings.presence,
         created_at: topic.created_at,
         // Where deleted topics of the same name ended, to tell resuming clients what they missed.
-        predecessor_offsets: topic.predecessor_offsets,
+        predecessor_offsets: topic.predecessor_offsets(),
         evicted: topic.evicted,
         last_position: topic.last_position,
         first_seq: Seq::new(seqs.start),

@@ -4,8 +4,8 @@ use super::checkpoint;
 use super::digest::Digest;
 use super::restore::{Inconsistency, check};
 use super::rows::{MetaRow, TopicAdditions, TopicLifetime, TopicRow};
-use crate::domain::Message;
 use crate::domain::topic_settings::TopicSettings;
+use crate::domain::{Expiry, Message};
 use crate::state::log::encoding::Settings9;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::queue::Queue;
@@ -64,8 +64,12 @@ impl TopicsBuilder {
         });
         // `predecessor_offsets` mark where deleted topics of the same name ended.
         let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_offsets);
-        topic.expiry_set_at = lifetime.expiry_set_at;
-        topic.end_set_at = added.end_set_at;
+        if lifetime.expiry != Expiry::Never {
+            topic.change_rare(|rare| rare.expiry_set_at = lifetime.expiry_set_at);
+        }
+        if end.after_seconds.is_some() {
+            topic.change_rare(|rare| rare.end_set_at = added.end_set_at);
+        }
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
         topic.last_position = row.evicted.position;

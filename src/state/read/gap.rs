@@ -49,9 +49,9 @@ impl Machine {
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
         // `predecessor_offsets` mark where deleted topics of the same name ended.
-        let Gap { deleted, missed } = topic.predecessor_offsets.gap(cursor);
+        let Gap { deleted, missed } = topic.predecessor_offsets().gap(cursor);
         // If it is uncertain whether an earlier topic had this name, report only the missed messages.
-        let deleted = deleted && topic.predecessor_offsets.deleted_at.is_some();
+        let deleted = deleted && topic.predecessor_offsets().deleted_at.is_some();
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
         Gap { deleted, missed: missed.or(evicted) }.non_empty()

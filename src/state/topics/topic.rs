@@ -122,15 +122,12 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) id: TopicId,
     pub(in crate::state) name: TopicName,
     pub(in crate::state) settings: Arc<TopicSettings>,
-    /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
-    pub(in crate::state) expiry_set_at: Timestamp,
     /// Whether a final message has closed the topic.
     pub(in crate::state) closed: bool,
-    /// As `expiry_set_at`, for [`crate::domain::Ending::after_seconds`].
-    pub(in crate::state) end_set_at: Timestamp,
     pub(in crate::state) created_at: Timestamp,
-    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
-    pub(in crate::state) predecessor_offsets: LastOffsets,
+    /// See [`Self::predecessor_offsets`].
+    predecessor_position: Position,
+    rare: Option<Box<RareFields>>,
     pub(in crate::state) evicted: Evicted,
     pub(in crate::state) last_position: Position,
     /// Numbered by seq.
@@ -148,6 +145,16 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) row_digest: Digest,
 }
 
+/// What only a topic has that was changed or created again.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(in crate::state) struct RareFields {
+    /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
+    pub(in crate::state) expiry_set_at: Timestamp,
+    /// As `expiry_set_at`, for [`crate::domain::Ending::after_seconds`].
+    pub(in crate::state) end_set_at: Timestamp,
+    predecessor_deleted_at: Option<Position>,
+}
+
 impl Topic {
     const SEQ_FIRST: u64 = 1;
 
@@ -158,15 +165,14 @@ impl Topic {
         created_at: Timestamp,
         predecessor_offsets: LastOffsets,
     ) -> Self {
-        Self {
+        let mut topic = Self {
             id,
             name,
             settings,
-            expiry_set_at: created_at,
             closed: false,
-            end_set_at: created_at,
             created_at,
-            predecessor_offsets,
+            predecessor_position: predecessor_offsets.last_position,
+            rare: None,
             evicted: Evicted::default(),
             last_position: Position::ZERO,
             retained: Queue::starting_at(Self::SEQ_FIRST),
@@ -177,7 +183,28 @@ impl Topic {
             expiry_check_at: None,
             changed: false,
             row_digest: Digest::default(),
+        };
+        topic.change_rare(|rare| rare.predecessor_deleted_at = predecessor_offsets.deleted_at);
+        topic
+    }
+
+    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
+    pub(in crate::state) fn predecessor_offsets(&self) -> LastOffsets {
+        LastOffsets { last_position: self.predecessor_position, deleted_at: self.rare().predecessor_deleted_at }
+    }
+
+    pub(in crate::state) fn change_rare(&mut self, change: impl FnOnce(&mut RareFields)) {
+        let mut rare = self.rare();
+        change(&mut rare);
+        if rare != self.rare() {
+            self.rare = Some(Box::new(rare));
         }
+    }
+
+    fn rare(&self) -> RareFields {
+        let usual =
+            RareFields { expiry_set_at: self.created_at, end_set_at: self.created_at, predecessor_deleted_at: None };
+        self.rare.as_deref().copied().unwrap_or(usual)
     }
 
     pub(in crate::state) fn info(&self) -> TopicInfo {
@@ -196,13 +223,13 @@ impl Topic {
     }
 
     pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
-        let (expiry, expiry_set_at, closed) = (self.settings.expiry, self.expiry_set_at, self.closed);
+        let (expiry, expiry_set_at, closed) = (self.settings.expiry, self.rare().expiry_set_at, self.closed);
         let expires = expiry != Expiry::Never;
         TopicLifetime { expiry, expiry_set_at: if expires { expiry_set_at } else { Timestamp::default() }, closed }
     }
 
     pub(in crate::state) fn additions(&self) -> TopicAdditions {
-        let end_set_at = self.settings.end.after_seconds.map(|_| self.end_set_at).unwrap_or_default();
+        let end_set_at = self.settings.end.after_seconds.map(|_| self.rare().end_set_at).unwrap_or_default();
         let settings = Settings9 { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
         TopicAdditions { settings, end_set_at, keys_forgotten_up_to: self.keys.forgotten_up_to }
     }
@@ -339,13 +366,13 @@ impl Topic {
         if !self.keys.retained().is_empty() || self.ends_at().is_some() {
             return None;
         }
-        expires_at(self.published_at().max(self.expiry_set_at), Duration::from_secs(after))
+        expires_at(self.published_at().max(self.rare().expiry_set_at), Duration::from_secs(after))
     }
 
     /// When the topic ends by itself unless something is published before.
     pub(super) fn ends_at(&self) -> Option<Timestamp> {
         let after = self.settings.end.after_seconds.filter(|_| !self.closed)?;
-        expires_at(self.published_at().max(self.end_set_at), Duration::from_secs(after.into()))
+        expires_at(self.published_at().max(self.rare().end_set_at), Duration::from_secs(after.into()))
     }
 
     /// Ends a topic whose writer has fallen silent.
