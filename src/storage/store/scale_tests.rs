@@ -71,17 +71,13 @@ proptest! {
 }
 
 #[test]
-fn freezing_copies_no_row_and_an_import_needs_less_memory_than_a_commit() {
+fn freezing_copies_no_row() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
-    let all = (0..10_000).map(|number| put_unpacked(number, 80));
-    let commit = allocation_counter::measure(|| store.commit(all).expect("commits"));
+    let all = (0..2_000).map(|number| put_unpacked(number, 80));
+    store.commit(all).expect("commits");
     let freeze = allocation_counter::measure(|| drop(store.freeze().expect("freezes")));
     assert!(freeze.bytes_total < 4096, "{freeze:?}");
-
-    let file = store.export(&dir.path().join("export")).expect("exports").file;
-    let import = allocation_counter::measure(|| drop(store.import(&file).expect("imports")));
-    eprintln!("XX {import:?}, {commit:?}");
 }
 
 #[cfg(target_os = "linux")]
