@@ -39,7 +39,14 @@ impl Default for CheckpointOptions {
 /// checkpoint, the store can't keep up, and the apply loop takes one itself to bound memory.
 const BACKLOG_MAX: u32 = 4;
 
+/// From this multiple of [`CheckpointOptions::rows`] on, applying slows down, so that it rarely has to stop.
+const BACKLOG_THROTTLED: usize = 2;
+
 impl CheckpointOptions {
+    pub(super) fn needs_throttling(&self, machine: &Machine) -> bool {
+        machine.changed_rows() >= self.rows.saturating_mul(BACKLOG_THROTTLED)
+    }
+
     pub(super) fn has_backlog(&self, machine: &Machine) -> bool {
         let bytes_max = self.bytes.saturating_mul(BACKLOG_MAX.into());
         let rows_max = self.rows.saturating_mul(usize::try_from(BACKLOG_MAX).unwrap_or(usize::MAX));
