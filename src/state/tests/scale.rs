@@ -172,7 +172,7 @@ fn beyond_the_limit_for_all_keys_the_topic_with_the_most_forgets_its_oldest() {
 
 #[test]
 fn a_key_takes_at_most_150_bytes_and_the_only_one_190() {
-    for (count, length) in [(1, 48), (5, 36), (16, 48), (17, 48), (5_000, 48), (5_000, 255)] {
+    for (count, length) in [(1, 48), (5, 36), (17, 48), (32, 48), (35, 48), (5_000, 48), (5_000, 255)] {
         let mut keys = IdempotencyKeys::starting_at(u64::from(u32::MAX) - 7);
         let key = |number: u64| {
             let key = IdempotencyKey::parse(&format!("{number:0length$}")).expect("a key");

@@ -13,7 +13,7 @@ use crate::state::persist::digest::Digest;
 use crate::state::persist::rows::Deletion;
 
 /// Fewer keys are searched one by one: an index would take more memory than they do.
-const INDEXED_MIN: u64 = 16;
+const INDEXED_MIN: u64 = 32;
 
 /// A key, and the first message that was published with it.
 #[derive(Clone, Debug)]
