@@ -40,7 +40,7 @@ impl Default for CheckpointOptions {
 const BACKLOG_MAX: u32 = 4;
 
 /// From this multiple of [`CheckpointOptions::rows`] on, applying slows down, so that it rarely has to stop.
-const BACKLOG_THROTTLED: usize = 2;
+const BACKLOG_THROTTLED: usize = 3;
 
 impl CheckpointOptions {
     pub(super) fn needs_throttling(&self, machine: &Machine) -> bool {
@@ -95,7 +95,7 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
             let changes = changes(&checkpoint, &metadata);
             (if anew { store.commit_anew(changes) } else { store.commit(changes) }, store.has_failed())
         };
-        match tokio::task::spawn_blocking(commit).await.expect("a commit never panics") {
+        match replica.commit_thread().run(commit).await {
             // Something else has filled the disk just now, or sled can't create its files.
             (Err(error), false)
                 if (error.is_disk_full() || error.lacks_descriptors()) && replica.disk_space().wait().await => {}

@@ -1,6 +1,7 @@
 //! What consensus keeps: the log, the replica and its checkpoints, snapshots, and the way back from them at a start.
 
 pub(super) mod checkpoint;
+mod commit_thread;
 pub(super) mod compaction;
 pub(super) mod disk_space;
 pub(super) mod erasure;

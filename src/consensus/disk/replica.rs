@@ -14,6 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tracing::warn;
 
+use super::commit_thread::CommitThread;
 use super::disk_space::DiskSpace;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
@@ -54,6 +55,7 @@ struct Inner {
     last_checkpoint: RwLock<StoreMetadata>,
     failure: OnceLock<CheckpointError>,
     disk_space: DiskSpace,
+    commit_thread: CommitThread,
     /// Held during a checkpoint, a repair, the installation of a snapshot, and to freeze one: one at a time.
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
@@ -99,6 +101,7 @@ impl Replica {
             last_checkpoint: RwLock::new(checkpoint_meta),
             failure: OnceLock::new(),
             disk_space: DiskSpace::default(),
+            commit_thread: CommitThread::default(),
             store_lock: Mutex::new(()),
             progress,
             revocation_version,
@@ -212,6 +215,10 @@ impl Replica {
 
     pub(in crate::consensus) fn disk_space(&self) -> &DiskSpace {
         &self.inner.disk_space
+    }
+
+    pub(super) fn commit_thread(&self) -> &CommitThread {
+        &self.inner.commit_thread
     }
 
     /// Waits until nothing else changes the store's rows.
