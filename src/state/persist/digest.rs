@@ -74,7 +74,11 @@ pub(in crate::state) fn checksum(message: &Message) -> u32 {
 
 /// The digest of a topic's row, which has those of its messages and keys.
 pub(in crate::state) fn of_topic(topic: &Topic) -> Digest {
-    Digest::of_row(&[], &rows::encode_topic(&checkpoint::row(topic), &topic.lifetime(), &topic.additions()))
+    of_topic_row(&rows::encode_topic(&checkpoint::row(topic), &topic.lifetime(), &topic.additions()))
+}
+
+pub(super) fn of_topic_row(row: &[u8]) -> Digest {
+    Digest::of_row(&[], row)
 }
 
 /// Digest checkpoints to keep. They are fetched immediately, and are not part of the state: a restart drops them.

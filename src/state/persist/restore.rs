@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::digest::RecentDigests;
+use super::digest::{self, RecentDigests};
 use super::rows::{self, MetaAdditions, MetaRow, PackedKey, PolicyCounters, RowKey};
 use super::topics_builder::TopicsBuilder;
 use crate::domain::{Epoch, Position};
@@ -141,7 +141,7 @@ impl MachineBuilder {
             _ if !self.has_meta => return Err(RestoreError::MetaMissing),
             RowKey::Topic(id) => {
                 let (row, lifetime, added) = rows::decode_topic(value).map_err(damaged)?;
-                self.topics.topic(id, row, lifetime, added)?;
+                self.topics.topic(id, row, lifetime, added, digest::of_topic_row(value))?;
             }
             RowKey::Messages(id, first) => {
                 for message in rows::unpack_messages(&self.topics.get(id)?.name, first, value).map_err(damaged)? {

@@ -44,13 +44,14 @@ impl TopicsBuilder {
         Self { topics, ..Self::default() }
     }
 
-    /// Rows must come sorted by id.
+    /// Rows must come sorted by id. `digest` is that of the stored row.
     pub(super) fn topic(
         &mut self,
         id: TopicId,
         row: TopicRow,
         lifetime: TopicLifetime,
         added: TopicAdditions,
+        digest: Digest,
     ) -> Result<(), Inconsistency> {
         check(id >= self.end, Inconsistency::Topic(id))?;
         self.expected.push(Contents::of(&row));
@@ -70,6 +71,7 @@ impl TopicsBuilder {
         if end.after_seconds.is_some() {
             topic.change_rare(|rare| rare.end_set_at = added.end_set_at);
         }
+        topic.row_digest = digest;
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
         topic.last_position = row.evicted.position;

@@ -36,7 +36,7 @@ impl NameIndex {
             return Err(*id);
         }
         // With their ranks in their place, sorting reads no names.
-        let mut entries = Vec::with_capacity(ids.iter().map(|(name, _)| lists_of(name).count()).sum());
+        let mut entries = Vec::with_capacity(ids.iter().map(|(name, _)| length(name).min(LEVELS_MAX)).sum());
         for (rank, (name, _)) in (0_u32..).zip(&ids) {
             entries.extend(lists_of(name).map(|list| (list.key(), rank)));
         }
@@ -119,7 +119,12 @@ impl List<'_> {
 
 fn lists_of(name: &TopicName) -> impl Iterator<Item = List<'_>> {
     let levels = name.levels().enumerate().take(LEVELS_MAX).skip(1).map(|(depth, text)| List::Level(depth, text));
-    levels.chain([List::Length(name.levels().count())])
+    levels.chain([List::Length(length(name))])
+}
+
+/// The number of its levels.
+fn length(name: &TopicName) -> usize {
+    1 + name.as_str().bytes().filter(|byte| *byte == b':').count()
 }
 
 /// A list that has all matches of the pattern, but not this name.

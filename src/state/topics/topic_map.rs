@@ -14,7 +14,6 @@ use super::topic_table::TopicTable;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
-use crate::state::persist::digest;
 use crate::state::persist::topic_digests::TopicDigests;
 
 /// What ending a topic costs, in steps of expiry: its message is stored and delivered.
@@ -79,11 +78,10 @@ impl TopicMap {
     /// # Errors
     /// The id of a topic whose name is taken.
     pub(in crate::state) fn restore(next_id: TopicId, topics: UnindexedTopics) -> Result<Self, TopicId> {
-        let UnindexedTopics { mut by_id, names, due } = topics;
+        let UnindexedTopics { by_id, names, due } = topics;
         let mut map = Self { names, due, ..Self::new(next_id) };
         let mut due = Vec::with_capacity(by_id.len());
-        for topic in by_id.all_mut() {
-            topic.row_digest = digest::of_topic(topic);
+        for topic in by_id.all() {
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();

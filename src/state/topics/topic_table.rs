@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::topic::{Topic, TopicId};
 
 /// The ids of a page: as many as a word has bits.
-const PAGE_IDS: u64 = u64::BITS as u64;
+const PAGE_IDS: u32 = u64::BITS;
 
 /// A sparse array. Topics with neighbouring ids share a page, so a topic needs no allocation and no entry of its own.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(in crate::state) struct TopicTable {
     len: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Page {
     /// A bit for each id that has a topic.
     taken: u64,
@@ -55,7 +55,7 @@ impl TopicTable {
             // Ids only rise, so it gets no more.
             newest.topics.shrink_to_fit();
         }
-        let page = self.pages.entry(page_of(id)).or_default();
+        let page = self.pages.entry(page_of(id)).or_insert_with(Page::new);
         page.taken |= bit_of(id);
         self.len += 1;
         let index = page.rank(id);
@@ -106,6 +106,10 @@ impl TopicTable {
 }
 
 impl Page {
+    fn new() -> Self {
+        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS as usize) }
+    }
+
     fn find(&self, id: TopicId) -> Option<usize> {
         (self.taken & bit_of(id) != 0).then(|| self.rank(id))
     }
@@ -117,9 +121,9 @@ impl Page {
 }
 
 fn page_of(id: TopicId) -> u64 {
-    id.get() / PAGE_IDS
+    id.get() / u64::from(PAGE_IDS)
 }
 
 fn bit_of(id: TopicId) -> u64 {
-    1 << (id.get() % PAGE_IDS)
+    1 << (id.get() % u64::from(PAGE_IDS))
 }

@@ -50,13 +50,22 @@ pub(super) struct TableRef {
 }
 
 /// What the table says about a row.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 pub(super) struct TableEntry<'a> {
     pub(super) key: PackedKey,
     /// With the checksum.
     len: u32,
     /// See [`rows::summarize`].
     pub(super) summary: &'a [u8],
+}
+
+impl<'a> TableEntry<'a> {
+    /// Also returns the bytes after it. serde would read the key byte by byte.
+    fn take(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let (key, rest) = bytes.split_first_chunk()?;
+        let ((len, summary), rest) = postcard::take_from_bytes(rest).ok()?;
+        Some((Self { key: *key, len, summary }, rest))
+    }
 }
 
 /// A segment. Its file is opened for each read, so that gigabytes take no descriptors from clients.
@@ -165,7 +174,7 @@ impl Table {
         let mut rest = self.bytes.as_slice();
         (0..=u16::MAX).map_while(move |row| {
             let entry;
-            (entry, rest) = postcard::take_from_bytes(rest).ok()?;
+            (entry, rest) = TableEntry::take(rest)?;
             Some((row, entry))
         })
     }
@@ -199,7 +208,7 @@ impl Segment {
             while !rest.is_empty() {
                 let entry: TableEntry<'_>;
                 rows::packed_key(rest.first_chunk::<{ size_of::<PackedKey>() }>()?)?;
-                (entry, rest) = postcard::take_from_bytes(rest).ok()?;
+                (entry, rest) = TableEntry::take(rest)?;
                 rows_bytes = Some(rows_bytes + entry.len as usize).filter(|bytes| *bytes <= offset)?;
             }
             let (offset, len) = (u32::try_from(offset).ok()?, u32::try_from(table.len()).ok()?);

@@ -149,7 +149,9 @@ fn is_set(bits: &[u8], row: u16) -> bool {
 impl Segments {
     /// Reads the table of each segment in the manifest.
     pub(super) fn open(directory: &Arc<Directory>, manifest: &[(u64, Vec<u8>)]) -> Result<Self, StoreError> {
-        let (mut segments, mut rows) = (Self::default(), Vec::new());
+        // A record has a bit for each row.
+        let mut rows = Vec::with_capacity(manifest.iter().map(|(_, record)| 8 * record.len()).sum());
+        let mut segments = Self::default();
         for (number, record) in manifest {
             let ManifestRecord { table, dead } = postcard::from_bytes(record)
                 .map_err(|_| directory.damaged(format!("the record of segment {number} can't be read")))?;

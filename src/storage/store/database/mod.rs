@@ -11,6 +11,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -283,7 +284,7 @@ impl Database {
     /// A row's value, verified against its checksum.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         match self.stored(&layout::header_key(key))? {
-            Some(stored) => self.assemble(key, &stored).map(|(_, value)| Some(value)),
+            Some(stored) => self.assemble(key, &stored).map(|(_, value)| Some(value.into_owned())),
             None => Ok(None),
         }
     }
@@ -298,7 +299,7 @@ impl Database {
         let Some((header, first)) = self.guard(|| self.headers(keys).next_back().transpose())? else { return Ok(None) };
         let key = layout::row_key(&header).to_vec();
         let (_, value) = self.assemble(&key, &first)?;
-        Ok(Some((key, value)))
+        Ok(Some((key, value.into_owned())))
     }
 
     /// The keys of the rows in a range.
@@ -323,7 +324,7 @@ impl Database {
             let key = layout::row_key(&header).to_vec();
             let (_, value) = self.assemble(&key, &first)?;
             bytes += value.len();
-            rows.push((key, value));
+            rows.push((key, value.into_owned()));
         }
         Ok(rows)
     }
@@ -375,12 +376,12 @@ impl Database {
         payload.ok_or_else(|| self.damaged(format!("its row `{name}` is missing or damaged")))
     }
 
-    fn assemble(&self, key: &[u8], stored: &[u8]) -> Result<(RowHeader, Vec<u8>), StoreError> {
+    fn assemble<'a>(&self, key: &[u8], stored: &'a [u8]) -> Result<(RowHeader, Cow<'a, [u8]>), StoreError> {
         let (header, first) = self.decode(key, stored)?;
-        let mut value = first.to_vec();
+        let mut value = Cow::Borrowed(first);
         for number in header.parts() {
             let Some(part) = self.stored(&layout::part_key(key, number))? else { break };
-            value.extend_from_slice(&part);
+            value.to_mut().extend_from_slice(&part);
         }
         if header.verifies(key, &value) { Ok((header, value)) } else { Err(self.damaged_row(key)) }
     }
