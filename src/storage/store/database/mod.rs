@@ -36,8 +36,8 @@ use crate::platform;
 use crate::state::rows::{PackedKey, packed_key};
 use crate::storage::durable::sync_directory;
 
-/// For sled's page cache. It needs about as much again while it works.
-const CACHE_BYTES: u64 = 32 * 1024 * 1024;
+/// For sled's page cache. It needs about as much again while it works. With less, a checkpoint reads its pages several times.
+const CACHE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// How long sled's threads may keep its file locked after the last handle was dropped.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
