@@ -5,13 +5,16 @@ use std::time::Duration;
 use tracing::{debug, error, info};
 
 use super::{Inner, Node, Role, ticker};
-use crate::consensus::{Expelled, Fault, Leadership};
+use crate::consensus::{CheckpointOptions, Expelled, Fault, Leadership};
 use crate::domain::NodeId;
 use crate::state::Machine;
 use crate::state::log::Command;
 
 /// How often the leader looks for expired messages and idempotency keys.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The interval while more is due, and checkpoints keep up.
+const TICK_PAUSE: Duration = Duration::from_millis(10);
 
 impl Node {
     /// Starts all that a node does by itself.
@@ -94,10 +97,15 @@ impl Node {
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
             let now = consensus.clock().now();
-            let due = consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
-            if consensus.is_leader() && due {
-                // If it fails, the next tick tries again.
-                let _ = consensus.replicate(vec![Command::Tick.encode()]).await;
+            let is_due = || consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
+            // One entry expires only so many. If it fails, the next tick tries again.
+            if consensus.is_leader()
+                && is_due()
+                && consensus.replicate(vec![Command::Tick.encode()]).await.is_ok()
+                && is_due()
+                && consensus.replica().read(Machine::changed_rows) < CheckpointOptions::default().rows
+            {
+                ticks.reset_after(TICK_PAUSE);
             }
         }
     }

@@ -38,7 +38,8 @@ impl Machine {
         let Entry { time: _, key_window: dedup_window, quotas, commands } = entry;
         (self.quotas, self.window) = (quotas, dedup_window);
         self.format = commands.iter().map(Command::format).fold(self.format, FormatVersion::max);
-        for due in self.topics.expire(self.time, dedup_window, &mut self.payloads) {
+        let checks_max = self.expiry_checks_max(&commands);
+        for due in self.topics.expire(self.time, dedup_window, checks_max, &mut self.payloads) {
             match due {
                 Due::End(topic) => self.end_idle_topic(topic, dedup_window, events),
                 Due::Deletion(name) => {

@@ -10,6 +10,7 @@ use super::log::Command;
 use super::persist::digest::RecentDigests;
 use super::persist::salvage::StandIns;
 use super::presence::{LostChanges, Presence};
+use super::topics::expiry::PACED_TOPICS_MIN;
 use super::topics::forgotten::Forgotten;
 use super::topics::lost_keys::LostKeys;
 use super::topics::payloads::Payloads;
@@ -181,7 +182,10 @@ impl Machine {
         let upgrade =
             (needs_upgrade && self.format < FormatVersion::ADDED).then_some(Command::Upgrade(FormatVersion::ADDED));
         let forget = self.topics.key_counts().next_to_forget(keys_max);
-        upgrade.or(forget.map(|_| Command::ForgetKeys { total_max: keys_max }))
+        let needs_pacing = self.topics.len() >= PACED_TOPICS_MIN && self.format < FormatVersion::MISSING_TOPICS;
+        // Last, since it may have to wait for other nodes or for a week.
+        let pace = needs_pacing.then_some(Command::Upgrade(FormatVersion::MISSING_TOPICS));
+        upgrade.or(forget.map(|_| Command::ForgetKeys { total_max: keys_max })).or(pace)
     }
 
     /// Excludes the Mercure hub's internal topics, as topic listings do.

@@ -24,7 +24,7 @@ impl FormatVersion {
     /// summaries of deleted topics, and the hub's topic for subscriptions.
     pub(crate) const ADDED: Self = Self(9);
 
-    /// Adds members of topics that don't exist.
+    /// Adds members of topics that don't exist, and paces the expiry of many topics.
     pub(crate) const MISSING_TOPICS: Self = Self(10);
 
     /// The newest one that this program can read.
@@ -101,7 +101,7 @@ causes! {
     Deletions: ADDED, "by itself when a topic that expires has ended, or topics and remembered deletions reach 9,000";
     KeyLimit: ADDED, "by itself when idempotency keys exceed `--key-max-total`";
     HubSubscriptions: ADDED, "by itself with `--mercure-subscriptions`";
-    Upgrade: MISSING_TOPICS, "`repl cluster upgrade-format`";
+    Upgrade: MISSING_TOPICS, "`repl cluster upgrade-format`, or by itself when there are 20,000 topics";
     MissingTopic: MISSING_TOPICS, "by itself when a user reads a topic that doesn't exist, and will have presence";
 }
 

@@ -241,3 +241,20 @@ fn a_later_state_takes_the_place_and_the_memory_of_an_earlier_one() {
     let found = |machine| search(machine, Search::new(["*:00000064", "*:00000065", "*:00005006"].map(pattern))).0;
     assert_eq!(found(&follower), ["user:00000064", "user:00005006"].map(name));
 }
+
+#[test]
+fn from_format_10_on_a_publish_leaves_the_expiry_of_many_topics_to_ticks() {
+    const LATER: u64 = 1 << 40;
+    let mut machine = Machine::new();
+    publish_to_users(&mut machine, 0..20_000);
+    let expired_by = |machine: &mut Machine, command| {
+        let before = machine.evicted();
+        apply(machine, LATER, [command]);
+        machine.evicted() - before
+    };
+    assert_eq!(expired_by(&mut machine, publish("busy", None)), 5_000, "as on the nodes of earlier releases");
+    while let Some(upgrade) = machine.housekeeping(u64::MAX) {
+        apply(&mut machine, LATER, [upgrade]);
+    }
+    assert_eq!([publish("busy", None), Command::Tick].map(|command| expired_by(&mut machine, command)), [2, 500]);
+}

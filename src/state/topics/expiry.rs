@@ -4,11 +4,39 @@ use std::time::Duration;
 
 use super::topic::TopicId;
 use crate::domain::{SortedSet, Timestamp};
+use crate::state::log::Command;
+use crate::state::{FormatVersion, Machine};
 
 /// Bounds the expiry work of one log entry: messages evicted, keys forgotten, topics checked and deleted. Thousands of topics may be
 /// due at once; the next entries continue. Each step takes well under a microsecond, so an entry is delayed by a few
 /// milliseconds at most.
 pub const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
+
+/// With so many topics, more can be due at once than checkpoints can write without stopping publishes.
+pub(in crate::state) const PACED_TOPICS_MIN: usize = 20_000;
+
+/// Deleting this many takes about 5 ms.
+const TOPICS_PER_TICK: usize = 500;
+
+/// A publish makes its topic due for its key, and later for its message.
+const TOPICS_PER_PUBLISH: usize = 2;
+
+impl Machine {
+    /// How many due topics an entry may check. Among many topics, publishes do only their own share, and leave the rest to
+    /// ticks, which the leader proposes as fast as its checkpoints allow.
+    pub(in crate::state) fn expiry_checks_max(&self, commands: &[Command]) -> usize {
+        if self.topics.len() < PACED_TOPICS_MIN || self.format < FormatVersion::MISSING_TOPICS {
+            return usize::MAX;
+        }
+        let share = |command: &Command| match command {
+            Command::Tick => TOPICS_PER_TICK,
+            Command::PublishLines(lines) => TOPICS_PER_PUBLISH * lines.len(),
+            Command::Feed { rows, .. } => TOPICS_PER_PUBLISH * rows.len(),
+            _ => TOPICS_PER_PUBLISH,
+        };
+        commands.iter().map(share).sum()
+    }
+}
 
 /// When something with this age limit expires. `None` if that is after [`Timestamp::MAX`].
 pub(in crate::state) fn expires_at(created_at: Timestamp, max_age: Duration) -> Option<Timestamp> {

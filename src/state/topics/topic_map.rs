@@ -202,16 +202,19 @@ impl TopicMap {
         &mut self,
         now: Timestamp,
         window: DedupWindow,
+        mut checks_left: usize,
         payloads: &mut Payloads,
     ) -> Vec<Due> {
         let mut expired = Vec::new();
         let mut steps_left = EXPIRY_STEPS_PER_ENTRY_MAX;
         while steps_left > 0
+            && checks_left > 0
             && let Some((due, id)) = self.due.first()
             && due <= now
         {
             let topic = self.by_id.get_mut(id).expect("only topics that exist are due");
             steps_left -= 1;
+            checks_left -= 1;
             let keys = topic.keys.len();
             steps_left -= topic.expire(now, window, steps_left, payloads);
             self.keys.change(id, keys, topic.keys.len());
