@@ -106,7 +106,7 @@ licences: ## Check what the program is linked to (cargo-deny), and write down th
 pictures: ## Take the pictures of docs/console.md again
 	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS="console.test.js console-proxy.test.js"
 
-# Benchmarks start their own servers on loopback. `bench` takes some 18 minutes, most others less than a minute. See
+# Benchmarks start their own servers on loopback. `bench` takes some 20 minutes, most others less than a minute. See
 # bench/README.md.
 BENCH = $(CARGO) build --profile dist --locked --workspace --bins && ./target/dist/repl-bench
 
