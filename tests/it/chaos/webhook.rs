@@ -197,7 +197,7 @@ impl State {
         for (_, what) in faults.into_iter().filter(|(is_wrong, _)| *is_wrong) {
             self.journal.breach(Breach::BadWebhookRequest(format!("{id}: {what}")));
         }
-        let status = self.status(&id, &body);
+        let status = self.status(connection, &id, &body);
         if status.is_success() {
             self.flows.moved(Flow::Webhook);
         }
@@ -205,14 +205,16 @@ impl State {
         status
     }
 
-    fn status(&mut self, id: &str, body: &Body) -> StatusCode {
+    fn status(&mut self, connection: SocketAddr, id: &str, body: &Body) -> StatusCode {
         match self.manner {
             _ if self.is_down => StatusCode::BAD_GATEWAY,
             Manner::Moody if self.requests.len().is_multiple_of(REFUSED_ONE_IN) => StatusCode::INTERNAL_SERVER_ERROR,
             Manner::Limited if body.messages.len() > LIMITED_MESSAGES_MAX => {
+                // Each new leader begins with a whole batch.
+                let of_sender = self.requests.iter().rev().take_while(|request| request.connection == connection);
                 let is_repeat =
                     |request: &&Request| request.id == id && request.status == StatusCode::PAYLOAD_TOO_LARGE;
-                if self.requests.iter().filter(is_repeat).count() + 1 == REPEATS_MAX {
+                if of_sender.filter(is_repeat).count() + 1 == REPEATS_MAX {
                     self.journal.breach(Breach::WebhookNeverShrinks);
                     self.manner = Manner::Quick;
                 }
