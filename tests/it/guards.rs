@@ -94,9 +94,10 @@ async fn a_service_is_bound_by_the_limits_of_the_cluster() {
 #[tokio::test]
 async fn a_finding_comes_before_topics_are_full() {
     let mut cluster = Cluster::without_nodes(&[]);
-    cluster.add(&["--max-topics", "5"]).await;
+    cluster.add(&["--max-topics", "5", "--bootstrap"]).await;
+    let first = cluster.nodes[0].startup_info().peer.clone();
     // Only the leader's setting counts.
-    cluster.add(&["--max-topics", "1", "--learner"]).await;
+    cluster.add(&["--max-topics", "1", "--join", &first, "--learner"]).await;
     for topic in ["a", "b", "c", "d"] {
         cluster.client.ensure_topic(cluster.url(0), topic).await;
     }
