@@ -191,6 +191,13 @@ impl Refusal {
     }
 }
 
+impl RefusalReason {
+    /// Whether the client is told to try again.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Limit(_) | Self::NotServing)
+    }
+}
+
 impl fmt::Display for EndReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

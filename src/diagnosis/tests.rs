@@ -41,7 +41,7 @@ fn judge(change: impl FnOnce(&mut Coverage, &mut Published, &mut NodeReport)) ->
         NodeReport { open: Vec::new(), unlisted: 0, records: Vec::new(), horizon: Horizon::Started(at(0)) };
     change(&mut coverage, &mut message, &mut report);
     report.records.push(Record { time: at(200), event: Event::Ended { coverage, reason: EndReason::Closed } });
-    let verdict = verdict(&Lookup::Found(message), &[(NodeId::new(1), Some(report))]);
+    let verdict = verdict(&Lookup::Found(message), &[(NodeId::new(1), Some(report))], None);
     (verdict.outcome, verdict.cause)
 }
 
@@ -88,6 +88,52 @@ fn a_refusal_is_the_cause_only_if_it_kept_the_user_from_the_message() {
         report.records.push(Record { time: at(40), event: Event::Refused { refusal, count: 1, first: at(40) } });
     });
     assert_eq!(cause, "other-topic", "the user got a stream after the ticket was refused");
+}
+
+#[test]
+fn a_narrowed_stream_is_the_cause_only_if_it_was_open_when_the_message_came() {
+    let before_a_late_stream = |end| {
+        judge(|stream, _, report| {
+            let opened = Event::Opened { stream: 2, asked: names([7, 8]), narrowed: Some(names([8])), after: None };
+            let coverage = Coverage { stream: 2, reads: names([8]), ..stream.clone() };
+            report.records.push(Record { time: at(50), event: opened });
+            report.records.push(Record { time: at(end), event: Event::Ended { coverage, reason: EndReason::Closed } });
+            (stream.opened, stream.after) = (at(150), Some(15.into()));
+        })
+    };
+    assert_eq!([90, 110].map(|end| before_a_late_stream(end).1), ["subscribed-later", "narrowed"]);
+}
+
+#[test]
+fn a_limit_is_not_the_cause_if_another_stream_of_the_user_has_outlasted_its_refusals() {
+    let refused_until = |time| {
+        judge(|_, message, report| {
+            (message.position, message.not_before) = (21.into(), at(300));
+            let reason = RefusalReason::Limit("max-streams-per-subject".into());
+            let refusal = Refusal { is_for_ticket: false, asked: names([7]), reason };
+            report.records.push(Record { time: at(time), event: Event::Refused { refusal, count: 2, first: at(60) } });
+        })
+    };
+    assert_eq!([70, 250].map(|time| refused_until(time).1), ["away", "limit"]);
+}
+
+#[test]
+fn a_stream_of_the_hub_that_outlasts_an_update_without_sending_it_was_not_away() {
+    let published_at = |time| {
+        judge(|stream, message, _| {
+            stream.reads = std::iter::once(Name::Topic(TopicName::hub())).collect();
+            (message.topic, message.position, message.not_before) = (TopicName::hub(), 21.into(), at(time));
+        })
+    };
+    assert_eq!([100, 300].map(|time| published_at(time).1), ["unmatched", "away"]);
+}
+
+#[test]
+fn a_removed_node_leaves_only_earlier_messages_in_doubt() {
+    let message = Published { topic: topic(7), position: 10.into(), not_before: at(100), is_kept: true, premise: None };
+    let message = Lookup::Found(message);
+    let causes = [99, 100].map(|time| verdict(&message, &[], Some((NodeId::new(3), at(time)))).cause);
+    assert_eq!(causes, ["never-connected", "removed"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::record::Time;
-use super::{Coverage, EndReason, Event, Horizon, Loss, Names, NodeReport, Record, RefusalReason, Reports};
+use super::{Coverage, EndReason, Event, Horizon, Loss, Name, Names, NodeReport, Record, RefusalReason, Reports};
 use crate::domain::{Cursor, NodeId, Position, Timestamp, TopicName};
 
 /// What the cluster knows of the message in question.
@@ -12,6 +12,8 @@ pub(crate) enum Lookup {
     Found(Published),
     /// The topic has never had a message.
     EmptyTopic(TopicName),
+    /// The same, but the name may be that of updates of the Mercure hub, which have no topic of their own.
+    EmptyBesideHub(TopicName),
     /// The topic's messages were deleted with it.
     DeletedTopic(TopicName),
     /// The id is not that of a message, or not of one in the topic that came with it.
@@ -56,7 +58,8 @@ pub(crate) struct Verdict {
     clause: String,
 }
 
-pub(crate) fn verdict(lookup: &Lookup, reports: &Reports) -> Verdict {
+/// `removal`: the last node that has left the cluster, and a time by which it had.
+pub(crate) fn verdict(lookup: &Lookup, reports: &Reports, removal: Option<(NodeId, Timestamp)>) -> Verdict {
     match lookup {
         Lookup::Found(message) => {
             let premise = match message.premise {
@@ -66,12 +69,16 @@ pub(crate) fn verdict(lookup: &Lookup, reports: &Reports) -> Verdict {
                 }
                 None => String::new(),
             };
-            let verdict = Evidence::new(message, reports).verdict();
+            let verdict = Evidence::new(message, reports, removal).verdict();
             Verdict { clause: premise + &verdict.clause, ..verdict }
         }
         Lookup::EmptyTopic(topic) => {
             not_sent("no-message", format!("nothing was published to {topic}, so check the name that the backend uses"))
         }
+        Lookup::EmptyBesideHub(topic) => unknown(
+            "no-message",
+            format!("nothing was published to {topic}, unless at the Mercure hub; for an update, give its id"),
+        ),
         Lookup::DeletedTopic(topic) => unknown(
             "no-message",
             format!("{topic} may have been deleted with its messages, so give a message's id too"),
@@ -88,6 +95,7 @@ pub(crate) fn verdict(lookup: &Lookup, reports: &Reports) -> Verdict {
 struct Evidence<'a> {
     message: &'a Published,
     reports: &'a Reports,
+    removal: Option<(NodeId, Timestamp)>,
     /// Open and ended ones, in the order in which they opened.
     streams: Vec<Stream<'a>>,
 }
@@ -104,7 +112,7 @@ struct Stream<'a> {
 }
 
 impl<'a> Evidence<'a> {
-    fn new(message: &'a Published, reports: &'a Reports) -> Self {
+    fn new(message: &'a Published, reports: &'a Reports, removal: Option<(NodeId, Timestamp)>) -> Self {
         let mut streams = Vec::new();
         for (node, NodeReport { open, records, .. }) in answered(reports) {
             for open in open {
@@ -118,7 +126,7 @@ impl<'a> Evidence<'a> {
             }
         }
         streams.sort_by_key(|stream| stream.coverage.opened);
-        Self { message, reports, streams }
+        Self { message, reports, removal, streams }
     }
 
     fn verdict(&self) -> Verdict {
@@ -132,7 +140,7 @@ impl<'a> Evidence<'a> {
         }
         let cause = self.gap().or_else(|| self.backlog()).or_else(|| self.last_obstacle());
         let cause = cause.or_else(|| self.other_topics());
-        match (self.blind_spot(), cause) {
+        match (self.blind_spot().or_else(|| self.removed_node()), cause) {
             (None, Some(cause)) => cause,
             (None, None) => {
                 not_sent("never-connected", "no node remembers a connection that it could attribute to this user")
@@ -164,6 +172,12 @@ impl<'a> Evidence<'a> {
         })
     }
 
+    /// It has taken its records with it.
+    fn removed_node(&self) -> Option<Verdict> {
+        let (node, _) = self.removal.filter(|(_, time)| *time >= self.message.not_before)?;
+        Some(unknown("removed", format!("node {node} was removed, and may have sent it before")))
+    }
+
     fn gap(&self) -> Option<Verdict> {
         let (stream, loss) = self.streams.iter().find_map(|stream| Some((stream, stream.loss(self.message)?)))?;
         let back = Time(stream.coverage.opened);
@@ -184,6 +198,8 @@ impl<'a> Evidence<'a> {
         let node = stream.node;
         Some(if stream.is_stalled {
             not_sent("stalled", format!("{stream} has stalled, and node {node} waits for its connection to take data"))
+        } else if self.message.topic.is_hub() {
+            stream.unmatched()
         } else {
             not_sent("behind", format!("{stream} has yet to reach it on node {node}"))
         })
@@ -191,17 +207,29 @@ impl<'a> Evidence<'a> {
 
     /// What kept the user from the topic when the message came, or else how their last attempt has failed.
     fn last_obstacle(&self) -> Option<Verdict> {
-        let denials: Vec<_> =
-            self.records().filter_map(|(node, record)| Some((record, self.denial(node, record)?))).collect();
-        let last_served = self.readers().rfind(|stream| !stream.starts_after(self.message));
-        let was_in_force = |record: &Record| {
-            record.first_time() <= self.message.not_before
-                && last_served.is_none_or(|stream| stream.coverage.opened < record.time)
-        };
-        let denied = denials.into_iter().map(|(record, verdict)| (was_in_force(record), record.time, verdict));
+        let denied = self.records().filter_map(|(node, record)| {
+            self.denial(node, record).map(|verdict| (self.was_in_force(node, record), record.time, verdict))
+        });
         let missed =
             self.readers().filter_map(|stream| self.missed_by(stream)).map(|(time, verdict)| (false, time, verdict));
         denied.chain(missed).max_by_key(|(was_in_force, time, _)| (*was_in_force, *time)).map(|(.., verdict)| verdict)
+    }
+
+    /// Whether a denial still held when the message came.
+    fn was_in_force(&self, node: NodeId, record: &Record) -> bool {
+        let published = self.message.not_before;
+        let mut served = self.readers().filter(|stream| !stream.starts_after(self.message));
+        let is_retried = matches!(&record.event, Event::Refused { refusal, .. } if refusal.reason.is_temporary());
+        // A client that retries would have been refused again after the end of the user's other stream.
+        let was_superseded = served.any(|stream| {
+            let end = stream.end.filter(|_| is_retried);
+            end.map_or(stream.coverage.opened, |(time, _)| time) >= record.time
+        });
+        let has_ended = self.streams.iter().any(|stream| {
+            let is_own = stream.node == node && record.event.stream() == Some(stream.coverage.stream);
+            is_own && stream.end.is_some_and(|(time, _)| time < published)
+        });
+        record.first_time() <= published && !was_superseded && !has_ended
     }
 
     /// A stream of the topic began too late, or ended too early.
@@ -214,6 +242,10 @@ impl<'a> Evidence<'a> {
             return Some((stream.coverage.opened, not_sent("subscribed-later", clause)));
         }
         let (time, reason) = stream.end?;
+        let has_outlasted = self.message.is_kept && time > self.message.not_before;
+        if self.message.topic.is_hub() && has_outlasted && !stream.is_stalled {
+            return Some((time, stream.unmatched()));
+        }
         let cause = match reason {
             EndReason::Stalled => "stalled",
             EndReason::Expired => "token-expired",
@@ -281,7 +313,11 @@ impl<'a> Evidence<'a> {
         names.dedup();
         names.sort_by_cached_key(|name| strsim::levenshtein(name.as_str(), topic.as_str()));
         let names: Names = names.into_iter().cloned().collect();
-        Some(not_sent("other-topic", format!("the message went to {topic}, but the user asked for {names}")))
+        let target = Name::Topic(topic.clone());
+        Some(not_sent(
+            "other-topic",
+            format!("the message went to {}, but the user asked for {names}", target.as_str()),
+        ))
     }
 
     /// The last end of a stream of the topic that had not got to the message, before this one opened.
@@ -325,6 +361,12 @@ impl Stream<'_> {
         } else {
             Verdict { outcome: Outcome::Sent, cause: "sent", clause: format!("node {node} wrote it to {self}") }
         })
+    }
+
+    /// A stream of the hub passes the updates that aren't for it only with its next write.
+    fn unmatched(&self) -> Verdict {
+        let clause = format!("the selectors or the token of {self} don't match the update, unless it lagged behind");
+        not_sent("unmatched", clause)
     }
 
     fn starts_after(&self, message: &Published) -> bool {

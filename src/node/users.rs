@@ -116,9 +116,13 @@ impl Node {
 }
 
 fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> Lookup {
-    match machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO) {
+    let last_of = |topic: &TopicName| {
+        machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO)
+    };
+    match last_of(topic) {
         Some(position) => in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))),
         None if machine.loss(topic, Position::ZERO).is_some() => Lookup::DeletedTopic(topic.clone()),
+        None if last_of(&TopicName::hub()).is_some() => Lookup::EmptyBesideHub(topic.clone()),
         None => Lookup::EmptyTopic(topic.clone()),
     }
 }

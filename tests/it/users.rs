@@ -226,6 +226,8 @@ async fn counts_lists_and_verdicts_are_the_clusters_or_name_the_node_that_is_mis
     site.expect("user ada --topic room:1", "Sent: …").await;
     site.cluster.nodes[2].start().await;
     site.expect("user eve --topic room:1", "Unknown: … node 3 has restarted or joined since then.").await;
+    site.cluster.nodes[0].admin(&["remove", "3"]).await;
+    site.expect("user eve --topic room:1", "Unknown: … node 3 was removed, and may have sent it before.").await;
 }
 
 #[tokio::test]
@@ -257,6 +259,22 @@ async fn only_verified_names_are_remembered_and_logged_and_only_admins_see_them(
         assert!(log.lines().any(|line| line.contains(message) && has_fields(line)), "{message}:\n{log}");
     }
     assert!(!log.contains("victim") && !log.contains(&ada), "{log}");
+}
+
+#[tokio::test]
+async fn an_update_that_a_stream_of_the_hub_does_not_match_is_neither_late_nor_unpublished() {
+    // A keep-alive would take the stream past the update.
+    let site = Site::start(1, &["--keep-alive=60s"]).await;
+    let _other = open(&site.url, "/sse?topic=a", &token("bob", "a")).await;
+    let _stream = open(&site.url, &format!("{PATH}?topic=/books/1&repl=events"), &token("ada", "*")).await;
+    let publish = Client::new().request(Method::POST, &format!("{}{PATH}", site.url));
+    let publish = publish.bearer_auth(sign(SECRET, json!({ "mercure": { "publish": ["*"] } })));
+    let publish = publish.header("content-type", "application/x-www-form-urlencoded").body("topic=/book/1&data=x");
+    let id = publish.send().await.expect("a response").text().await.expect("an id");
+
+    site.expect(&format!("user ada --message {id}"), "Not sent: the selectors … don't match the update, ….").await;
+    site.expect(&format!("user bob --message {id}"), "Not sent: the message went to the Mercure hub, ….").await;
+    site.expect("user ada --topic /book/1", "Unknown: … unless at the Mercure hub; ….").await;
 }
 
 #[tokio::test]

@@ -76,6 +76,8 @@ struct State {
     /// The commit index at the last sample.
     committed: Option<u64>,
     removals: Removals,
+    /// For each removed node, when this one first saw that.
+    removed_by: BTreeMap<NodeId, Timestamp>,
     /// Removed nodes that have tried to come back, and when.
     returned: BTreeMap<NodeId, (Instant, Finding)>,
     event_log: EventLog,
@@ -209,6 +211,14 @@ impl Node {
         }
     }
 
+    /// The last node that was removed from the cluster, and a time by which it was.
+    pub(crate) fn last_removal(&self) -> Option<(NodeId, Timestamp)> {
+        let (removed, now) = (self.inner.consensus.removed_nodes(), Timestamp::now());
+        let state = self.inner.monitor.lock();
+        let with_time = |node: NodeId| (node, state.removed_by.get(&node).copied().unwrap_or(now));
+        removed.into_iter().map(with_time).max_by_key(|(_, time)| *time)
+    }
+
     /// Sends the storage error that stopped this node, if any, to its peers: only they can still report it.
     pub(crate) async fn report_fault(&self) {
         let Some(fault @ (Fault::Log(_) | Fault::Checkpoint(_))) = self.fault() else { return };
@@ -276,7 +286,10 @@ impl Node {
         for member in &observations.nodes {
             state.removals.observe_member(member.id, member.down_reason.is_none(), Instant::now());
         }
-        removed.into_iter().for_each(|node| state.removals.observe_removed(node, Instant::now()));
+        for node in removed {
+            state.removals.observe_removed(node, Instant::now());
+            state.removed_by.entry(node).or_insert_with(Timestamp::now);
+        }
         let events = state.event_log.update(&observations, &health, now);
         let status = state.event_log.status();
         state.history.add(counters, status, now);
