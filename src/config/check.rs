@@ -1,8 +1,9 @@
 //! Checks that the settings are consistent with each other.
 
 use super::settings::is_loopback;
-use super::{Config, ConfigError, Origin, Setting};
+use super::{Config, ConfigError, Origin, SETTINGS, Setting};
 use crate::platform::SOCKET_PATH_BYTES_MAX;
+use crate::text::Lookalike;
 
 /// Refuses combinations that are unsafe or can't work.
 ///
@@ -118,9 +119,16 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 }
 
 impl Config {
-    /// [`Self::warnings`], and those about the content of files. Does blocking I/O.
+    /// [`Self::warnings`], and those about what was pasted into values and files. Does blocking I/O.
     pub(crate) fn all_warnings(&self) -> Vec<String> {
-        self.warnings().into_iter().map(str::to_owned).chain(self.secret_warnings()).collect()
+        let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
+        self.warnings().into_iter().map(str::to_owned).chain(lookalikes).chain(self.secret_warnings()).collect()
+    }
+
+    /// An audience or a pattern is valid with a no-break space, but then matches nothing.
+    fn lookalike_warning(&self, setting: &Setting) -> Option<String> {
+        let found = Lookalike::find(&self.sources.values(setting).concat())?;
+        Some(format!("{} has {found}, which counts as a part of its value", self.sources.name(setting)))
     }
 
     /// Combinations that work, but are probably a mistake.

@@ -1,7 +1,7 @@
 //! Settings that name a file with a secret, a key or a certificate, and the variables that can hold its content instead.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::value::{InvalidText, Value};
 use super::{Config, ConfigError, Kind, Setting};
@@ -43,21 +43,26 @@ pub(crate) fn secret_advice(name: &str) -> Option<String> {
 /// Reads the value of a variable that holds a file's content.
 ///
 /// # Errors
-/// More than whitespace and a pair of quotes was pasted with it.
+/// More than whitespace and a pair of quotes was pasted with it, or it is the name of the file.
 pub(crate) fn content(variable: &'static str, value: &str) -> Result<Input, ConfigError> {
     let value = text::without_outer_quotes(value).trim();
     if is_pem(value) {
         // Many forms and `.env` files take only one line.
         return Ok(Input::variable(variable, &value.replace("\\r", "").replace("\\n", "\n")));
     }
-    match Debris::find(value) {
-        None => Ok(Input::variable(variable, value)),
-        Some(debris) => Err(ConfigError::Value {
-            name: variable.to_owned(),
-            text: HIDDEN.to_owned(),
-            reason: format!("{debris}: paste the value alone"),
-        }),
-    }
+    let reason = match Debris::find(value) {
+        Some(debris) => format!("{debris}: paste the value alone"),
+        // It would work as a secret, but one that anybody can guess.
+        None if is_path(value) => format!("is the name of a file, not its content: put that into {variable}_FILE"),
+        None => return Ok(Input::variable(variable, value)),
+    };
+    Err(ConfigError::Value { name: variable.to_owned(), text: HIDDEN.to_owned(), reason })
+}
+
+/// Stricter than [`text::is_file_name`], since a good secret must never be refused. Base64 has capitals.
+fn is_path(text: &str) -> bool {
+    let is_plain = text.chars().all(|letter| letter.is_ascii_lowercase() || "0123456789/._-".contains(letter));
+    is_plain && text.starts_with('/') || Path::new(text).is_file()
 }
 
 pub(super) fn is_pem(text: &str) -> bool {

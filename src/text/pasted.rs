@@ -9,7 +9,7 @@ const QUOTES: [char; 3] = ['"', '\'', '`'];
 pub(crate) enum Debris {
     #[error("has {0}")]
     Lookalike(Lookalike),
-    #[error("begins with the name of a variable and `=`")]
+    #[error("begins with the name of a variable")]
     Assignment,
     #[error("is a reference, such as `${{NAME}}` or `$(command)`, that nothing has expanded")]
     Reference,
@@ -27,7 +27,7 @@ impl Debris {
         let kinds = [
             (is_assignment(secret), Self::Assignment),
             (is_reference(secret), Self::Reference),
-            (secret.contains(" # "), Self::Comment),
+            (secret.contains(" #") || secret.contains("\t#"), Self::Comment),
             (secret.starts_with(QUOTES) || secret.ends_with(QUOTES), Self::Quote),
             (secret.ends_with("\\n"), Self::EscapedNewline),
         ];
@@ -50,7 +50,7 @@ impl Lookalike {
         Self::find(text).map(|found| format!("; it has {found}")).unwrap_or_default()
     }
 
-    fn find(text: &str) -> Option<Self> {
+    pub(crate) fn find(text: &str) -> Option<Self> {
         text.chars().find_map(|letter| {
             let name = match letter {
                 '\u{a0}' | '\u{2007}' | '\u{202f}' => "a no-break space",
@@ -67,10 +67,12 @@ impl Lookalike {
     }
 }
 
+/// As in a shell, or in YAML.
 fn is_assignment(text: &str) -> bool {
-    let Some((name, value)) = text.trim_start_matches("export ").split_once('=') else { return false };
+    let text = text.trim_start_matches("export ");
+    let mut splits = [text.split_once('='), text.split_once(": ")].into_iter().flatten();
     // Base64 and base32 end with `=`.
-    is_variable_name(name.trim_end()) && value.contains(|letter: char| letter != '=')
+    splits.any(|(name, value)| is_variable_name(name.trim_end()) && value.contains(|letter: char| letter != '='))
 }
 
 fn is_reference(text: &str) -> bool {

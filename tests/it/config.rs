@@ -16,6 +16,19 @@ pub(crate) fn config(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>,
 }
 
 #[test]
+fn an_invisible_character_in_a_valid_value_is_named() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (settings, warning) in [
+        ("token-audience = 'app\u{a0}'", "line 1: `token-audience` has a no-break space"),
+        ("[policies.'\u{200b}room:*']", "line 1: `policies` has an invisible character"),
+    ] {
+        fs::write(&file, settings).expect("written");
+        let (code, text) = config(&["check", "--config", file.path().to_str().expect("UTF-8")], &[]);
+        assert!(code == Some(0) && text.contains(warning), "{text}");
+    }
+}
+
+#[test]
 fn settings_are_shown_with_their_origin_and_without_secrets() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();

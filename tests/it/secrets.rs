@@ -61,7 +61,10 @@ fn what_is_pasted_with_a_secret_is_dropped_or_named_in_every_variable() {
             (format!("{secret}\u{200b}"), 2, "invisible character"),
             (format!("\"{secret}\","), 2, "with a quote"),
             (format!("{variable}={secret}"), 2, "name of a variable"),
-            (format!("{secret} # ours"), 2, "comment"),
+            (format!("{variable}: {secret}"), 2, "name of a variable"),
+            (format!("{secret} #ours"), 2, "comment"),
+            (format!("{secret}\t# ours"), 2, "comment"),
+            ("/run/secrets/repl/the-secret-of-the-broker".to_owned(), 2, "is the name of a file"),
             ("${{ secrets.THE_SECRET_OF_THE_BROKER }}".to_owned(), 2, "nothing has expanded"),
         ] {
             check(&["check"], &[(variable, &pasted)], code, expected);
