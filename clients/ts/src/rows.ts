@@ -66,8 +66,7 @@ export function watchRows<Row>(
   }
 
   const receive = (message: Message): void => {
-    const isNoRow = message.value === null || (key === idOf && !('id' in Object(message.value)))
-    if (isNoRow) return reload()
+    if (!hasKey(message.value as Row, key)) return reload()
     loading?.changes.set(keyOf(message.value as Row), message)
     if (rows) apply(rows, [message])
   }
@@ -125,6 +124,15 @@ export function watchRows<Row>(
   const cancelWait = clock.after(BROKER_WAIT_MS, reload)
   subscription.ready.then(reload, unsubscribe)
   return {unsubscribe}
+}
+
+function hasKey<Row>(value: Row, key: (row: Row) => unknown): boolean {
+  try {
+    return value !== null && key(value) !== undefined
+  } catch {
+    // If `key` throws for the rows too, the load reports it.
+    return false
+  }
 }
 
 function idOf(row: unknown): string | number {

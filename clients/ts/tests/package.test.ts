@@ -189,5 +189,14 @@ describe('the README', () => {
     })
     expect(await ada.textContent('p')).toBe(' ')
     await bob.getByText('Ada is typing.').waitFor({state: 'detached'})
+
+    // A page that wakes up receives old notices too.
+    await bob.route(/\/sse\?/, (route) => route.continue({url: `${url}/sse?topic=typing&after=earliest`}))
+    await bob.reload()
+    await until('a new notice', async () => {
+      await client.publish('typing', 'Eve')
+      return bob.getByText('Eve is typing.').isVisible()
+    })
+    expect(await bob.textContent('p')).not.toContain('Ada')
   })
 })

@@ -14,7 +14,7 @@ interface Order {
 }
 
 /** A table, a backend that publishes its changes, and a list of it. */
-function openShop({url}: Broker) {
+function openShop({url}: Broker, key?: (order: Order) => number) {
   const backend = createClient({url})
   const client = createClient({
     url,
@@ -47,6 +47,7 @@ function openShop({url}: Broker) {
   }
   let isLoadedLive = false
   const list = watchRows(client, 'orders', {
+    key,
     async load() {
       const rows = [...table.values()]
       isLoadedLive = client.state.kind === 'live'
@@ -114,8 +115,9 @@ test('a key matches as a number and as a string, and a list whose topic ends say
   expect(await until('an error', () => shop.errors[0])).toMatchObject({code: 'topic-ended'})
 })
 
-test('a value that is no row makes the list load again', async () => {
-  const shop = await openLiveShop()
+test.for([undefined, ({id}: Order) => id])('a value that is no row makes the list load again: key %#', async (key) => {
+  const shop = openShop(await startNode('--auto-create'), key)
+  await shop.isLive()
   shop.table.delete(1)
   await shop.backend.publish('orders', 1, {type: 'deleted'})
   await shop.isEqual()

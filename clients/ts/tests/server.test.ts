@@ -181,6 +181,11 @@ test('getMembers reads every page', async () => {
   for (const subscription of subscriptions) subscription.unsubscribe()
 })
 
+test.each(['.', '..'])('isOnline refuses the id %s, with which it would ask for another path', async (user) => {
+  const client = createClient({url: 'http://127.0.0.1', fetch: async () => Response.json({})})
+  await expect(isOnline(client, user)).rejects.toThrow(RangeError)
+})
+
 test('a signal ends the wait for a node that hangs', async () => {
   const {url, pid} = await startNode()
   process.kill(pid, 'SIGSTOP')

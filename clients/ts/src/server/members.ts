@@ -33,8 +33,13 @@ export async function getMembers<Data = unknown>(
   }
 }
 
-/** Whether a user is a member of any topic that has presence. Needs `presence` for the user; `**` matches every id. */
+/**
+ * Whether a user is a member of any topic that has presence. Needs `presence` for the user; `**` matches every id.
+ *
+ * @throws {RangeError} The id is `.` or `..`, which `fetch` removes from a path, however it is encoded.
+ */
 export async function isOnline(client: AnyClient, user: Id, options?: RequestOptions): Promise<boolean> {
+  if (user === '.' || user === '..') throw new RangeError(`the id "${user}" can't be part of a URL`)
   const path = `/users/${encodeURIComponent(idText(user))}/presence`
   return ((await send(client, 'GET', path, undefined, options)) as {online: boolean}).online
 }
