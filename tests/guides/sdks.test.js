@@ -67,6 +67,14 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     })
   }
 
+  await t.test("the error event of OpenAI's responses fails the answer with its message, also as the first event", async () => {
+    const error = {type: 'error', code: 'server_error', message: 'Overloaded'}
+    for (const events of [[error], [{type: 'response.created'}, error]]) {
+      const fetch = async () => new Response(events.map((event) => `event: ${event.type}\ndata: ${JSON.stringify(event)}\n\n`).join(''))
+      await assert.rejects(pipe(client, `error:${events.length}`, responses({fetch}).create(request)), /source-failed: Overloaded/)
+    }
+  })
+
   await t.test('a provider without a finish_reason is piped, or refused with the call to use', async () => {
     const ask = (...chunks) => {
       const events = [...chunks.map((chunk) => JSON.stringify(chunk)), '[DONE]'].map((data) => `data: ${data}\n\n`)
@@ -76,6 +84,7 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     await pipe(client, 'reason:missing', await ask(chunk()))
     await pipe(client, 'reason:usage', await ask(chunk(null), {choices: [], usage: {}}))
     await assert.rejects(pipe(client, 'reason:null', await ask(chunk(null))), /asResponse/)
+    await assert.rejects(pipe(client, 'reason:azure', await ask({choices: [], model: ''})), /stops before/)
     await pipe(client, 'reason:response', ask(chunk(null)).asResponse())
     await assert.rejects(pipe(client, 'reason:both', ask(chunk(null)).withResponse()), /`data`/)
   })

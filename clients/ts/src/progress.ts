@@ -3,6 +3,8 @@ export interface Members {
   readonly type?: unknown
   readonly error?: {readonly message?: unknown} | null
   readonly errorText?: unknown
+  readonly message?: unknown
+  readonly model?: unknown
   readonly usage?: unknown
   readonly response?: Members | null
   readonly choices?: readonly (Choice | null)[] | null
@@ -49,7 +51,7 @@ export function createProgress(): Progress {
   }
 
   return {
-    follow({type: own, error, errorText, response, choices}, name = '', data) {
+    follow({type: own, error, errorText, response, choices, model}, name = '', data) {
       const type = typeof own === 'string' ? own : name
       const isKnown = isOpen || hasStarted
       if (type === 'response.failed') return `${response?.error?.message ?? data ?? type}`
@@ -62,6 +64,8 @@ export function createProgress(): Progress {
         if (!finished.size) unfinished.clear()
         finished.clear()
       }
+      // Azure opens an answer with a chunk that has neither a choice nor a model.
+      if (model === '' && choices?.length === 0) followChoice({})
       if (Array.isArray(choices)) for (const choice of choices) if (Object(choice) === choice) followChoice(choice)
       return undefined
     },

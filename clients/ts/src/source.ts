@@ -74,6 +74,8 @@ function fromSdk(values: sdk.Values): Source {
       // From the AI SDK, `choices` would be those of an application's object.
       const cause = progress.follow(values.controller ? members : {...members, choices: null})
       yield {value, type: isNamed && !cause && typeof members.type === 'string' ? members.type : undefined}
+      // OpenAI's SDK yields the `error` event of the Responses API, and doesn't throw.
+      if (values.controller && members.type === 'error') throw failure(`${members.message ?? JSON.stringify(value)}`)
       if (cause !== undefined) throw failure(cause)
     }
     await sdk.throwIfFailed(values)

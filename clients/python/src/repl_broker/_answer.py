@@ -52,6 +52,9 @@ class Answer:
             if not self._finished:
                 self._unfinished.clear()
             self._finished.clear()
+        # Azure opens an answer with a chunk that has neither a choice nor a model.
+        if members.get("model") == "" and members.get("choices") == []:
+            self._take_choice({})
         if isinstance(choices := members.get("choices"), list):
             for choice in choices:
                 if isinstance(choice, dict):

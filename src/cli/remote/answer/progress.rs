@@ -22,6 +22,7 @@ pub(super) struct ProviderData {
     choices: Value,
     error: Value,
     error_text: Value,
+    model: Value,
     response: Value,
 }
 
@@ -98,6 +99,10 @@ impl Progress {
         // Some providers send no `finish_reason`. One that does owes it for every choice.
         if is_done && std::mem::take(&mut self.finished).is_empty() {
             self.unfinished.clear();
+        }
+        // Azure opens an answer with a chunk that has neither a choice nor a model.
+        if parsed.model.as_str() == Some("") && parsed.choices.as_array().is_some_and(Vec::is_empty) {
+            self.follow_choice(&Choice::default());
         }
         let choices = parsed.choices.as_array().into_iter().flatten();
         choices.filter_map(object).for_each(|choice| self.follow_choice(&choice));
