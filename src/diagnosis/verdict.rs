@@ -242,7 +242,8 @@ impl<'a> Evidence<'a> {
             return Some((stream.coverage.opened, not_sent("subscribed-later", clause)));
         }
         let (time, reason) = stream.end?;
-        let has_outlasted = self.message.is_kept && time > self.message.not_before;
+        let was_replaying = matches!(reason, EndReason::ReplayLimit | EndReason::Unreadable);
+        let has_outlasted = self.message.is_kept && time > self.message.not_before && !was_replaying;
         if self.message.topic.is_hub() && has_outlasted && !stream.is_stalled {
             return Some((time, stream.unmatched()));
         }
