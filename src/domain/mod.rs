@@ -22,7 +22,7 @@ macro_rules! text_conversions {
 
         impl From<$name> for String {
             fn from(value: $name) -> Self {
-                value.0.as_ref().into()
+                Self::from(&*value.0)
             }
         }
     };

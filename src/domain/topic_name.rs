@@ -1,8 +1,8 @@
 //! Topic names.
 
 use std::borrow::Borrow;
-use std::sync::{Arc, LazyLock};
 
+use arcstr::{ArcStr, literal};
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
@@ -12,7 +12,10 @@ use super::UserId;
 /// `repl.` or `$`. `:` separates levels (`comments:42`). Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(try_from = "StoredName")]
-pub struct TopicName(Arc<str>);
+pub struct TopicName(
+    /// Half the size of an `Arc<str>`, and the indexes have several for each topic.
+    ArcStr,
+);
 
 /// A name in the log or the store, which may also be that of an internal topic of the Mercure hub.
 #[derive(Deserialize)]
@@ -80,14 +83,12 @@ impl TopicName {
     /// The topic with the history of the Mercure hub. It holds private updates, so its name is internal: no request can name
     /// it, and no pattern matches it.
     pub(crate) fn hub() -> Self {
-        static NAME: LazyLock<TopicName> = LazyLock::new(|| TopicName(HUB.into()));
-        NAME.clone()
+        Self(literal!(HUB))
     }
 
     /// The topic with the hub's updates about subscriptions. Readers cause these, so they must not evict published ones.
     pub(crate) fn hub_subscriptions() -> Self {
-        static NAME: LazyLock<TopicName> = LazyLock::new(|| TopicName(HUB_SUBSCRIPTIONS.into()));
-        NAME.clone()
+        Self(literal!(HUB_SUBSCRIPTIONS))
     }
 
     pub(crate) fn hub_topics() -> [Self; 2] {

@@ -236,7 +236,7 @@ impl Machine {
             self.reset_presence(id, window, events);
         }
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
-        let last_position = topic.last_position.max(topic.predecessor_offsets().last_position);
+        let last_position = topic.last_position().max(topic.predecessor_offsets().last_position);
         if !topic.keys.retained().is_empty() {
             self.lost_keys.add(name.clone(), self.time);
         }

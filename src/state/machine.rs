@@ -148,7 +148,7 @@ impl Machine {
         let mut by_topic: BTreeMap<&TopicName, Vec<u64>> = BTreeMap::new();
         sizes().for_each(|(name, bytes)| by_topic.entry(name).or_default().push(bytes));
         let growth = |(name, sizes): (&TopicName, Vec<u64>)| match self.topics.get(name) {
-            Some(topic) => topic.bytes_with(&sizes).saturating_sub(topic.bytes),
+            Some(topic) => topic.bytes_with(&sizes).saturating_sub(topic.bytes()),
             None => sizes.iter().sum(),
         };
         exceeds(by_topic.into_iter().map(growth).sum())
@@ -245,7 +245,7 @@ impl Machine {
     /// The position of the final message of a topic that has ended, even if it is [gone](Self::is_gone).
     pub(crate) fn final_position(&self, name: &TopicName) -> Option<Position> {
         match self.topics.get(name) {
-            Some(topic) => topic.closed.then_some(topic.last_position),
+            Some(topic) => topic.closed.then_some(topic.last_position()),
             None => self.tombstones.get(name).filter(|one| one.is_gone).map(|one| one.offsets.last_position),
         }
     }

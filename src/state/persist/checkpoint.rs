@@ -159,7 +159,7 @@ impl Machine {
 }
 
 pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
-    let (seqs, keys) = (topic.retained.numbers(), topic.keys.retained());
+    let (seqs, sums, keys) = (topic.retained.numbers(), topic.retained.sums(), topic.keys.retained());
     TopicRow {
         name: topic.name.clone(),
         retention: topic.settings.retention,
@@ -168,15 +168,15 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
         // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         predecessor_offsets: topic.predecessor_offsets(),
         evicted: topic.evicted,
-        last_position: topic.last_position,
+        last_position: topic.last_position(),
         first_seq: Seq::new(seqs.start),
         next_seq: Seq::new(seqs.end),
-        bytes: topic.bytes,
-        messages_digest: topic.digest,
+        bytes: sums.bytes,
+        messages_digest: sums.digest,
         first_key: keys.start,
         next_key: keys.end,
         keys_digest: topic.keys.digest(),
-        expiry_check_at: topic.expiry_check_at,
+        expiry_check_at: topic.expiry_check_at(),
     }
 }
 

@@ -182,7 +182,7 @@ impl MachineBuilder {
             let meta: MessageMeta;
             (meta, summary) = codec::take(summary).map_err(|source| RestoreError::Row { key: key.to_vec(), source })?;
             if meta.position > topic.evicted.position {
-                topic.retain(meta);
+                topic.retained.push(meta);
             }
         }
         Ok(())

@@ -84,8 +84,7 @@ impl Salvage {
             let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &taken);
             let lost = StandIns { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
             stand_ins.extend(lost.is_any().then_some((id, lost)));
-            topic.last_position = row.last_position;
-            let sums = (topic.evicted, topic.bytes, topic.digest, topic.keys.digest());
+            let sums = (topic.evicted, topic.bytes(), topic.retained.sums().digest, topic.keys.digest());
             changed.extend((sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest)).then_some(id));
         }
         builder.topics.accept_contents();
@@ -134,7 +133,7 @@ fn retain_messages(
         end = (meta.position, meta.created_at);
         newest_first.push(meta);
     }
-    newest_first.into_iter().rev().for_each(|meta| topic.retain(meta));
+    newest_first.into_iter().rev().for_each(|meta| topic.retained.push(meta));
     topic.evicted.position = topic.evicted.position.min(Position::new(end.0.get().saturating_sub(1)));
     newest_lost
 }

@@ -8,7 +8,7 @@ use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Expiry, Message};
 use crate::state::log::encoding::Settings9;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
-use crate::state::topics::queue::Queue;
+use crate::state::topics::retained::Retained;
 use crate::state::topics::settings_cache::SettingsCache;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 use crate::state::topics::topic_map::{TopicMap, UnindexedTopics};
@@ -74,11 +74,10 @@ impl TopicsBuilder {
         topic.row_digest = digest;
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
-        topic.last_position = row.evicted.position;
-        topic.retained = Queue::starting_at(row.first_seq.get());
+        topic.retained = Retained::starting_at(row.first_seq.get());
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
-        topic.expiry_check_at = row.expiry_check_at;
+        topic.set_expiry_check(row.expiry_check_at);
         self.topics.by_id.remove_range(&(self.end..id));
         self.topics.by_id.overwrite(topic);
         self.end = TopicId::new(id.get().saturating_add(1));
@@ -92,9 +91,9 @@ impl TopicsBuilder {
     pub(super) fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
         let topic = self.get(id)?;
         if message.position > topic.evicted.position {
-            let is_next = message.seq == topic.next_seq() && message.position > topic.last_position;
+            let is_next = message.seq == topic.next_seq() && message.position > topic.last_position();
             check(is_next, Inconsistency::Messages(id))?;
-            topic.retain(MessageMeta::of(message));
+            topic.retained.push(MessageMeta::of(message));
         }
         Ok(())
     }
@@ -118,12 +117,10 @@ impl TopicsBuilder {
         self.topics.by_id.remove_range(&(self.end..TopicId::new(u64::MAX)));
         let mut bytes = 0;
         for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {
-            topic.retained.shrink();
-            topic.retained.sort_by_key(|meta| meta.position);
-            topic.block_sums.update(&topic.retained);
-            bytes += topic.bytes;
+            topic.retained.sort();
+            bytes += topic.bytes();
             let found = Contents::of(&checkpoint::row(topic));
-            let messages_match = found.messages == expected.messages && topic.last_position <= meta.position;
+            let messages_match = found.messages == expected.messages && topic.last_position() <= meta.position;
             check(topic.id < meta.next_topic, Inconsistency::Topic(topic.id))?;
             check(messages_match, Inconsistency::Messages(topic.id))?;
             check(found.keys == expected.keys, Inconsistency::Keys(topic.id))?;

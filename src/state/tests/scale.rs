@@ -171,7 +171,7 @@ fn beyond_the_limit_for_all_keys_the_topic_with_the_most_forgets_its_oldest() {
 }
 
 #[test]
-fn a_key_takes_at_most_150_bytes_and_the_only_one_190() {
+fn a_key_takes_at_most_150_bytes_and_the_only_one_210() {
     for (count, length) in [(1, 48), (5, 36), (17, 48), (32, 48), (35, 48), (5_000, 48), (5_000, 255)] {
         let mut keys = IdempotencyKeys::starting_at(u64::from(u32::MAX) - 7);
         let key = |number: u64| {
@@ -187,7 +187,7 @@ fn a_key_takes_at_most_150_bytes_and_the_only_one_190() {
             keys.prune_excess(DedupWindow { max_keys: count, ..DedupWindow::default() });
         });
         let each = memory.bytes_current.unsigned_abs() / count;
-        assert!(each <= if count == 1 { 190 } else { 150 }, "{each} bytes for each of {count} keys");
+        assert!(each <= if count == 1 { 210 } else { 150 }, "{each} bytes for each of {count} keys");
         assert!((0..2 * count).all(|number| keys.find(&key(number)).is_some() == (number >= count)));
     }
 }
@@ -222,7 +222,7 @@ fn an_idle_topic_is_small_without_a_restart() {
         let checkpoint = machine.begin_checkpoint().expect("the first");
         machine.end_checkpoint(&checkpoint);
     });
-    assert!(allocated.bytes_current / USERS <= 400, "{allocated:?}");
+    assert!(allocated.bytes_current / USERS <= 280, "{allocated:?}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::topic::TopicId;
+use super::topic::{Topic, TopicId};
 use crate::domain::{SortedSet, Timestamp};
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
@@ -64,10 +64,12 @@ impl ExpiryQueue {
         self.0.refill(due.into_iter());
     }
 
-    pub(super) fn reschedule(&mut self, id: TopicId, from: Option<Timestamp>, to: Option<Timestamp>) {
+    pub(super) fn reschedule(&mut self, topic: &mut Topic, to: Option<Timestamp>) {
+        let (id, from) = (topic.id, topic.expiry_check_at());
         if from == to {
             return;
         }
+        topic.set_expiry_check(to);
         if let Some(at) = from {
             self.0.remove(&(at, id));
         }

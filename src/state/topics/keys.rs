@@ -58,12 +58,10 @@ impl IdempotencyRecord {
 /// The keys of one topic, numbered in the order of arrival, and pruned in that order.
 #[derive(Debug)]
 pub(in crate::state) struct IdempotencyKeys {
-    /// Absent while there are none, as in every idle topic.
+    /// Absent while there are none, neither here nor in the store, as in every idle topic.
     records: Option<Box<Records>>,
     /// The number of the next key.
     next: u64,
-    /// The numbers in the store, including the checkpoint in progress.
-    stored: Range<u64>,
     /// See [`crate::state::persist::rows::TopicAdditions`].
     pub(in crate::state) forgotten_up_to: Timestamp,
 }
@@ -74,6 +72,8 @@ struct Records {
     /// The low bits of each key's hash and number. Empty below [`INDEXED_MIN`].
     index: BTreeSet<(u32, u32)>,
     digest: Digest,
+    /// The numbers in the store, including the checkpoint in progress.
+    stored: Range<u64>,
 }
 
 /// The changes for the next checkpoint.
@@ -85,7 +85,7 @@ pub(in crate::state) struct KeyChanges {
 
 impl IdempotencyKeys {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self { records: None, next: first, stored: first..first, forgotten_up_to: Timestamp::default() }
+        Self { records: None, next: first, forgotten_up_to: Timestamp::default() }
     }
 
     /// The numbers of the retained keys.
@@ -161,10 +161,7 @@ impl IdempotencyKeys {
     }
 
     fn prune_oldest(&mut self) {
-        match &mut self.records {
-            Some(records) if records.queue.len() > 1 => records.pop(),
-            Some(_) | None => self.records = None,
-        }
+        self.records.iter_mut().for_each(|records| records.pop());
     }
 
     /// When the oldest key expires.
@@ -174,18 +171,28 @@ impl IdempotencyKeys {
 
     /// The changes since the last call, or since the state machine was restored.
     pub(in crate::state) fn take_changes(&mut self) -> KeyChanges {
-        let retained = self.retained();
-        let has_pruned = self.stored.start < self.stored.end.min(retained.start);
-        let deletion = if retained.start < self.stored.end { Deletion::Before(retained.start) } else { Deletion::All };
+        let (retained, stored) = (self.retained(), self.stored_numbers());
+        let has_pruned = stored.start < stored.end.min(retained.start);
+        let deletion = if retained.start < stored.end { Deletion::Before(retained.start) } else { Deletion::All };
         let pruned = has_pruned.then_some(deletion);
-        let new = self.numbered(self.stored.end.max(retained.start)..retained.end);
-        self.stored = retained;
+        let new = self.numbered(stored.end.max(retained.start)..retained.end);
+        self.set_stored();
         KeyChanges { pruned, new }
     }
 
     /// The retained records with these numbers that are in the store.
     pub(in crate::state) fn stored(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
-        self.numbered(numbers.start.max(self.retained().start)..numbers.end.min(self.stored.end))
+        self.numbered(numbers.start.max(self.retained().start)..numbers.end.min(self.stored_numbers().end))
+    }
+
+    fn stored_numbers(&self) -> Range<u64> {
+        self.records.as_ref().map_or(self.next..self.next, |records| records.stored.clone())
+    }
+
+    /// Notes that the store has the retained keys, and no others.
+    fn set_stored(&mut self) {
+        self.records.take_if(|records| records.queue.len() == 0);
+        self.records.iter_mut().for_each(|records| records.stored = records.queue.numbers());
     }
 
     fn numbered(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
@@ -196,13 +203,18 @@ impl IdempotencyKeys {
     /// Adds a record from the store.
     pub(in crate::state) fn restore(&mut self, record: IdempotencyRecord) {
         self.insert(record);
-        self.stored = self.retained();
+        self.set_stored();
     }
 }
 
 impl Records {
     fn starting_at(first: u64) -> Self {
-        Self { queue: Queue::starting_at(first), index: BTreeSet::new(), digest: Digest::default() }
+        Self {
+            queue: Queue::starting_at(first),
+            index: BTreeSet::new(),
+            digest: Digest::default(),
+            stored: first..first,
+        }
     }
 
     fn find(&self, key: &IdempotencyKey) -> Option<&IdempotencyRecord> {

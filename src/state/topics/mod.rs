@@ -9,6 +9,7 @@ pub(super) mod name_index;
 pub(super) mod payloads;
 pub(super) mod policies;
 pub(super) mod queue;
+pub(super) mod retained;
 pub(super) mod settings_cache;
 pub(super) mod sums;
 pub(super) mod tombstones;

@@ -1,5 +1,6 @@
 //! Finds a topic by its name, and the names that a pattern matches.
 
+use std::collections::BTreeMap;
 use std::iter;
 use std::ops::{Bound, RangeBounds};
 
@@ -13,17 +14,15 @@ const LEVELS_MAX: usize = 8;
 pub(in crate::state) struct NameIndex {
     /// It also serves as the list for the first level, by which it is sorted.
     ids: SortedSet<(TopicName, u64)>,
-    /// An inverted index: the names of each [`List`], under its hash. A collision only adds candidates.
-    lists: SortedSet<(u32, TopicName)>,
+    /// An inverted index: the names with some text at some depth, under the [hash](level_key) of both. A collision only adds
+    /// candidates.
+    by_level: SortedSet<(u32, TopicName)>,
+    /// The names with each number of levels.
+    by_length: BTreeMap<usize, SortedSet<TopicName>>,
 }
 
-#[derive(Clone, Copy, Hash)]
-enum List<'a> {
-    /// The names with this text at this depth.
-    Level(usize, &'a str),
-    /// The names with this many levels.
-    Length(usize),
-}
+/// Some of the names, sorted.
+type List<'a> = Box<dyn Iterator<Item = &'a TopicName> + 'a>;
 
 impl NameIndex {
     /// Replaces all names, without a search for each.
@@ -36,14 +35,19 @@ impl NameIndex {
             return Err(*id);
         }
         // With their ranks in their place, sorting reads no names.
-        let mut entries = Vec::with_capacity(ids.iter().map(|(name, _)| length(name).min(LEVELS_MAX)).sum());
+        let mut levels = Vec::with_capacity(ids.iter().map(|(name, _)| length(name).min(LEVELS_MAX) - 1).sum());
+        let mut lengths: BTreeMap<_, Vec<_>> = self.by_length.keys().map(|length| (*length, Vec::new())).collect();
         for (rank, (name, _)) in (0_u32..).zip(&ids) {
-            entries.extend(lists_of(name).map(|list| (list.key(), rank)));
+            levels.extend(level_keys(name).map(|key| (key, rank)));
+            lengths.entry(length(name)).or_default().push(rank);
         }
-        entries.sort_unstable();
-        entries.dedup();
-        self.lists
-            .refill(entries.into_iter().filter_map(|(list, rank)| Some((list, ids.get(rank as usize)?.0.clone()))));
+        levels.sort_unstable();
+        levels.dedup();
+        let name = |rank: u32| Some(ids.get(rank as usize)?.0.clone());
+        self.by_level.refill(levels.into_iter().filter_map(|(key, rank)| Some((key, name(rank)?))));
+        for (length, ranks) in lengths {
+            self.by_length.entry(length).or_default().refill(ranks.into_iter().filter_map(name));
+        }
         self.ids.refill(ids.into_iter().map(|(name, id)| (name.clone(), id)));
         Ok(())
     }
@@ -64,13 +68,15 @@ impl NameIndex {
     /// The name must be free.
     pub(super) fn insert(&mut self, name: &TopicName, id: u64) {
         self.ids.insert((name.clone(), id));
-        lists_of(name).for_each(|list| self.lists.insert((list.key(), name.clone())));
+        level_keys(name).for_each(|key| self.by_level.insert((key, name.clone())));
+        self.by_length.entry(length(name)).or_default().insert(name.clone());
     }
 
     pub(super) fn remove(&mut self, name: &TopicName) -> Option<u64> {
         let id = self.get(name)?;
         self.ids.remove(&(name.clone(), id));
-        lists_of(name).for_each(|list| self.lists.remove(&(list.key(), name.clone())));
+        level_keys(name).for_each(|key| self.by_level.remove(&(key, name.clone())));
+        self.by_length.entry(length(name)).or_default().remove(name);
         Some(id)
     }
 
@@ -98,39 +104,36 @@ impl NameIndex {
                 return None;
             }
             let matches = pattern.matches(name);
-            if !matches && let Some(next) = list_without(name, pattern) {
-                list = Some(self.list_after(next.key(), name));
+            if !matches && let Some(next) = self.list_without(name, pattern) {
+                list = Some(next);
             }
             Some((name, matches))
         })
     }
 
-    fn list_after(&self, list: u32, after: &TopicName) -> impl Iterator<Item = &TopicName> {
-        let start = self.lists.partition_point(|(key, name)| (*key, name) <= (list, after));
-        self.lists.range(start..self.lists.all().end).map_while(move |(key, name)| (*key == list).then_some(name))
+    /// The later names of a list that has all matches of the pattern, but not this name.
+    fn list_without(&self, name: &TopicName, pattern: &Pattern) -> Option<List<'_>> {
+        let mut indexed = pattern.literal_levels().filter(|(depth, _)| (1..LEVELS_MAX).contains(depth));
+        if let Some(list) = indexed.find(|(depth, text)| name.levels().nth(*depth) != Some(text)).map(level_key) {
+            let start = self.by_level.partition_point(|(key, other)| (*key, other) <= (list, name));
+            let later = self.by_level.range(start..self.by_level.all().end);
+            return Some(Box::new(later.map_while(move |(key, name)| (*key == list).then_some(name))));
+        }
+        let names = self.by_length.get(&pattern.length().filter(|wanted| *wanted != length(name))?);
+        let later = names.map(|names| names.range(names.partition_point(|other| other <= name)..names.all().end));
+        Some(Box::new(later.into_iter().flatten()))
     }
 }
 
-impl List<'_> {
-    fn key(self) -> u32 {
-        (lookup_hash(self) >> u32::BITS) as u32
-    }
+fn level_keys(name: &TopicName) -> impl Iterator<Item = u32> {
+    name.levels().enumerate().take(LEVELS_MAX).skip(1).map(level_key)
 }
 
-fn lists_of(name: &TopicName) -> impl Iterator<Item = List<'_>> {
-    let levels = name.levels().enumerate().take(LEVELS_MAX).skip(1).map(|(depth, text)| List::Level(depth, text));
-    levels.chain([List::Length(length(name))])
+fn level_key(depth_and_text: (usize, &str)) -> u32 {
+    (lookup_hash(depth_and_text) >> u32::BITS) as u32
 }
 
 /// The number of its levels.
 fn length(name: &TopicName) -> usize {
     1 + name.as_str().bytes().filter(|byte| *byte == b':').count()
-}
-
-/// A list that has all matches of the pattern, but not this name.
-fn list_without<'a>(name: &TopicName, pattern: &'a Pattern) -> Option<List<'a>> {
-    let mut indexed = pattern.literal_levels().filter(|(depth, _)| (1..LEVELS_MAX).contains(depth));
-    let level = indexed.find(|(depth, text)| name.levels().nth(*depth) != Some(text));
-    let length = || pattern.length().filter(|length| *length != name.levels().count());
-    level.map(|(depth, text)| List::Level(depth, text)).or_else(|| length().map(List::Length))
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 pub(in crate::state) struct Queue<T, const BLOCK_ITEMS: usize = 32_768> {
     first: u64,
     /// The blocks before `newest`. All but the first are full, and none is empty. Boxed, since most queues have none.
-    #[expect(clippy::box_collection, reason = "there is a queue for each of a million topics")]
+    #[expect(clippy::box_collection, reason = "there may be a queue for each of a million topics")]
     older: Option<Box<VecDeque<VecDeque<T>>>>,
     newest: VecDeque<T>,
 }

@@ -16,13 +16,19 @@ pub(in crate::state) struct Sums {
 }
 
 impl Sums {
-    fn of(meta: &MessageMeta) -> Self {
+    pub(super) fn of(meta: &MessageMeta) -> Self {
         Self { bytes: meta.size_bytes(), digest: meta.digest() }
     }
 
-    fn plus(mut self, other: Self) -> Self {
+    pub(super) fn plus(mut self, other: Self) -> Self {
         self.bytes += other.bytes;
         self.digest.add(other.digest);
+        self
+    }
+
+    pub(super) fn minus(mut self, other: Self) -> Self {
+        self.bytes -= other.bytes;
+        self.digest.remove(other.digest);
         self
     }
 }

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::expiry::{expires_at, is_expired};
 use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
-use super::queue::Queue;
-use super::sums::BlockSums;
+use super::retained::Retained;
 use super::tombstones::LastOffsets;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName};
@@ -129,16 +128,11 @@ pub(in crate::state) struct Topic {
     predecessor_position: Position,
     rare: Option<Box<RareFields>>,
     pub(in crate::state) evicted: Evicted,
-    pub(in crate::state) last_position: Position,
-    /// Numbered by seq.
-    pub(in crate::state) retained: Queue<MessageMeta>,
-    pub(in crate::state) block_sums: BlockSums,
-    pub(in crate::state) bytes: u64,
-    /// Digest of the retained messages.
-    pub(in crate::state) digest: Digest,
+    pub(in crate::state) retained: Retained,
     pub(in crate::state) keys: IdempotencyKeys,
-    /// Its key in [`super::expiry::ExpiryQueue`].
-    pub(in crate::state) expiry_check_at: Option<Timestamp>,
+    /// See [`Self::expiry_check_at`]. An `Option` would take eight bytes more.
+    has_expiry_check: bool,
+    expiry_check_at: Timestamp,
     /// Whether it has changed since the last checkpoint. Maintained by [`super::topic_map::TopicMap`].
     pub(in crate::state) changed: bool,
     /// The digest of its row, so that comparing nodes needn't encode all topics. Maintained there too.
@@ -174,13 +168,10 @@ impl Topic {
             predecessor_position: predecessor_offsets.last_position,
             rare: None,
             evicted: Evicted::default(),
-            last_position: Position::ZERO,
-            retained: Queue::starting_at(Self::SEQ_FIRST),
-            block_sums: BlockSums::default(),
-            bytes: 0,
-            digest: Digest::default(),
+            retained: Retained::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
-            expiry_check_at: None,
+            has_expiry_check: false,
+            expiry_check_at: Timestamp::default(),
             changed: false,
             row_digest: Digest::default(),
         };
@@ -207,6 +198,25 @@ impl Topic {
         self.rare.as_deref().copied().unwrap_or(usual)
     }
 
+    /// Its key in [`super::expiry::ExpiryQueue`].
+    pub(in crate::state) fn expiry_check_at(&self) -> Option<Timestamp> {
+        self.has_expiry_check.then_some(self.expiry_check_at)
+    }
+
+    pub(in crate::state) fn set_expiry_check(&mut self, at: Option<Timestamp>) {
+        (self.has_expiry_check, self.expiry_check_at) = (at.is_some(), at.unwrap_or_default());
+    }
+
+    /// See [`TopicInfo::last_position`].
+    pub(in crate::state) fn last_position(&self) -> Position {
+        self.retained.newest().map_or(self.evicted.position, |meta| meta.position)
+    }
+
+    /// See [`TopicInfo::bytes`].
+    pub(in crate::state) fn bytes(&self) -> u64 {
+        self.retained.sums().bytes
+    }
+
     pub(in crate::state) fn info(&self) -> TopicInfo {
         let seqs = self.retained.numbers();
         TopicInfo {
@@ -215,10 +225,10 @@ impl Topic {
             ended: self.closed,
             created_at: self.created_at,
             messages: self.retained.len(),
-            bytes: self.bytes,
+            bytes: self.bytes(),
             first_seq: Seq::new(seqs.start),
             next_seq: Seq::new(seqs.end),
-            last_position: self.last_position,
+            last_position: self.last_position(),
         }
     }
 
@@ -254,18 +264,11 @@ impl Topic {
         if let Some((key, fingerprint)) = key {
             self.keys.insert(IdempotencyRecord::of(&message, key, fingerprint));
         }
-        self.retain(MessageMeta::of(&message));
+        self.retained.push(MessageMeta::of(&message));
         payloads.push(self.id, Arc::clone(&message));
         self.evict_excess(payloads);
-        self.block_sums.update(&self.retained);
+        self.retained.sum_blocks();
         message
-    }
-
-    pub(in crate::state) fn retain(&mut self, meta: MessageMeta) {
-        self.last_position = self.last_position.max(meta.position);
-        self.bytes += meta.size_bytes();
-        self.digest.add(meta.digest());
-        self.retained.push(meta);
     }
 
     /// Evicts the messages of a topic that is deleted.
@@ -278,30 +281,28 @@ impl Topic {
         let (Retention { max_messages, max_bytes, .. }, max_age) = (self.settings.retention, self.max_age());
         let first_unexpired = self.retained.partition_point(|meta| is_expired(meta.created_at, max_age, now));
         let first_allowed = first_unexpired.max(self.retained.numbers().end.saturating_sub(max_messages));
-        let excess_bytes = self.bytes.saturating_sub(max_bytes);
+        let excess_bytes = self.bytes().saturating_sub(max_bytes);
         self.evict_until(|first, evicted_bytes| first >= first_allowed && evicted_bytes >= excess_bytes, payloads);
     }
 
     /// Evicts the oldest messages, in blocks. `is_enough` gets the first seq that would be left, and the bytes before it.
     fn evict_until(&mut self, is_enough: impl Fn(u64, u64) -> bool, payloads: &mut Payloads) {
         let start = self.retained.numbers().start;
-        let (end, evicted) = self.block_sums.oldest(&self.retained, is_enough);
+        let (end, evicted) = self.retained.oldest_until(is_enough);
         let Some(last) = self.retained.range(start..end).next_back().copied() else { return };
         let unstored = self.retained.partition_point(|meta| meta.position < payloads.first_unstored()).min(end);
-        let (_, stored) = self.block_sums.oldest(&self.retained, |first, _| first >= unstored);
+        let (_, stored) = self.retained.oldest_until(|first, _| first >= unstored);
         payloads.evict_stored(self.id, unstored - start, stored.bytes);
         payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
-        self.bytes -= evicted.bytes;
-        self.digest.remove(evicted.digest);
         self.evicted = Evicted { position: last.position, created_at: last.created_at };
-        self.retained.remove_before(end);
-        self.block_sums.update(&self.retained);
+        self.retained.remove_before(end, evicted);
+        self.retained.sum_blocks();
     }
 
     /// Evicts the oldest messages until number and bytes are within their limits.
     fn evict_excess(&mut self, payloads: &mut Payloads) {
         while self.retained.len() > self.settings.retention.max_messages
-            || self.bytes > self.settings.retention.max_bytes
+            || self.bytes() > self.settings.retention.max_bytes
         {
             self.evict_oldest(payloads);
         }
@@ -310,7 +311,7 @@ impl Topic {
     /// The size that it would have with more messages of these sizes.
     pub(in crate::state) fn bytes_with(&self, sizes: &[u64]) -> u64 {
         let new = || sizes.iter().copied();
-        let (mut count, mut bytes) = (self.retained.len() + sizes.len() as u64, self.bytes + new().sum::<u64>());
+        let (mut count, mut bytes) = (self.retained.len() + sizes.len() as u64, self.bytes() + new().sum::<u64>());
         for oldest in self.retained.range(self.retained.numbers()).map(MessageMeta::size_bytes).chain(new()) {
             if count <= self.settings.retention.max_messages && bytes <= self.settings.retention.max_bytes {
                 break;
@@ -346,8 +347,6 @@ impl Topic {
 
     fn evict_oldest(&mut self, payloads: &mut Payloads) {
         let Some(meta) = self.retained.pop() else { return };
-        self.bytes -= meta.size_bytes();
-        self.digest.remove(meta.digest());
         self.evicted = Evicted { position: meta.position, created_at: meta.created_at };
         payloads.evict(self.id, &meta);
     }
@@ -410,8 +409,8 @@ impl Topic {
     /// The number and the bytes of the retained messages after a position.
     pub(in crate::state) fn size_after(&self, position: Position) -> (u64, u64) {
         let seq = self.seq_after(position);
-        let (_, before) = self.block_sums.oldest(&self.retained, |first, _| first >= seq);
-        (self.retained.numbers().end - seq, self.bytes - before.bytes)
+        let (_, before) = self.retained.oldest_until(|first, _| first >= seq);
+        (self.retained.numbers().end - seq, self.bytes() - before.bytes)
     }
 
     /// The seq of the first retained message after a position.

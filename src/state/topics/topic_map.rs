@@ -85,7 +85,7 @@ impl TopicMap {
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
-            due.extend(topic.expiry_check_at.map(|at| (at, topic.id)));
+            due.extend(topic.expiry_check_at().map(|at| (at, topic.id)));
         }
         map.due.refill(due);
         let mut ids = Vec::with_capacity(by_id.len());
@@ -155,8 +155,8 @@ impl TopicMap {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
         let mut topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
-        topic.expiry_check_at = topic.ends_at().or(topic.expires_at());
-        self.due.reschedule(id, None, topic.expiry_check_at);
+        let check_at = topic.ends_at().or(topic.expires_at());
+        self.due.reschedule(&mut topic, check_at);
         self.names.insert(&topic.name, id.get());
         let topic = self.by_id.insert(topic);
         self.digests.insert(topic);
@@ -165,8 +165,8 @@ impl TopicMap {
     }
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
-        let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
-        self.due.reschedule(topic.id, topic.expiry_check_at, None);
+        let mut topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
+        self.due.reschedule(&mut topic, None);
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
         if topic.id < self.first_unstored_id {
@@ -188,9 +188,8 @@ impl TopicMap {
         self.has_ended_and_expiring |= topic.has_ended_and_expires();
         self.keys.change(id, keys, topic.keys.len());
         let next = topic.next_expiry(window);
-        if next.is_some_and(|next| topic.expiry_check_at.is_none_or(|due| next < due)) {
-            self.due.reschedule(topic.id, topic.expiry_check_at, next);
-            topic.expiry_check_at = next;
+        if next.is_some_and(|next| topic.expiry_check_at().is_none_or(|due| next < due)) {
+            self.due.reschedule(topic, next);
         }
         mark_changed(&mut self.changed, &mut self.digests, topic);
         Some(result)
@@ -228,8 +227,7 @@ impl TopicMap {
                 steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
             }
             let next = topic.next_expiry(window).filter(|_| !has_ended && !has_expired);
-            self.due.reschedule(id, topic.expiry_check_at, next);
-            topic.expiry_check_at = next;
+            self.due.reschedule(topic, next);
             mark_changed(&mut self.changed, &mut self.digests, topic);
         }
         expired

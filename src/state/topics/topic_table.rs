@@ -5,8 +5,10 @@ use std::ops::Range;
 
 use super::topic::{Topic, TopicId};
 
-/// The ids of a page: as many as a word has bits.
-const PAGE_IDS: u32 = u64::BITS;
+/// The ids of a page: as many as fill one of the allocator's sizes.
+const PAGE_IDS: usize = 8 * 1024 / size_of::<Topic>();
+
+const _: () = assert!(PAGE_IDS <= u64::BITS as usize, "a page has a bit for each id");
 
 /// A sparse array. Topics with neighbouring ids share a page, so a topic needs no allocation and no entry of its own.
 #[derive(Debug, Default)]
@@ -107,7 +109,7 @@ impl TopicTable {
 
 impl Page {
     fn new() -> Self {
-        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS as usize) }
+        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS) }
     }
 
     fn find(&self, id: TopicId) -> Option<usize> {
@@ -121,9 +123,9 @@ impl Page {
 }
 
 fn page_of(id: TopicId) -> u64 {
-    id.get() / u64::from(PAGE_IDS)
+    id.get() / PAGE_IDS as u64
 }
 
 fn bit_of(id: TopicId) -> u64 {
-    1 << (id.get() % u64::from(PAGE_IDS))
+    1 << (id.get() % PAGE_IDS as u64)
 }

@@ -1,0 +1,224 @@
+//! The index of the messages that a topic retains.
+
+use std::ops::Range;
+
+use super::queue::Queue;
+use super::sums::{BlockSums, Sums};
+use super::topic::MessageMeta;
+
+/// A [`Queue`] of messages, numbered by seq, with their sums.
+#[derive(Debug)]
+pub(in crate::state) struct Retained(Form);
+
+#[derive(Debug)]
+enum Form {
+    /// Takes no allocation. Where there is a topic for each user, most are like this.
+    Inline {
+        first: u64,
+        only: Option<MessageMeta>,
+    },
+    Queued(Box<Queued>),
+}
+
+#[derive(Debug)]
+struct Queued {
+    queue: Queue<MessageMeta>,
+    sums: Sums,
+    blocks: BlockSums,
+}
+
+impl Retained {
+    pub(in crate::state) fn starting_at(first: u64) -> Self {
+        Self(Form::Inline { first, only: None })
+    }
+
+    /// Takes the memory of another one. This one must be empty.
+    pub(super) fn reuse(&mut self, other: Self) {
+        if let Form::Queued(mut queued) = other.0 {
+            let old = std::mem::replace(&mut *queued, Queued::starting_at(self.numbers().start));
+            queued.queue.reuse(old.queue);
+            self.0 = Form::Queued(queued);
+        }
+    }
+
+    /// The seqs of the messages. The end is that of the next one.
+    pub(in crate::state) fn numbers(&self) -> Range<u64> {
+        match &self.0 {
+            Form::Inline { first, only } => *first..first + u64::from(only.is_some()),
+            Form::Queued(queued) => queued.queue.numbers(),
+        }
+    }
+
+    pub(in crate::state) fn len(&self) -> u64 {
+        let seqs = self.numbers();
+        seqs.end - seqs.start
+    }
+
+    pub(in crate::state) fn sums(&self) -> Sums {
+        match &self.0 {
+            Form::Inline { only, .. } => only.as_ref().map(Sums::of).unwrap_or_default(),
+            Form::Queued(queued) => queued.sums,
+        }
+    }
+
+    pub(in crate::state) fn oldest(&self) -> Option<&MessageMeta> {
+        match &self.0 {
+            Form::Inline { only, .. } => only.as_ref(),
+            Form::Queued(queued) => queued.queue.oldest(),
+        }
+    }
+
+    pub(in crate::state) fn newest(&self) -> Option<&MessageMeta> {
+        match &self.0 {
+            Form::Inline { only, .. } => only.as_ref(),
+            Form::Queued(queued) => queued.queue.newest(),
+        }
+    }
+
+    pub(in crate::state) fn get(&self, seq: u64) -> Option<&MessageMeta> {
+        match &self.0 {
+            Form::Inline { first, only } => only.as_ref().filter(|_| seq == *first),
+            Form::Queued(queued) => queued.queue.get(seq),
+        }
+    }
+
+    /// See [`Queue::range`].
+    pub(in crate::state) fn range(&self, seqs: Range<u64>) -> impl DoubleEndedIterator<Item = &MessageMeta> + use<'_> {
+        let (inline, queued) = match &self.0 {
+            Form::Inline { first, only } => (only.as_ref().filter(|_| seqs.contains(first)), None),
+            Form::Queued(queued) => (None, Some(queued.queue.range(seqs))),
+        };
+        queued.into_iter().flatten().chain(inline)
+    }
+
+    /// See [`Queue::partition_point`].
+    pub(in crate::state) fn partition_point(&self, is_before: impl FnMut(&MessageMeta) -> bool) -> u64 {
+        match &self.0 {
+            Form::Inline { first, only } => first + u64::from(only.as_ref().is_some_and(is_before)),
+            Form::Queued(queued) => queued.queue.partition_point(is_before),
+        }
+    }
+
+    /// See [`BlockSums::oldest`].
+    pub(super) fn oldest_until(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, Sums) {
+        match &self.0 {
+            Form::Inline { first, .. } if is_enough(*first, 0) => (*first, Sums::default()),
+            Form::Inline { .. } => (self.numbers().end, self.sums()),
+            Form::Queued(queued) => queued.blocks.oldest(&queued.queue, is_enough),
+        }
+    }
+
+    /// Follow it with [`Self::sum_blocks`], or with [`Self::sort`] if messages come in any order.
+    pub(in crate::state) fn push(&mut self, meta: MessageMeta) {
+        match &mut self.0 {
+            Form::Inline { only: only @ None, .. } => *only = Some(meta),
+            Form::Inline { first, only: Some(only) } => {
+                let mut queued = Box::new(Queued::starting_at(*first));
+                [*only, meta].into_iter().for_each(|meta| queued.push(meta));
+                self.0 = Form::Queued(queued);
+            }
+            Form::Queued(queued) => queued.push(meta),
+        }
+    }
+
+    pub(super) fn sum_blocks(&mut self) {
+        if let Form::Queued(queued) = &mut self.0 {
+            queued.blocks.update(&queued.queue);
+        }
+    }
+
+    /// Numbers the messages by their positions, and frees unused memory.
+    pub(in crate::state) fn sort(&mut self) {
+        self.inline_if_short();
+        if let Form::Queued(queued) = &mut self.0 {
+            queued.queue.shrink();
+            queued.queue.sort_by_key(|meta| meta.position);
+        }
+        self.sum_blocks();
+    }
+
+    /// Removes the oldest message.
+    pub(super) fn pop(&mut self) -> Option<MessageMeta> {
+        let (oldest, next) = (self.oldest().copied()?, self.numbers().start + 1);
+        self.remove_before(next, Sums::of(&oldest));
+        Some(oldest)
+    }
+
+    /// Removes the messages before a seq, which have these sums. There must be some.
+    pub(super) fn remove_before(&mut self, seq: u64, removed: Sums) {
+        match &mut self.0 {
+            Form::Inline { .. } => *self = Self::starting_at(seq),
+            Form::Queued(queued) => {
+                queued.queue.remove_before(seq);
+                queued.sums = queued.sums.minus(removed);
+                self.inline_if_short();
+            }
+        }
+    }
+
+    fn inline_if_short(&mut self) {
+        if self.len() <= 1 {
+            self.0 = Form::Inline { first: self.numbers().start, only: self.oldest().copied() };
+        }
+    }
+}
+
+impl Queued {
+    fn starting_at(first: u64) -> Self {
+        Self { queue: Queue::starting_at(first), sums: Sums::default(), blocks: BlockSums::default() }
+    }
+
+    fn push(&mut self, meta: MessageMeta) {
+        self.sums = self.sums.plus(Sums::of(&meta));
+        self.queue.push(meta);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::domain::Position;
+
+    proptest! {
+        #[test]
+        fn it_is_a_queue_with_sums_at_any_length(steps in prop::collection::vec((0..7_u8, 0..30_u64, 0..30_u64), 0..80)) {
+            let (mut retained, mut model) = (Retained::starting_at(1), VecDeque::<MessageMeta>::new());
+            for (kind, from, to) in steps {
+                match kind {
+                    0 | 1 => prop_assert_eq!(retained.pop(), model.pop_front()),
+                    2 => {
+                        let (end, sums) = retained.oldest_until(|first, _| first >= from);
+                        if end > retained.numbers().start {
+                            retained.remove_before(end, sums);
+                        }
+                        model.retain(|meta| meta.position.get() >= from);
+                    }
+                    3 => {
+                        let mut restored = Retained::starting_at(retained.numbers().start);
+                        restored.reuse(retained);
+                        model.iter().rev().for_each(|meta| restored.push(*meta));
+                        restored.sort();
+                        retained = restored;
+                    }
+                    _ => {
+                        model.push_back(MessageMeta::of_size(Position::new(retained.numbers().end), kind.into()));
+                        retained.push(*model.back().expect("just pushed"));
+                        retained.sum_blocks();
+                    }
+                }
+                let within = model.iter().filter(|meta| (from..to).contains(&meta.position.get()));
+                prop_assert!(retained.range(from..to).rev().eq(within.rev()));
+                prop_assert_eq!(retained.get(from), model.iter().find(|meta| meta.position.get() == from));
+                prop_assert_eq!((retained.oldest(), retained.newest()), (model.front(), model.back()));
+                prop_assert_eq!(retained.sums(), model.iter().map(Sums::of).fold(Sums::default(), Sums::plus));
+                let Range { start, end } = retained.numbers();
+                prop_assert_eq!(retained.partition_point(|meta| meta.position.get() < from), from.clamp(start, end));
+                prop_assert_eq!(matches!(retained.0, Form::Inline { .. }), model.len() <= 1);
+            }
+        }
+    }
+}
