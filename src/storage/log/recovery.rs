@@ -13,13 +13,12 @@ use super::LogOptions;
 use super::error::LogError;
 use super::record::Frame;
 use super::segment::{self, Closed, Header, Location, Segment};
-use super::view::{LogState, LogView, TailCache};
+use super::view::{LogState, LogView};
 use super::watermark::{LogOffset, WatermarkFile};
 use crate::storage::durable::as_instant;
 
 /// A log that was read from disk.
 pub(super) struct Recovered {
-    pub(super) tail: TailCache,
     pub(super) written: LogView<Location>,
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
     /// The total length of the segments.
@@ -68,7 +67,6 @@ fn create(dir: &Path) -> Result<Recovered, LogError> {
     let state = LogState::default();
     let (segment, _, end) = Segment::create(dir, 1, 0, &state)?;
     Ok(Recovered {
-        tail: TailCache::new(state.clone()),
         written: LogView::new(state),
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
@@ -96,7 +94,7 @@ fn read(
             None => Recovered::from_header(&header),
             Some(so_far) => so_far.followed_by(dir, &segment, &header)?,
         };
-        let scan = so_far.replay(&segment, &header, &bytes, options.cache_bytes)?;
+        let scan = so_far.replay(&segment, &header, &bytes)?;
         let acceptable = scan.is_whole(&bytes) || (number == last && scan.is_torn(&segment, &bytes));
         if !acceptable {
             return Err(segment.damaged(scan.end as u64, "no intact record begins here"));
@@ -166,7 +164,6 @@ impl Recovered {
     fn from_header(header: &Header) -> Self {
         let state = LogState { first: header.first, next: header.next, ..LogState::default() };
         Self {
-            tail: TailCache::new(state.clone()),
             written: LogView::new(state),
             segments: BTreeMap::new(),
             disk_bytes: 0,
@@ -189,7 +186,7 @@ impl Recovered {
     }
 
     /// Applies the intact records of a segment.
-    fn replay(&mut self, segment: &Segment, header: &Header, bytes: &[u8], cache_bytes: u64) -> Result<Scan, LogError> {
+    fn replay(&mut self, segment: &Segment, header: &Header, bytes: &[u8]) -> Result<Scan, LogError> {
         let body = usize::try_from(header.body).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
         let mut scan = Scan { end: Header::BYTES, synced_len: body, body };
         while let Some(frame) = bytes.get(scan.end..).and_then(|rest| Frame::find(rest, segment.salt)) {
@@ -200,8 +197,6 @@ impl Recovered {
             }
             let location = Location { segment: segment.number, offset, bytes: frame.bytes };
             self.written.apply(&record, |_| location);
-            self.tail.apply_and_cache(&record, 0);
-            self.tail.evict(0, cache_bytes);
             scan.end += frame.bytes;
             scan.synced_len = scan.synced_len.max(usize::try_from(frame.synced_len).unwrap_or(scan.end));
         }

@@ -95,7 +95,8 @@ impl Shared {
         let metrics = LogMetrics { disk_bytes: found.disk_bytes, ..LogMetrics::default() };
         Self {
             state: Mutex::new(State {
-                tail: found.tail,
+                // Empty: a checkpoint has most of the entries that a start finds, so nobody reads them.
+                tail: TailCache::new(found.written.state.clone()),
                 written: found.written,
                 segments: found.segments,
                 queue: VecDeque::new(),

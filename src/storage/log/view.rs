@@ -59,7 +59,7 @@ impl LogState {
 }
 
 /// The state of a log with an `E` for each of the newest entries. There are two: one of everything *queued*, with the newest
-/// payloads, and one of everything *written*, with the locations of entries. Recovery builds both from the segments.
+/// payloads, and one of everything *written*, with the locations of entries. Recovery builds the second from the segments.
 #[derive(Debug)]
 pub(super) struct LogView<E> {
     pub(super) state: LogState,
