@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::database::{CHUNK_ROWS, Database, SledChanges};
 use super::{Row, Store, StoreError, layout};
 
-/// Takes memory only for the rows that have changed since it was opened, once for each.
+/// Takes memory only for the rows that have changed since it was opened, once for each, and none for those that came and went.
 #[derive(Debug)]
 pub(super) struct View {
     store: Store,
@@ -25,6 +25,8 @@ pub(super) struct Views(Vec<Weak<Mutex<Past>>>);
 #[derive(Debug, Default)]
 struct Past {
     rows: BTreeMap<Box<[u8]>, OldValue>,
+    /// Rows that it never had, and that the last commit was to delete again.
+    short_lived: Vec<Box<[u8]>>,
     /// Its database, once the store has another one.
     database: Option<Arc<Database>>,
     /// Why an old value could not be read. That fails the view, but not the commit, which may be the repair.
@@ -45,7 +47,10 @@ impl Views {
     pub(super) fn preserve(&mut self, database: &Database, changes: &SledChanges) -> Result<(), StoreError> {
         self.0.retain(|past| past.strong_count() > 0);
         let mut living = self.0.iter().filter_map(Weak::upgrade);
-        living.try_for_each(|past| changes.keys().try_for_each(|key| lock(&past).preserve(database, key)))
+        living.try_for_each(|past| {
+            lock(&past).forget_short_lived(database);
+            changes.iter().try_for_each(|(key, value)| lock(&past).preserve(database, key, value.is_none()))
+        })
     }
 
     /// Leaves them the database that the store has replaced, before anyone can read the new one.
@@ -97,14 +102,26 @@ impl View {
 }
 
 impl Past {
-    fn preserve(&mut self, database: &Database, key: &[u8]) -> Result<(), StoreError> {
+    fn preserve(&mut self, database: &Database, key: &[u8], is_deletion: bool) -> Result<(), StoreError> {
         if !self.rows.contains_key(key) {
             match database.get(key) {
                 Err(StoreError::Damaged { what, .. }) => self.damage = Some(what),
                 old => drop(self.rows.insert(key.into(), old?.map(Box::from))),
             }
         }
+        if is_deletion && self.rows.get(key) == Some(&None) {
+            self.short_lived.push(key.into());
+        }
         Ok(())
+    }
+
+    fn forget_short_lived(&mut self, database: &Database) {
+        for key in std::mem::take(&mut self.short_lived) {
+            // That commit may have failed.
+            if matches!(database.get(&key), Ok(None)) && self.rows.get(&key) == Some(&None) {
+                self.rows.remove(&key);
+            }
+        }
     }
 
     fn range(&self, keys: &Range<Vec<u8>>) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
@@ -115,4 +132,27 @@ impl Past {
 
 fn lock(past: &Mutex<Past>) -> MutexGuard<'_, Past> {
     past.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::tmpfs_dir;
+    use crate::storage::Change;
+
+    #[test]
+    fn rows_that_came_and_went_take_no_memory() {
+        let dir = tmpfs_dir();
+        let store = Store::open(dir.path()).expect("opens");
+        let (put, delete) =
+            (|key| Change::Put { key: vec![2, key], value: vec![key] }, |key| Change::Delete { key: vec![2, key] });
+        store.commit([put(0)]).expect("commits");
+        let view = store.write().expect("is open").views.open(store.clone());
+        for key in 1..20 {
+            store.commit([put(key), delete(key - 1)]).expect("commits");
+            let rows: Result<Vec<_>, _> = view.range(layout::all_keys()).collect();
+            assert_eq!(rows.expect("reads"), [(vec![2, 0], vec![0])]);
+        }
+        assert_eq!(lock(&view.past).rows.len(), 3);
+    }
 }
