@@ -106,9 +106,9 @@ impl Store {
         writer.state = WriteState::Failed;
         update.keep();
         let mut database = self.database_mut();
-        database.apply(batch.clone())?;
+        let resizing = database.apply(batch)?;
         database.sync()?;
-        database.rebalance(batch)?;
+        database.rebalance(resizing)?;
         let emptied = self.apply(update);
         drop(database);
         self.database().sync()?;

@@ -294,7 +294,7 @@ fn packed_rows_in_sled_are_moved_into_segments() {
     let mut database = store.database_mut();
     let old = expected.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
     let batch = Batch::of(&database, old, Vec::new()).expect("fits");
-    database.apply(batch).and_then(|()| database.sync()).expect("commits");
+    database.apply(batch).and_then(|_| database.sync()).expect("commits");
     drop(database);
     drop(store);
     for _ in 0..2 {

@@ -137,12 +137,16 @@ impl fmt::Debug for Database {
 }
 
 /// Changes that are applied together.
-#[derive(Clone)]
 pub(super) struct Batch {
     changes: sled::Batch,
+    resizing: Resizing,
     /// After these changes.
     totals: Totals,
 }
+
+/// The changes of a batch that add or remove keys of sled. It splits and merges a node by their number alone.
+#[derive(Default)]
+pub(super) struct Resizing(sled::Batch);
 
 impl Database {
     /// Creates an empty database. The directory must not exist.
@@ -201,17 +205,17 @@ impl Database {
     }
 
     /// Applies a batch, atomically. It is not durable yet. Call [`Self::rebalance`] after it is synced.
-    pub(super) fn apply(&mut self, batch: Batch) -> Result<(), StoreError> {
+    pub(super) fn apply(&mut self, batch: Batch) -> Result<Resizing, StoreError> {
         self.totals = batch.totals;
-        self.guard(|| self.db.apply_batch(batch.changes))
+        self.guard(|| self.db.apply_batch(batch.changes)).map(|()| batch.resizing)
     }
 
     /// Makes sled split and merge the tree nodes that a batch has filled or emptied. Otherwise it does so at the next access,
     /// even a read: outside of any batch, and not synced before the next batch overwrites what those nodes were made from.
-    /// Power cuts then lost rows of old commits. Applying the same batch again changes no rows, so that sled only writes the
+    /// Power cuts then lost rows of old commits. Applying the same changes again alters no rows, so that sled only writes the
     /// changed nodes, as one batch.
-    pub(super) fn rebalance(&mut self, batch: Batch) -> Result<(), StoreError> {
-        self.apply(batch)
+    pub(super) fn rebalance(&mut self, resizing: Resizing) -> Result<(), StoreError> {
+        self.guard(|| self.db.apply_batch(resizing.0))
     }
 
     /// Changes a database that is not in place yet, and so needs neither one batch nor a sync in between.
@@ -219,8 +223,8 @@ impl Database {
         let mut rows = rows.into_iter();
         while rows.len() > 0 || !manifest.is_empty() {
             let batch = Batch::of(self, rows.by_ref().take(FILL_ROWS).collect(), std::mem::take(&mut manifest))?;
-            self.apply(batch.clone())?;
-            self.rebalance(batch)?;
+            let resizing = self.apply(batch)?;
+            self.rebalance(resizing)?;
         }
         Ok(())
     }
@@ -422,34 +426,52 @@ impl Database {
 impl Batch {
     /// The changes to the rows and the manifest of a database. `None` removes one.
     pub(super) fn of(database: &Database, rows: SledChanges, manifest: ManifestChanges) -> Result<Self, StoreError> {
-        let mut batch = Self { changes: sled::Batch::default(), totals: database.totals };
+        let mut batch =
+            Self { changes: sled::Batch::default(), resizing: Resizing::default(), totals: database.totals };
         for (key, value) in rows {
-            if let Some(old) = database.header(&key)? {
+            let (old, new) =
+                (database.header(&key)?, value.as_ref().map(|value| RowHeader::new(&key, value)).transpose()?);
+            let resizes = old.map(RowHeader::parts) != new.map(RowHeader::parts);
+            if let Some(old) = old {
                 batch.totals.remove(&key, old);
-                batch.changes.remove(layout::header_key(&key));
-                old.parts().for_each(|number| batch.changes.remove(layout::part_key(&key, number)));
+                batch.remove(&layout::header_key(&key), resizes);
+                old.parts().for_each(|number| batch.remove(&layout::part_key(&key, number), resizes));
             }
-            if let Some(value) = value {
-                let header = RowHeader::new(&key, &value)?;
+            if let Some((header, value)) = new.zip(value) {
                 batch.totals.add(&key, header);
-                header.encode(&key, &value).for_each(|(key, part)| batch.changes.insert(key, part));
+                header.encode(&key, &value).for_each(|(key, part)| batch.insert(key, part, resizes));
             }
         }
         for (number, record) in manifest {
             let key = layout::segment_key(number);
             if let Some(old) = database.stored(&key)? {
                 batch.totals.remove(&key, RowHeader::new(&key, &old)?);
-                batch.changes.remove(key.as_slice());
+                batch.remove(&key, true);
             }
             if let Some(record) = record {
                 batch.totals.add(&key, RowHeader::new(&key, &record)?);
-                batch.changes.insert(key, record);
+                batch.insert(key, record, true);
             }
         }
         batch.changes.insert(layout::meta_key(CHECKSUM), add_crc(CHECKSUM, &batch.totals.checksum.encode()));
         // A database of version 1 without packed rows needs no other conversion.
         batch.changes.insert(layout::meta_key(VERSION), add_crc(VERSION, &FORMAT_VERSION.to_le_bytes()));
         Ok(batch)
+    }
+
+    fn insert(&mut self, key: Vec<u8>, value: Vec<u8>, resizes: bool) {
+        let (key, value) = (IVec::from(key), IVec::from(value));
+        if resizes {
+            self.resizing.0.insert(key.clone(), value.clone());
+        }
+        self.changes.insert(key, value);
+    }
+
+    fn remove(&mut self, key: &[u8], resizes: bool) {
+        if resizes {
+            self.resizing.0.remove(key);
+        }
+        self.changes.remove(key);
     }
 }
 

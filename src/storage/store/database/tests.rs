@@ -22,7 +22,7 @@ fn a_large_row_that_shrinks_or_is_deleted_leaves_no_parts() {
 }
 
 /// Writes and removes large rows in a mixed order, so that nodes split and merge, and calls `check` after each batch.
-fn after_each_batch(check: impl Fn(&mut Database, Batch)) {
+fn after_each_batch(check: impl Fn(&mut Database, Resizing)) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut database = Database::create(&dir.path().join("db"), Flush::Synced).expect("creates");
     let key = |number: u32| {
@@ -37,9 +37,9 @@ fn after_each_batch(check: impl Fn(&mut Database, Batch)) {
             (key(number), stays.then(|| vec![1; 9_000]))
         };
         let batch = batch(&database, (0..600).map(change));
-        database.apply(batch.clone()).expect("applies");
+        let resizing = database.apply(batch).expect("applies");
         database.sync().expect("syncs");
-        check(&mut database, batch);
+        check(&mut database, resizing);
     }
 }
 
@@ -56,8 +56,8 @@ fn reading_a_rebalanced_database_writes_nothing() {
         database.db.iter().for_each(|row| drop(row.expect("reads")));
         database.db.flush()
     };
-    after_each_batch(|database, batch| {
-        database.rebalance(batch).expect("rebalances");
+    after_each_batch(|database, resizing| {
+        database.rebalance(resizing).expect("rebalances");
         database.sync().expect("syncs");
         assert_eq!(read_all_then_flush(database), Ok(0));
     });
