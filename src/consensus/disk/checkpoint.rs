@@ -39,12 +39,12 @@ impl Default for CheckpointOptions {
 /// checkpoint, the store can't keep up, and the apply loop takes one itself to bound memory.
 const BACKLOG_MAX: u32 = 4;
 
-/// From this multiple of [`CheckpointOptions::rows`] on, applying slows down, so that it rarely has to stop.
-const BACKLOG_THROTTLED: usize = 3;
+/// The [throttle](super::throttle) keeps the changed rows within this multiple, so that applying rarely has to stop.
+const BACKLOG_THROTTLED: usize = 2;
 
 impl CheckpointOptions {
-    pub(super) fn needs_throttling(&self, machine: &Machine) -> bool {
-        machine.changed_rows() >= self.rows.saturating_mul(BACKLOG_THROTTLED)
+    pub(super) fn throttled_rows(&self) -> usize {
+        self.rows.saturating_mul(BACKLOG_THROTTLED)
     }
 
     pub(super) fn has_backlog(&self, machine: &Machine) -> bool {
@@ -75,7 +75,9 @@ pub(super) async fn renew(replica: &Replica) -> Result<(), CheckpointError> {
 async fn write(replica: &Replica) -> Result<(), StoreError> {
     while !has_room(replica).await && replica.disk_space().wait().await {}
     let _lock = replica.lock_store().await;
-    let damage = replica.store().database_damage().filter(|_| replica.store().needs_renewal());
+    // Before the state is read: an installation that a stop has left to itself may replace both at any time.
+    let store = replica.store();
+    let damage = store.database_damage().filter(|_| store.needs_renewal());
     let anew = damage.is_some();
     let taken = replica.write_state(|state| {
         let metadata = state.metadata();
@@ -84,13 +86,14 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
         }
         // It has none after an installation that failed, or that a stop has left to finish by itself.
         (state.has_topics && (anew || metadata != replica.last_checkpoint()))
-            .then(|| (state.machine.begin_checkpoint(), metadata))
+            .then(|| (state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata))
     });
-    let Some((checkpoint, metadata)) = taken else { return Ok(()) };
+    let Some((rows, checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = Arc::new(checkpoint.expect("one at a time, within lock_store"));
     let started = Instant::now();
-    loop {
-        let (store, checkpoint, metadata) = (replica.store(), Arc::clone(&checkpoint), metadata.clone());
+    replica.throttle().begin_checkpoint(rows);
+    let committed = loop {
+        let (store, checkpoint, metadata) = (store.clone(), Arc::clone(&checkpoint), metadata.clone());
         let commit = move || {
             let changes = changes(&checkpoint, &metadata);
             (if anew { store.commit_anew(changes) } else { store.commit(changes) }, store.has_failed())
@@ -99,14 +102,17 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
             // Something else has filled the disk just now, or sled can't create its files.
             (Err(error), false)
                 if (error.is_disk_full() || error.lacks_descriptors()) && replica.disk_space().wait().await => {}
-            (committed, _) => break committed?,
+            (committed, _) => break committed,
         }
-    }
+    };
+    replica.throttle().end_checkpoint();
+    committed?;
     replica.write_state(|state| state.machine.end_checkpoint(&checkpoint));
     // Freeing millions of messages takes too long for a thread that serves requests.
     tokio::task::spawn_blocking(move || drop(checkpoint));
     debug!(
         entry = metadata.applied.map(|applied| applied.index),
+        rows,
         elapsed_ms = started.elapsed().as_millis(),
         "checkpoint"
     );

@@ -14,3 +14,4 @@ pub(super) mod repair;
 pub(super) mod replica;
 pub(super) mod snapshot;
 pub(super) mod state_machine;
+mod throttle;

@@ -16,6 +16,7 @@ use tracing::warn;
 
 use super::commit_thread::CommitThread;
 use super::disk_space::DiskSpace;
+use super::throttle::Throttle;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
@@ -56,6 +57,7 @@ struct Inner {
     failure: OnceLock<CheckpointError>,
     disk_space: DiskSpace,
     commit_thread: CommitThread,
+    throttle: Throttle,
     /// Held during a checkpoint, a repair, the installation of a snapshot, and to freeze one: one at a time.
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
@@ -102,6 +104,7 @@ impl Replica {
             failure: OnceLock::new(),
             disk_space: DiskSpace::default(),
             commit_thread: CommitThread::default(),
+            throttle: Throttle::default(),
             store_lock: Mutex::new(()),
             progress,
             revocation_version,
@@ -178,7 +181,7 @@ impl Replica {
         *self.inner.last_revocation.read().expect(LOCK)
     }
 
-    /// Doesn't wait for a snapshot, so that Raft goes on. Read topics only within [`Self::lock_store`].
+    /// Doesn't wait for a snapshot, so that heartbeats are answered. Votes do wait for it, in openraft. Read topics only within [`Self::lock_store`].
     pub(in crate::consensus) fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         let state = self.inner.state.read();
         assert!(!state.is_torn, "{LOCK}");
@@ -219,6 +222,10 @@ impl Replica {
 
     pub(super) fn commit_thread(&self) -> &CommitThread {
         &self.inner.commit_thread
+    }
+
+    pub(super) fn throttle(&self) -> &Throttle {
+        &self.inner.throttle
     }
 
     /// Waits until nothing else changes the store's rows.

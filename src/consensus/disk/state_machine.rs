@@ -1,7 +1,6 @@
 //! openraft's state machine, implemented by [`Replica`]: this node's applied state and its checkpoint store.
 
 use std::path::PathBuf;
-use std::time::Duration;
 use std::{io, iter};
 
 use futures_util::{FutureExt, Stream, StreamExt};
@@ -24,9 +23,6 @@ const GROUP_ENTRIES_MAX: usize = 256;
 
 /// A group also ends when its entries reach this size, which bounds the memory for decoding them.
 const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// How long a group waits for a checkpoint that is late.
-const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
 
 pub(in crate::consensus) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -67,13 +63,12 @@ impl StateMachine {
     /// Takes a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
     /// else runs. This must not wait for other tasks, which may themselves wait for applying.
     async fn bound_memory(&self) -> io::Result<()> {
-        let (has_backlog, needs_throttling) = self
-            .replica
-            .read(|machine| (self.checkpoints.has_backlog(machine), self.checkpoints.needs_throttling(machine)));
+        let (has_backlog, rows) =
+            self.replica.read(|machine| (self.checkpoints.has_backlog(machine), machine.changed_rows()));
         if has_backlog {
             checkpoint::take(&self.replica).await.map_err(io::Error::other)?;
-        } else if needs_throttling {
-            drop(tokio::time::timeout(THROTTLE_PAUSE, self.replica.lock_store()).await);
+        } else {
+            self.replica.throttle().wait(rows, self.checkpoints.throttled_rows()).await;
         }
         Ok(())
     }
@@ -175,6 +170,7 @@ impl From<StoreMetadata> for SnapshotMeta {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::time::Duration;
 
     use futures_util::stream;
     use openraft::StorageError;
