@@ -1,4 +1,4 @@
-//! The operations of `repl` that go through many topics, each beside a paced publisher.
+//! The operations of `repl` that go through many topics, each beside paced publishers.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -25,8 +25,11 @@ use crate::wire::http::Connection;
 const LEADER: usize = 0;
 const LEARNER: usize = 1;
 
-/// Messages per second of the publisher whose longest wait is reported. It underrates a pause by at most 5 ms.
+/// Messages per second of the publishers whose longest wait is reported. It underrates a pause by at most 5 ms.
 const PACED_RATE: f64 = 200.0;
+
+/// A single one would fall behind whenever publishes take more than 5 ms, and report the sum of their waits as one.
+const PACED_PUBLISHERS: usize = 32;
 
 /// The writes that cause checkpoints: 10,000 messages a second.
 const WRITE_BATCH: usize = 100;
@@ -72,7 +75,8 @@ impl Run<'_> {
     async fn observe(&mut self, operation: Operation, work: impl AsyncFnOnce(&mut Self) -> Result<Done>) -> Result<()> {
         let observed = async |run: &mut Self| {
             let (pid, endpoint) = (run.running.first_pid()?, run.running.publish_endpoint.clone());
-            let paced = Publishers::start(Load::new(endpoint, 1, run.options.value_bytes, Pace::Rate(PACED_RATE)))?;
+            let load = Load::new(endpoint, PACED_PUBLISHERS, run.options.value_bytes, Pace::Rate(PACED_RATE));
+            let paced = Publishers::start(load)?;
             paced.measure(true);
             process::reset_peak(pid)?;
             let (began, acknowledged) = (Instant::now(), paced.acknowledged());
