@@ -42,11 +42,15 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
         let to = cluster.id(leader).to_string();
         assert_eq!(cluster.nodes[2].admin(&["transfer-leader", &to]).await, format!("node {to} is the leader\n"));
         fill(&disk, &cluster).await;
-        for number in 0..100 {
-            messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 1_000])).await);
-        }
+        // How much the node has preallocated, or still frees, varies.
+        wait_until("the node has used up its room", async || {
+            messages.push(client.publish(cluster.url(2), "orders", json!(vec![1; 10_000])).await);
+            client.get(cluster.url(0), "/readyz").await.text.contains("no room").then_some(())
+        })
+        .await;
         client.wait_for_new_leader(cluster.url(2), cluster.id(0)).await;
         wait_for_full_disk(&client, cluster.url(0)).await;
+        messages.push(client.publish(cluster.url(2), "orders", json!("the others have room")).await);
         let request = client.publish_request(cluster.url(0), "orders", &json!("refused"));
         let refused = client.send(request).await;
         assert_eq!(refused.code(), Some("no-leader".to_owned()), "{refused:?}");
