@@ -78,8 +78,10 @@ describe('with a stream for each subscription', () => {
 
     subscribe.pop()
     await refreshToken(client)
+    // A stream that is still catching up is dropped at once, and refused later.
+    await expect(loops.pop()?.[Symbol.asyncIterator]().next()).rejects.toMatchObject({status: 403})
     client.close()
-    expect(await next()).toMatchObject([{value: {done: true}}, {value: {done: true}}, {reason: {status: 403}}])
+    expect(await next()).toMatchObject([{value: {done: true}}, {value: {done: true}}])
   })
 
   test('a subscription that has ended leaves nothing behind', async () => {
