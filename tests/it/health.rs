@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use crate::ca::TestCa;
 use crate::cli::{repl, run_command};
-use crate::cluster::{Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, TRANSFER_LOG, WallClock, wait_until};
+use crate::cluster::{
+    Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, TRANSFER_LOG, WallClock, poll_until, wait_until,
+};
 use crate::ext4::Ext4;
 
 /// A node, and the token to query it with.
@@ -219,11 +221,18 @@ async fn a_leader_whose_disk_hangs_is_reported_and_hands_over() {
 async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
     let Some((cluster, fsync)) = with_fsync().await else { return };
     fsync.hang();
-    // More entries than the node accepts without flushing.
     cluster.client.publish_all(cluster.url(0), "orders", 0..200).await;
-    let health = at(&cluster, 0)
-        .wait_for_fault("node_lags", "warning", " messages behind.", "check its disk, CPU and network")
-        .await;
+    // The node accepts some requests without flushing. If it is slow, they hold all of these entries.
+    let publish = poll_until(async || {
+        cluster.client.publish(cluster.url(0), "orders", json!("more")).await;
+        None
+    });
+    let observer = at(&cluster, 0);
+    let fault = observer.wait_for_fault("node_lags", "warning", " messages behind.", "check its disk, CPU and network");
+    let health = tokio::select! {
+        health = Box::pin(fault) => health,
+        never = Box::pin(publish) => never,
+    };
     assert_eq!(health["failureTolerance"], 0);
     fsync.restore();
     at(&cluster, 0).wait_for_recovery(&format!("Node {} has caught up", cluster.id(2))).await;
