@@ -176,7 +176,7 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
         first_key: keys.start,
         next_key: keys.end,
         keys_digest: topic.keys.digest(),
-        expiry_check_at: topic.expiry_check_at(),
+        expiry_check_at: topic.expiry_check.at(),
     }
 }
 

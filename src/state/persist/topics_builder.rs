@@ -7,6 +7,7 @@ use super::rows::{MetaRow, TopicAdditions, TopicLifetime, TopicRow};
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Expiry, Message};
 use crate::state::log::encoding::Settings9;
+use crate::state::topics::expiry::ExpiryCheck;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::retained::Retained;
 use crate::state::topics::settings_cache::SettingsCache;
@@ -77,7 +78,7 @@ impl TopicsBuilder {
         topic.retained = Retained::starting_at(row.first_seq.get());
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
-        topic.set_expiry_check(row.expiry_check_at);
+        topic.expiry_check = ExpiryCheck::new(row.expiry_check_at);
         self.topics.by_id.remove_range(&(self.end..id));
         self.topics.by_id.overwrite(topic);
         self.end = TopicId::new(id.get().saturating_add(1));

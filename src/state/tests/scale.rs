@@ -222,7 +222,7 @@ fn an_idle_topic_is_small_without_a_restart() {
         let checkpoint = machine.begin_checkpoint().expect("the first");
         machine.end_checkpoint(&checkpoint);
     });
-    assert!(allocated.bytes_current / USERS <= 280, "{allocated:?}");
+    assert!(allocated.bytes_current / USERS <= 250, "{allocated:?}");
 }
 
 #[test]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::topic::{Topic, TopicId};
-use crate::domain::{SortedSet, Timestamp};
+use crate::domain::Timestamp;
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 
@@ -50,36 +49,26 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
     expires_at(created_at, max_age).is_some_and(|at| at <= now)
 }
 
-/// Topics, ordered by when they have to be checked for expired messages and keys.
+/// When a topic has to be checked for expired messages and keys, if at all. Its six bytes share a word with the topic's flags.
 ///
-/// A topic's time is a lower bound: the oldest message of a busy topic changes with each publish, so the time is only
-/// corrected when it is reached. It is stored with the topic, so that a restored state machine checks the same topics
-/// in the same entries.
-#[derive(Debug, Default)]
-pub(in crate::state) struct ExpiryQueue(SortedSet<(Timestamp, TopicId)>);
+/// It is a lower bound: the oldest message of a busy topic changes with each publish, so the time is only corrected when
+/// it is reached. It is stored with the topic, so that a restored state machine checks the same topics in the same entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) struct ExpiryCheck([u8; 6]);
 
-impl ExpiryQueue {
-    pub(super) fn refill(&mut self, mut due: Vec<(Timestamp, TopicId)>) {
-        due.sort_unstable();
-        self.0.refill(due.into_iter());
+const _: () = assert!(Timestamp::MAX.as_millis() < (1 << 48) - 1, "every time fits, and none means never");
+
+impl ExpiryCheck {
+    pub(super) const NEVER: Self = Self([u8::MAX; 6]);
+
+    pub(in crate::state) fn new(at: Option<Timestamp>) -> Self {
+        let Some(at) = at else { return Self::NEVER };
+        let [bytes @ .., _, _] = at.min(Timestamp::MAX).as_millis().to_le_bytes();
+        Self(bytes)
     }
 
-    pub(super) fn reschedule(&mut self, topic: &mut Topic, to: Option<Timestamp>) {
-        let (id, from) = (topic.id, topic.expiry_check_at());
-        if from == to {
-            return;
-        }
-        topic.set_expiry_check(to);
-        if let Some(at) = from {
-            self.0.remove(&(at, id));
-        }
-        if let Some(at) = to {
-            self.0.insert((at, id));
-        }
-    }
-
-    /// The topic that is due first.
-    pub(in crate::state) fn first(&self) -> Option<(Timestamp, TopicId)> {
-        self.0.get(self.0.all().start).copied()
+    pub(in crate::state) fn at(self) -> Option<Timestamp> {
+        let [a, b, c, d, e, f] = self.0;
+        (self != Self::NEVER).then(|| Timestamp::from_millis(u64::from_le_bytes([a, b, c, d, e, f, 0, 0])))
     }
 }

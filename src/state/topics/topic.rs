@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::expiry::{expires_at, is_expired};
+use super::expiry::{ExpiryCheck, expires_at, is_expired};
 use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
 use super::retained::Retained;
@@ -130,9 +130,7 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) evicted: Evicted,
     pub(in crate::state) retained: Retained,
     pub(in crate::state) keys: IdempotencyKeys,
-    /// See [`Self::expiry_check_at`]. An `Option` would take eight bytes more.
-    has_expiry_check: bool,
-    expiry_check_at: Timestamp,
+    pub(in crate::state) expiry_check: ExpiryCheck,
     /// Whether it has changed since the last checkpoint. Maintained by [`super::topic_map::TopicMap`].
     pub(in crate::state) changed: bool,
     /// The digest of its row, so that comparing nodes needn't encode all topics. Maintained there too.
@@ -170,8 +168,7 @@ impl Topic {
             evicted: Evicted::default(),
             retained: Retained::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
-            has_expiry_check: false,
-            expiry_check_at: Timestamp::default(),
+            expiry_check: ExpiryCheck::NEVER,
             changed: false,
             row_digest: Digest::default(),
         };
@@ -196,15 +193,6 @@ impl Topic {
         let usual =
             RareFields { expiry_set_at: self.created_at, end_set_at: self.created_at, predecessor_deleted_at: None };
         self.rare.as_deref().copied().unwrap_or(usual)
-    }
-
-    /// Its key in [`super::expiry::ExpiryQueue`].
-    pub(in crate::state) fn expiry_check_at(&self) -> Option<Timestamp> {
-        self.has_expiry_check.then_some(self.expiry_check_at)
-    }
-
-    pub(in crate::state) fn set_expiry_check(&mut self, at: Option<Timestamp>) {
-        (self.has_expiry_check, self.expiry_check_at) = (at.is_some(), at.unwrap_or_default());
     }
 
     /// See [`TopicInfo::last_position`].

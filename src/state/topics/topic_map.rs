@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryQueue};
+use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryCheck};
 use super::key_counts::KeyCounts;
 use super::keys::KeyChanges;
 use super::name_index::NameIndex;
@@ -31,7 +31,6 @@ pub(in crate::state) struct TopicMap {
     next_id: TopicId,
     /// The store has no rows (key-value records) of topics from this id on.
     first_unstored_id: TopicId,
-    due: ExpiryQueue,
     /// Topics whose rows differ from the store's. Some may have been deleted since.
     changed: Vec<TopicId>,
     deleted: Vec<TopicId>,
@@ -39,14 +38,13 @@ pub(in crate::state) struct TopicMap {
     pub(in crate::state) has_ended_and_expiring: bool,
 }
 
-/// Topics that a restore writes over, and indexes that are only kept for their memory.
+/// Topics that a restore writes over, and an index that is only kept for its memory.
 ///
 /// Freeing them first would not do: the allocator keeps freed memory for the thread that has allocated it.
 #[derive(Debug, Default)]
 pub(crate) struct UnindexedTopics {
     pub(in crate::state) by_id: TopicTable,
     names: NameIndex,
-    due: ExpiryQueue,
 }
 
 /// What a topic is due for.
@@ -66,7 +64,6 @@ impl TopicMap {
             digests: TopicDigests::default(),
             next_id,
             first_unstored_id: next_id,
-            due: ExpiryQueue::default(),
             changed: Vec::new(),
             deleted: Vec::new(),
             has_ended_and_expiring: false,
@@ -78,26 +75,24 @@ impl TopicMap {
     /// # Errors
     /// The id of a topic whose name is taken.
     pub(in crate::state) fn restore(next_id: TopicId, topics: UnindexedTopics) -> Result<Self, TopicId> {
-        let UnindexedTopics { by_id, names, due } = topics;
-        let mut map = Self { names, due, ..Self::new(next_id) };
-        let mut due = Vec::with_capacity(by_id.len());
+        let UnindexedTopics { mut by_id, names } = topics;
+        let mut map = Self { names, ..Self::new(next_id) };
+        by_id.reindex();
+        let mut ids = Vec::with_capacity(by_id.len());
         for topic in by_id.all() {
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
-            due.extend(topic.expiry_check_at().map(|at| (at, topic.id)));
+            ids.push((&topic.name, topic.id.get()));
         }
-        map.due.refill(due);
-        let mut ids = Vec::with_capacity(by_id.len());
-        ids.extend(by_id.all().map(|topic| (&topic.name, topic.id.get())));
         map.names.refill(ids).map_err(TopicId::new)?;
         Ok(Self { by_id, ..map })
     }
 
     /// Leaves no topics.
     pub(in crate::state) fn take(&mut self) -> UnindexedTopics {
-        let Self { by_id, names, due, .. } = std::mem::replace(self, Self::new(self.next_id));
-        UnindexedTopics { by_id, names, due }
+        let Self { by_id, names, .. } = std::mem::replace(self, Self::new(self.next_id));
+        UnindexedTopics { by_id, names }
     }
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
@@ -132,7 +127,7 @@ impl TopicMap {
 
     /// When the next topic has to be checked for expired messages and idempotency keys.
     pub(in crate::state) fn next_due(&self) -> Option<Timestamp> {
-        self.due.first().map(|(at, _)| at)
+        self.by_id.first_due().map(|(at, _)| at)
     }
 
     /// The topics from a name on, sorted by name.
@@ -154,19 +149,16 @@ impl TopicMap {
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
-        let check_at = topic.ends_at().or(topic.expires_at());
-        self.due.reschedule(&mut topic, check_at);
+        let topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
         self.names.insert(&topic.name, id.get());
-        let topic = self.by_id.insert(topic);
-        self.digests.insert(topic);
-        mark_changed(&mut self.changed, &mut self.digests, topic);
-        topic
+        self.digests.insert(&topic);
+        self.by_id.insert(topic);
+        self.change(id, |topic| topic.expiry_check = ExpiryCheck::new(topic.ends_at().or(topic.expires_at())));
+        self.by_id(id).expect("just inserted")
     }
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
-        let mut topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
-        self.due.reschedule(&mut topic, None);
+        let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
         if topic.id < self.first_unstored_id {
@@ -182,17 +174,12 @@ impl TopicMap {
         window: DedupWindow,
         change: impl FnOnce(&mut Topic) -> R,
     ) -> Option<R> {
-        let topic = self.by_id.get_mut(id)?;
-        let keys = topic.keys.len();
-        let result = change(topic);
-        self.has_ended_and_expiring |= topic.has_ended_and_expires();
-        self.keys.change(id, keys, topic.keys.len());
-        let next = topic.next_expiry(window);
-        if next.is_some_and(|next| topic.expiry_check_at().is_none_or(|due| next < due)) {
-            self.due.reschedule(topic, next);
-        }
-        mark_changed(&mut self.changed, &mut self.digests, topic);
-        Some(result)
+        self.change(id, |topic| {
+            let result = change(topic);
+            let next = topic.next_expiry(window).into_iter().chain(topic.expiry_check.at()).min();
+            topic.expiry_check = ExpiryCheck::new(next);
+            result
+        })
     }
 
     /// Removes expired messages and keys, within the limit for one entry. Returns the topics that the caller has to end or
@@ -208,27 +195,25 @@ impl TopicMap {
         let mut steps_left = EXPIRY_STEPS_PER_ENTRY_MAX;
         while steps_left > 0
             && checks_left > 0
-            && let Some((due, id)) = self.due.first()
+            && let Some((due, id)) = self.by_id.first_due()
             && due <= now
         {
-            let topic = self.by_id.get_mut(id).expect("only topics that exist are due");
             steps_left -= 1;
             checks_left -= 1;
-            let keys = topic.keys.len();
-            steps_left -= topic.expire(now, window, steps_left, payloads);
-            self.keys.change(id, keys, topic.keys.len());
-            let [has_ended, has_expired] =
-                [topic.ends_at(), topic.expires_at()].map(|at| at.is_some_and(|at| at <= now));
-            if has_ended {
-                expired.push(Due::End(id));
-                steps_left = steps_left.saturating_sub(END_STEPS);
-            } else if has_expired {
-                expired.push(Due::Deletion(topic.name.clone()));
-                steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
-            }
-            let next = topic.next_expiry(window).filter(|_| !has_ended && !has_expired);
-            self.due.reschedule(topic, next);
-            mark_changed(&mut self.changed, &mut self.digests, topic);
+            let check = |topic: &mut Topic| {
+                steps_left -= topic.expire(now, window, steps_left, payloads);
+                let [has_ended, has_expired] =
+                    [topic.ends_at(), topic.expires_at()].map(|at| at.is_some_and(|at| at <= now));
+                if has_ended {
+                    expired.push(Due::End(id));
+                    steps_left = steps_left.saturating_sub(END_STEPS);
+                } else if has_expired {
+                    expired.push(Due::Deletion(topic.name.clone()));
+                    steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
+                }
+                topic.expiry_check = ExpiryCheck::new(topic.next_expiry(window).filter(|_| !has_ended && !has_expired));
+            };
+            self.change(id, check).expect("only topics that exist are due");
         }
         expired
     }
@@ -248,10 +233,7 @@ impl TopicMap {
     /// Makes the next checkpoint write the rows of some topics, and delete those of others that don't exist.
     pub(in crate::state) fn touch(&mut self, ids: Vec<TopicId>, deleted: impl IntoIterator<Item = TopicId>) {
         for id in ids {
-            self.by_id
-                .get_mut(id)
-                .into_iter()
-                .for_each(|topic| mark_changed(&mut self.changed, &mut self.digests, topic));
+            self.change(id, |_| ());
         }
         self.deleted.extend(deleted);
     }
@@ -273,21 +255,28 @@ impl TopicMap {
         changed.sort_unstable();
         let mut rows = Vec::with_capacity(changed.len());
         for id in changed {
-            if let Some(topic) = self.by_id.get_mut(id) {
+            rows.extend(self.by_id.update(id, |topic| {
                 topic.changed = false;
                 let keys = topic.keys.take_changes();
-                rows.push(row(topic, keys));
-            }
+                row(topic, keys)
+            }));
         }
         (rows, std::mem::take(&mut self.deleted))
     }
-}
 
-/// Call it after the last change of a topic.
-fn mark_changed(changed: &mut Vec<TopicId>, digests: &mut TopicDigests, topic: &mut Topic) {
-    digests.update(topic);
-    if !topic.changed {
-        topic.changed = true;
-        changed.push(topic.id);
+    /// Changes a topic, with all bookkeeping.
+    fn change<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
+        self.by_id.update(id, |topic| {
+            let keys = topic.keys.len();
+            let result = change(topic);
+            self.keys.change(id, keys, topic.keys.len());
+            self.has_ended_and_expiring |= topic.has_ended_and_expires();
+            self.digests.update(topic);
+            if !topic.changed {
+                topic.changed = true;
+                self.changed.push(id);
+            }
+            result
+        })
     }
 }

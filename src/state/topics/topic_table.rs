@@ -1,9 +1,10 @@
-//! The topics by id.
+//! The topics by id, and by when they are due for an expiry check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::topic::{Topic, TopicId};
+use crate::domain::Timestamp;
 
 /// The ids of a page: as many as fill one of the allocator's sizes.
 const PAGE_IDS: usize = 8 * 1024 / size_of::<Topic>();
@@ -15,7 +16,12 @@ const _: () = assert!(PAGE_IDS <= u64::BITS as usize, "a page has a bit for each
 pub(in crate::state) struct TopicTable {
     pages: BTreeMap<u64, Page>,
     len: usize,
+    /// The first of each page.
+    due: BTreeSet<DueTopic>,
 }
+
+/// The time of a topic's expiry check, and its id.
+type DueTopic = (Timestamp, TopicId);
 
 #[derive(Debug)]
 struct Page {
@@ -23,6 +29,7 @@ struct Page {
     taken: u64,
     /// Sorted by id, and not empty.
     topics: Vec<Topic>,
+    first_due: Option<DueTopic>,
 }
 
 impl TopicTable {
@@ -35,6 +42,31 @@ impl TopicTable {
         page.topics.get(page.find(id)?)
     }
 
+    /// The topic whose expiry check comes first.
+    pub(super) fn first_due(&self) -> Option<DueTopic> {
+        self.due.first().copied()
+    }
+
+    /// Changes a topic, and what its page knows of it.
+    pub(super) fn update<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
+        let page = self.pages.get_mut(&page_of(id))?;
+        let topic = page.find(id).and_then(|index| page.topics.get_mut(index))?;
+        let check = topic.expiry_check;
+        let result = change(topic);
+        if topic.expiry_check != check {
+            page.reschedule(&mut self.due);
+        }
+        Some(result)
+    }
+
+    /// Ends a restore, which doesn't go through [`Self::update`]: all pages look at their topics anew.
+    pub(super) fn reindex(&mut self) {
+        for page in self.pages.values_mut() {
+            page.reschedule(&mut self.due);
+        }
+    }
+
+    /// For a restore.
     pub(in crate::state) fn get_mut(&mut self, id: TopicId) -> Option<&mut Topic> {
         let page = self.pages.get_mut(&page_of(id))?;
         page.find(id).and_then(|index| page.topics.get_mut(index))
@@ -45,13 +77,13 @@ impl TopicTable {
         self.pages.values().flat_map(|page| &page.topics)
     }
 
-    /// Sorted by id.
+    /// For a restore. Sorted by id.
     pub(in crate::state) fn all_mut(&mut self) -> impl Iterator<Item = &mut Topic> {
         self.pages.values_mut().flat_map(|page| &mut page.topics)
     }
 
-    /// Its id must be free.
-    pub(in crate::state) fn insert(&mut self, topic: Topic) -> &mut Topic {
+    /// Its id must be free. It is due for nothing until [`Self::update`] changes its check.
+    pub(super) fn insert(&mut self, topic: Topic) {
         let id = topic.id;
         if let Some((_, newest)) = self.pages.iter_mut().next_back().filter(|(number, _)| **number < page_of(id)) {
             // Ids only rise, so it gets no more.
@@ -60,12 +92,10 @@ impl TopicTable {
         let page = self.pages.entry(page_of(id)).or_insert_with(Page::new);
         page.taken |= bit_of(id);
         self.len += 1;
-        let index = page.rank(id);
-        page.topics.insert(index, topic);
-        page.topics.get_mut(index).expect("just inserted")
+        page.topics.insert(page.rank(id), topic);
     }
 
-    /// Inserts a topic without messages. It takes the memory of any other with its id.
+    /// For a restore: inserts a topic without messages. It takes the memory of any other with its id.
     pub(in crate::state) fn overwrite(&mut self, new: Topic) {
         let Some(topic) = self.get_mut(new.id) else {
             self.insert(new);
@@ -83,6 +113,9 @@ impl TopicTable {
         let topic = page.topics.remove(page.find(id)?);
         page.taken &= !bit_of(id);
         self.len -= 1;
+        if page.first_due.is_some_and(|(_, first)| first == id) {
+            page.reschedule(&mut self.due);
+        }
         if page.topics.is_empty() {
             self.pages.remove(&page_of(id));
         } else if page.topics.len() < page.topics.capacity() / 2 {
@@ -109,7 +142,17 @@ impl TopicTable {
 
 impl Page {
     fn new() -> Self {
-        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS) }
+        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS), first_due: None }
+    }
+
+    fn reschedule(&mut self, due: &mut BTreeSet<DueTopic>) {
+        let first = self.topics.iter().filter_map(|topic| Some((topic.expiry_check.at()?, topic.id))).min();
+        if first != self.first_due {
+            if let Some(earlier) = std::mem::replace(&mut self.first_due, first) {
+                due.remove(&earlier);
+            }
+            due.extend(first);
+        }
     }
 
     fn find(&self, id: TopicId) -> Option<usize> {
@@ -128,4 +171,45 @@ fn page_of(id: TopicId) -> u64 {
 
 fn bit_of(id: TopicId) -> u64 {
     1 << (id.get() % PAGE_IDS as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::domain::TopicName;
+    use crate::state::topics::expiry::ExpiryCheck;
+    use crate::state::topics::tombstones::LastOffsets;
+
+    proptest! {
+        #[test]
+        fn topics_are_due_by_time_and_then_by_id(
+            steps in prop::collection::vec((0..4, 0..20_u64, prop::option::of(prop_oneof![0..9_u64, Just(u64::MAX)])), 0..100),
+        ) {
+            let (mut table, mut model) = (TopicTable::default(), BTreeMap::new());
+            for (kind, id, millis) in steps {
+                let (id, at) = (TopicId::new(10 * id), millis.map(Timestamp::from_millis));
+                let mut topic = Topic::new(id, TopicName::hub(), Arc::default(), Timestamp::default(), LastOffsets::default());
+                let exists = model.insert(id, at).is_some();
+                match kind {
+                    0 => drop((table.remove(id), model.remove(&id))),
+                    1 => {
+                        topic.expiry_check = ExpiryCheck::new(at);
+                        table.overwrite(topic);
+                        table.reindex();
+                    }
+                    _ => {
+                        if !exists {
+                            table.insert(topic);
+                        }
+                        table.update(id, |topic| topic.expiry_check = ExpiryCheck::new(at));
+                    }
+                }
+                prop_assert_eq!(table.first_due(), model.iter().filter_map(|(id, at)| Some(((*at)?, *id))).min());
+            }
+        }
+    }
 }
