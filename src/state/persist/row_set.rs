@@ -50,7 +50,7 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.rows.iter().map(|(row_id, row)| (*row_id, row))
     }
 
-    pub(in crate::state) fn values(&self) -> impl Iterator<Item = &T> {
+    pub(in crate::state) fn values(&self) -> impl DoubleEndedIterator<Item = &T> {
         self.rows.values()
     }
 

@@ -30,7 +30,12 @@ impl Machine {
     /// What a client of a topic has missed after `cursor`.
     #[must_use]
     pub fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
-        if let Some(topic) = self.topics.get(name) {
+        self.gap_of(name, self.topics.get(name), cursor)
+    }
+
+    /// As [`Self::gap`], for a caller that has looked the topic up.
+    pub(super) fn gap_of(&self, name: &TopicName, topic: Option<&Topic>, cursor: Position) -> Option<Gap> {
+        if let Some(topic) = topic {
             return Self::gap_in(topic, cursor);
         }
         // It may never have existed, or its tombstone was dropped.

@@ -1,5 +1,6 @@
 //! Reading the state: pages of history, what a cursor has missed, and the topics that a selection matches.
 
+mod activity;
 pub(super) mod gap;
 pub(super) mod history;
 pub(super) mod search;

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-use crate::domain::{Pattern, TopicName};
+use super::activity::Activity;
+use crate::domain::{Pattern, Position, TopicName};
 use crate::state::Machine;
 
 /// Visits the names that any of some patterns matches, in order and once each. A name that exists from the first step to
@@ -13,8 +14,10 @@ use crate::state::Machine;
 pub(crate) struct Search {
     patterns: Vec<Pattern>,
     prefix: String,
-    /// Whether it includes the names of tombstones.
-    with_deleted: bool,
+    /// See [`Self::resuming`].
+    activity: Option<Activity>,
+    /// The work of going by names so far. `None` once it goes by activity.
+    work_by_name: Option<usize>,
     /// The last name that it has looked at.
     after: Option<TopicName>,
     is_done: bool,
@@ -29,7 +32,7 @@ impl Search {
 
     pub(crate) fn new(patterns: impl IntoIterator<Item = Pattern>) -> Self {
         let patterns = patterns.into_iter().collect();
-        Self { patterns, prefix: String::new(), with_deleted: false, after: None, is_done: false }
+        Self { patterns, prefix: String::new(), activity: None, work_by_name: Some(0), after: None, is_done: false }
     }
 
     /// Only names that start with `prefix` and come after `after`.
@@ -37,8 +40,12 @@ impl Search {
         Self { prefix, after, ..self }
     }
 
-    pub(super) fn with_deleted(self) -> Self {
-        Self { with_deleted: true, ..self }
+    /// Includes the names of tombstones, and may leave out all that have neither a message nor a gap after the cursor.
+    ///
+    /// Whether few names match or few are active shows only on the way. So it goes by names until that has cost as much as going
+    /// by [`Activity`] would, and then changes over: at most twice the work of the better way.
+    pub(super) fn resuming(patterns: impl IntoIterator<Item = Pattern>, cursor: Position) -> Self {
+        Self { activity: Some(Activity::after(cursor)), ..Self::new(patterns) }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -47,7 +54,29 @@ impl Search {
 
     /// Visits the next names. Returns the work done: how many names it has looked at.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
-        let indexes = [Some(machine.topics.names()), self.with_deleted.then(|| machine.tombstones.names())];
+        let Some(activity) = &mut self.activity else { return self.step_by_name(machine, visit) };
+        let budget = activity.expected_work(machine, self.patterns.len());
+        if let Some(spent) = self.work_by_name.take().filter(|spent| *spent <= budget) {
+            let work = self.step_by_name(machine, visit);
+            self.work_by_name = Some(spent + work);
+            return work;
+        }
+        if let Some(work) = activity.collect(machine) {
+            return work;
+        }
+        let mut work = 0;
+        while work < Self::STEP_NAMES && !self.is_done {
+            work += self.patterns.len();
+            self.is_done = activity.pop().is_none_or(|name| {
+                let is_new = Some(&name) > self.after.as_ref();
+                is_new && self.patterns.iter().any(|pattern| pattern.matches(&name)) && visit(&name).is_break()
+            });
+        }
+        work
+    }
+
+    fn step_by_name(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
+        let indexes = [Some(machine.topics.names()), self.activity.is_some().then(|| machine.tombstones.names())];
         let pairs = indexes.into_iter().flatten().flat_map(|index| self.patterns.iter().map(move |one| (index, one)));
         let mut scans: Vec<_> =
             pairs.map(|(index, pattern)| index.candidates(pattern, &self.prefix, self.after.as_ref())).collect();

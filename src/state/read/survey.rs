@@ -84,8 +84,8 @@ impl Survey {
         let mut visit = |name: &TopicName| found.add(machine, name, *wanted, *up_to);
         let search = search.get_or_insert_with(|| {
             selection.topics.iter().for_each(&mut visit);
-            let search = Search::new(selection.patterns.iter().cloned());
-            if let Wanted::After(_) = wanted { search.with_deleted() } else { search }
+            let patterns = selection.patterns.iter().cloned();
+            if let Wanted::After(cursor) = *wanted { Search::resuming(patterns, cursor) } else { Search::new(patterns) }
         });
         if !search.is_done() {
             let work = search.step(machine, |name| {
@@ -124,7 +124,7 @@ impl Found {
     fn add(&mut self, machine: &Machine, name: &TopicName, wanted: Wanted, up_to: Position) {
         let topic = machine.topics.get(name);
         if let Wanted::After(cursor) = wanted
-            && let Some(gap) = machine.gap(name, cursor)
+            && let Some(gap) = machine.gap_of(name, topic, cursor)
         {
             self.gaps.insert(topic.map(|topic| topic.id), (name.clone(), gap));
         }

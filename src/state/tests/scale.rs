@@ -96,6 +96,56 @@ fn a_survey_misses_nothing_that_is_deleted_between_its_steps() {
 }
 
 #[test]
+fn a_resume_by_pattern_costs_what_it_has_missed_and_finds_it_whatever_happens_between_its_steps() {
+    const TOPICS: usize = 20_000;
+    let (mut machine, mut rng) = (Machine::new(), fastrand::Rng::with_seed(1));
+    apply(&mut machine, 0, (0..TOPICS).map(|number| publish(&format!("t:{number}"), None)));
+    // Not the same as a deletion's position, which is reported to a cursor there.
+    let move_on = |machine: &mut Machine| apply(machine, 0, [publish("other", None)]);
+    for round in 0..8 {
+        move_on(&mut machine);
+        let cursor = machine.position();
+        let mut active: Vec<_> =
+            rng.choose_multiple(0..TOPICS, 500).iter().map(|at| name(&format!("t:{at}"))).collect();
+        active.retain(|topic| machine.has_topic(topic));
+        let mut stir = |machine: &mut Machine| {
+            let change = |name: TopicName| match (machine.has_topic(&name), rng.u8(..3)) {
+                (true, 0) => Command::DeleteTopic { name },
+                (false, 0) => Command::CreateTopic { name, settings: Default::default(), default: Default::default() },
+                _ => publish(name.as_str(), None),
+            };
+            let commands: Vec<_> = active.iter().cloned().map(change).collect();
+            apply(machine, 0, commands);
+        };
+        stir(&mut machine);
+        move_on(&mut machine);
+        if round == 4 {
+            machine = restarted(machine);
+        }
+        let mut survey = Survey::new(Arc::new(matching("t:*")), Wanted::After(cursor), Position::new(u64::MAX));
+        let mut work = 0;
+        let Found { gaps, unread, .. } = loop {
+            match survey.step(&machine) {
+                ControlFlow::Break(found) => break found,
+                ControlFlow::Continue(step) => work += step,
+            }
+            // Not sooner: more messages would keep it going by names.
+            if round % 2 == 1 && work > 5_000 {
+                stir(&mut machine);
+            }
+        };
+        let gaps: Vec<_> = gaps.into_vec().into_iter().map(|(topic, _)| topic).collect();
+        let mut found: Vec<_> =
+            unread.0.into_iter().map(|next| next.0.1).filter(|topic| !gaps.contains(topic)).collect();
+        found.extend(gaps);
+        found.sort();
+        active.sort();
+        assert_eq!(found, active, "round {round}");
+        assert!(work < TOPICS / 2, "round {round}: {work}");
+    }
+}
+
+#[test]
 fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
     for shape in ["T:N", "app:T:N:x", "N:T"] {
         let of = |tenant: &str, rest: &str| shape.replace('T', tenant).replace('N', rest);

@@ -25,6 +25,13 @@ pub(in crate::state) struct LastOffsets {
     pub(in crate::state) deleted_at: Option<Position>,
 }
 
+impl LastOffsets {
+    /// See [`super::topic::Topic::quiet_from`].
+    pub(in crate::state) fn quiet_from(self) -> Position {
+        self.last_position.max(self.deleted_at.map_or(Position::ZERO, |at| Position::new(at.get().saturating_add(1))))
+    }
+}
+
 /// A deleted topic that has not been created again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(in crate::state) struct Tombstone {

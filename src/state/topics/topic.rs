@@ -200,6 +200,11 @@ impl Topic {
         self.retained.newest().map_or(self.evicted.position, |meta| meta.position)
     }
 
+    /// The first cursor after which it has neither a message nor a gap.
+    pub(in crate::state) fn quiet_from(&self) -> Position {
+        self.last_position().max(self.predecessor_offsets().quiet_from())
+    }
+
     /// See [`TopicInfo::bytes`].
     pub(in crate::state) fn bytes(&self) -> u64 {
         self.retained.sums().bytes

@@ -135,6 +135,10 @@ impl TopicMap {
         self.names.from(start).filter_map(|(_, id)| self.by_id(TopicId::new(*id)))
     }
 
+    pub(in crate::state) fn table(&self) -> &TopicTable {
+        &self.by_id
+    }
+
     pub(in crate::state) fn names(&self) -> &NameIndex {
         &self.names
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::topic::{Topic, TopicId};
-use crate::domain::Timestamp;
+use crate::domain::{Position, Timestamp};
 
 /// The ids of a page: as many as fill one of the allocator's sizes.
 const PAGE_IDS: usize = 8 * 1024 / size_of::<Topic>();
@@ -30,6 +30,8 @@ struct Page {
     /// Sorted by id, and not empty.
     topics: Vec<Topic>,
     first_due: Option<DueTopic>,
+    /// An upper bound for [`Topic::quiet_from`].
+    quiet_from: Position,
 }
 
 impl TopicTable {
@@ -53,6 +55,7 @@ impl TopicTable {
         let topic = page.find(id).and_then(|index| page.topics.get_mut(index))?;
         let check = topic.expiry_check;
         let result = change(topic);
+        page.quiet_from = page.quiet_from.max(topic.quiet_from());
         if topic.expiry_check != check {
             page.reschedule(&mut self.due);
         }
@@ -62,6 +65,7 @@ impl TopicTable {
     /// Ends a restore, which doesn't go through [`Self::update`]: all pages look at their topics anew.
     pub(super) fn reindex(&mut self) {
         for page in self.pages.values_mut() {
+            page.quiet_from = page.topics.iter().map(Topic::quiet_from).max().unwrap_or_default();
             page.reschedule(&mut self.due);
         }
     }
@@ -82,7 +86,7 @@ impl TopicTable {
         self.pages.values_mut().flat_map(|page| &mut page.topics)
     }
 
-    /// Its id must be free. It is due for nothing until [`Self::update`] changes its check.
+    /// Its id must be free. Follow it with [`Self::update`], and set its expiry check there.
     pub(super) fn insert(&mut self, topic: Topic) {
         let id = topic.id;
         if let Some((_, newest)) = self.pages.iter_mut().next_back().filter(|(number, _)| **number < page_of(id)) {
@@ -133,6 +137,21 @@ impl TopicTable {
         }
     }
 
+    /// Each page from this number on: its number, and its topics unless all are quiet after the cursor.
+    pub(in crate::state) fn pages_from(
+        &self,
+        first: u64,
+        cursor: Position,
+    ) -> impl Iterator<Item = (u64, Option<&[Topic]>)> {
+        self.pages
+            .range(first..)
+            .map(move |(number, page)| (*number, (cursor < page.quiet_from).then_some(&*page.topics)))
+    }
+
+    pub(in crate::state) fn page_count(&self) -> usize {
+        self.pages.len()
+    }
+
     /// The topics from an id on, sorted by id.
     pub(in crate::state) fn from(&self, start: TopicId) -> impl Iterator<Item = &Topic> {
         let topics = self.pages.range(page_of(start)..).flat_map(|(_, page)| &page.topics);
@@ -142,7 +161,7 @@ impl TopicTable {
 
 impl Page {
     fn new() -> Self {
-        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS), first_due: None }
+        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS), first_due: None, quiet_from: Position::ZERO }
     }
 
     fn reschedule(&mut self, due: &mut BTreeSet<DueTopic>) {
