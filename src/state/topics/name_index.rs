@@ -1,13 +1,16 @@
 //! Finds a topic by its name, and the names that a pattern matches.
 
 use std::collections::BTreeMap;
-use std::iter;
 use std::ops::{Bound, RangeBounds};
+use std::{array, iter};
 
 use crate::domain::{Pattern, SortedSet, TopicName, lookup_hash};
 
 /// Deeper levels are not indexed, so that a name takes little memory whatever its form.
 const LEVELS_MAX: usize = 8;
+
+/// Levels are sorted in buckets, by this many bits of their keys. Each fits a cache, and leaves its memory to the index.
+const BUCKET_BITS: u32 = 8;
 
 /// Names, each with the id of its topic or tombstone.
 #[derive(Debug, Default)]
@@ -29,26 +32,29 @@ impl NameIndex {
     ///
     /// # Errors
     /// The higher id of a name that is there twice.
-    pub(super) fn refill(&mut self, mut ids: Vec<(&TopicName, u64)>) -> Result<(), u64> {
-        ids.sort_unstable();
-        if let Some([_, (_, id)]) = ids.array_windows().find(|[(name, _), (next, _)]| name == next) {
-            return Err(*id);
-        }
-        // With their ranks in their place, sorting reads no names.
-        let mut levels = Vec::with_capacity(ids.iter().map(|(name, _)| length(name).min(LEVELS_MAX) - 1).sum());
+    pub(super) fn refill(&mut self, count: usize, ids: impl Iterator<Item = (TopicName, u64)>) -> Result<(), u64> {
+        let mut sorted = Vec::with_capacity(count);
+        sorted.extend(ids.map(|named| (0, named)));
+        sort_from(0, &mut sorted)?;
+        self.ids.refill(sorted.into_iter().map(|(_, named)| named));
+        // With their ranks beside them, sorting reads no names. Nor does anything in the order of hashes, which misses every cache.
+        let mut buckets = vec![Vec::new(); 1 << BUCKET_BITS];
         let mut lengths: BTreeMap<_, Vec<_>> = self.by_length.keys().map(|length| (*length, Vec::new())).collect();
-        for (rank, (name, _)) in (0_u32..).zip(&ids) {
-            levels.extend(level_keys(name).map(|key| (key, rank)));
-            lengths.entry(length(name)).or_default().push(rank);
+        for (rank, (name, _)) in (0_u32..).zip(self.from(Bound::Unbounded)) {
+            for key in level_keys(name) {
+                let bucket = buckets.get_mut((key >> (u32::BITS - BUCKET_BITS)) as usize).expect("one for each prefix");
+                bucket.push((key, rank, name.clone()));
+            }
+            lengths.entry(length(name)).or_default().push(name.clone());
         }
-        levels.sort_unstable();
-        levels.dedup();
-        let name = |rank: u32| Some(ids.get(rank as usize)?.0.clone());
-        self.by_level.refill(levels.into_iter().filter_map(|(key, rank)| Some((key, name(rank)?))));
-        for (length, ranks) in lengths {
-            self.by_length.entry(length).or_default().refill(ranks.into_iter().filter_map(name));
+        for (length, names) in lengths {
+            self.by_length.entry(length).or_default().refill(names.into_iter());
         }
-        self.ids.refill(ids.into_iter().map(|(name, id)| (name.clone(), id)));
+        self.by_level.refill(buckets.into_iter().flat_map(|mut bucket| {
+            bucket.sort_unstable_by_key(|(key, rank, _)| u64::from(*key) << u32::BITS | u64::from(*rank));
+            bucket.dedup_by_key(|(key, rank, _)| (*key, *rank));
+            bucket.into_iter().map(|(key, _, name)| (key, name))
+        }));
         Ok(())
     }
 
@@ -125,6 +131,25 @@ impl NameIndex {
     }
 }
 
+/// Sorts names that agree before an offset, by eight bytes at a time, which it copies into the number beside each. Comparing the
+/// names themselves would fetch each from memory some twenty times.
+///
+/// # Errors
+/// As [`NameIndex::refill`].
+fn sort_from(offset: usize, names: &mut [(u64, (TopicName, u64))]) -> Result<(), u64> {
+    for (word, (name, _)) in names.iter_mut() {
+        // No name contains a zero byte.
+        let mut bytes = name.as_str().bytes().skip(offset);
+        *word = u64::from_be_bytes(array::from_fn(|_| bytes.next().unwrap_or(0)));
+    }
+    names.sort_unstable_by_key(|(word, _)| *word);
+    names.chunk_by_mut(|(word, _), (next, _)| word == next).try_for_each(|alike| match alike {
+        [_] => Ok(()),
+        [(0, (_, one)), (_, (_, other)), ..] => Err(*one.max(other)),
+        _ => sort_from(offset + size_of::<u64>(), alike),
+    })
+}
+
 fn level_keys(name: &TopicName) -> impl Iterator<Item = u32> {
     name.levels().enumerate().take(LEVELS_MAX).skip(1).map(level_key)
 }
@@ -136,4 +161,26 @@ fn level_key(depth_and_text: (usize, &str)) -> u32 {
 /// The number of its levels.
 fn length(name: &TopicName) -> usize {
     1 + name.as_str().bytes().filter(|byte| *byte == b':').count()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn filling_it_at_once_is_like_inserting_each_name(texts in prop::collection::vec("(long:pre){0,2}[aé:]{1,9}", 0..30)) {
+            let names = || texts.iter().map(|text| TopicName::parse(text).expect(text)).zip(0..);
+            let (mut filled, mut inserted, mut repeated) = (NameIndex::default(), NameIndex::default(), Vec::new());
+            for (name, id) in names() {
+                if inserted.get(&name).is_some() { repeated.push(id) } else { inserted.insert(&name, id) }
+            }
+            match filled.refill(texts.len(), names()) {
+                Ok(()) => prop_assert_eq!(format!("{filled:?}"), format!("{inserted:?}")),
+                Err(id) => prop_assert!(repeated.contains(&id)),
+            }
+        }
+    }
 }

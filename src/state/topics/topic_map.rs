@@ -78,14 +78,13 @@ impl TopicMap {
         let UnindexedTopics { mut by_id, names } = topics;
         let mut map = Self { names, ..Self::new(next_id) };
         by_id.reindex();
-        let mut ids = Vec::with_capacity(by_id.len());
         for topic in by_id.all() {
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
-            ids.push((&topic.name, topic.id.get()));
         }
-        map.names.refill(ids).map_err(TopicId::new)?;
+        let ids = by_id.all().map(|topic| (topic.name.clone(), topic.id.get()));
+        map.names.refill(by_id.len(), ids).map_err(TopicId::new)?;
         Ok(Self { by_id, ..map })
     }
 
