@@ -5,29 +5,28 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::row_set::Changes;
-use super::rows::{
-    self, Deletion, MetaAdditions, MetaRow, PolicyCounters, RowChange, RowKey, TopicAdditions, TopicLifetime, TopicRow,
-};
+use super::rows::{self, Deletion, MetaAdditions, MetaRow, PolicyCounters, RowChange, RowKey, TopicRow};
 use crate::domain::{LogIndex, Position, Seq};
 use crate::state::access::{RevocationItem, TicketItem};
 use crate::state::log::codec;
 use crate::state::presence::MemberRow;
-use crate::state::topics::keys::KeyChanges;
 use crate::state::topics::payloads::Memtable;
 use crate::state::topics::policies::PolicyRow;
 use crate::state::topics::tombstones::Tombstone;
 use crate::state::topics::topic::{Topic, TopicId};
+use crate::state::topics::topic_map::TopicChanges;
 use crate::state::{FormatVersion, Machine};
 
 /// The difference between the store and the state machine at one moment. Taking it only lists the changed rows;
-/// [`Self::changes`] encodes them while the state machine keeps applying entries.
+/// [`Self::changes`] packs the messages while the state machine keeps applying entries.
 #[derive(Debug)]
 pub struct Checkpoint {
     format: FormatVersion,
     meta: MetaRow,
     added: MetaAdditions,
-    topics: Vec<ChangedTopic>,
-    deleted: Vec<TopicId>,
+    topics: TopicChanges,
+    /// Which stored messages each topic has evicted.
+    evicted: Vec<(TopicId, Deletion)>,
     /// All of them were retained when the checkpoint began.
     messages: Arc<Memtable>,
     tombstones: Changes<Tombstone>,
@@ -38,17 +37,6 @@ pub struct Checkpoint {
     policies: Changes<PolicyRow>,
 }
 
-#[derive(Debug)]
-struct ChangedTopic {
-    id: TopicId,
-    row: TopicRow,
-    lifetime: TopicLifetime,
-    added: TopicAdditions,
-    evicted: Option<Deletion>,
-    /// Idempotency keys.
-    keys: KeyChanges,
-}
-
 impl Machine {
     /// Begins a checkpoint. Write all of its [`Checkpoint::changes`] to the store in one commit, then call
     /// [`Self::end_checkpoint`]. `None` if one is in progress.
@@ -56,26 +44,17 @@ impl Machine {
     /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         let frozen = self.payloads.freeze(self.position)?;
-        let (topics, deleted) = self.topics.take_changes(|topic, keys| {
+        let deletion = |topic: &Topic| {
             let first =
                 topic.retained.oldest().map(|meta| meta.position).filter(|first| frozen.messages.starts_after(*first));
-            let deletion = first.map_or(Deletion::All, |first| Deletion::Before(first.get()));
-            let evicted = frozen.evicted.contains(&topic.id).then_some(deletion);
-            ChangedTopic {
-                id: topic.id,
-                row: row(topic),
-                lifetime: topic.lifetime(),
-                added: topic.additions(),
-                evicted,
-                keys,
-            }
-        });
+            (topic.id, first.map_or(Deletion::All, |first| Deletion::Before(first.get())))
+        };
         Some(Checkpoint {
             format: self.format,
             meta: self.meta(),
             added: self.meta_additions(),
-            topics,
-            deleted,
+            topics: self.topics.take_changes(),
+            evicted: frozen.evicted.iter().filter_map(|id| self.topics.by_id(*id)).map(deletion).collect(),
             messages: frozen.messages,
             tombstones: self.tombstones.rows.take_changes(),
             tickets: self.access.tickets.rows.take_changes(),
@@ -158,6 +137,10 @@ impl Machine {
     }
 }
 
+pub(in crate::state) fn encoded_row(topic: &Topic) -> Vec<u8> {
+    rows::encode_topic(&row(topic), &topic.lifetime(), &topic.additions())
+}
+
 pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
     let (seqs, sums, keys) = (topic.retained.numbers(), topic.retained.sums(), topic.keys.retained());
     TopicRow {
@@ -187,11 +170,18 @@ impl Checkpoint {
         self.meta.applied
     }
 
-    /// The changes, encoded lazily. They belong in one atomic commit.
+    /// The changes, produced lazily. They belong in one atomic commit.
     pub fn changes(&self) -> impl Iterator<Item = RowChange> {
         let meta = put(RowKey::Meta, rows::encode_meta(self.format.get(), &self.meta, &self.added));
-        let topics = self.topics.iter().flat_map(ChangedTopic::changes);
-        let deleted = self.deleted.iter().flat_map(|id| {
+        let topics = self.topics.rows.iter().map(|(id, row)| put(RowKey::Topic(*id), row.clone()));
+        let evicted = self.evicted.iter().map(|(id, deletion)| deletion.change(messages_of(*id)));
+        let keys = self.topics.keys.iter().flat_map(|(id, keys)| {
+            let pruned = keys.pruned.map(|deletion| deletion.change(keys_of(*id)));
+            pruned
+                .into_iter()
+                .chain(rows::pack_idempotency_keys(*id, keys.new.iter()).map(|(key, value)| put(key, value)))
+        });
+        let deleted = self.topics.deleted.iter().flat_map(|id| {
             [delete(RowKey::Topic(*id)), Deletion::All.change(messages_of(*id)), Deletion::All.change(keys_of(*id))]
         });
         let messages = self.messages.by_topic().into_iter().flat_map(|(id, messages)| {
@@ -202,18 +192,8 @@ impl Checkpoint {
         let revocations = numbered(&self.revocations, RowKey::Revocation);
         let members = numbered(&self.members, RowKey::Member);
         let policies = numbered(&self.policies, RowKey::Policy);
-        let topic_rows = std::iter::once(meta).chain(topics).chain(deleted).chain(messages);
+        let topic_rows = std::iter::once(meta).chain(topics).chain(evicted).chain(keys).chain(deleted).chain(messages);
         topic_rows.chain(tombstones).chain(tickets).chain(revocations).chain(members).chain(policies)
-    }
-}
-
-impl ChangedTopic {
-    fn changes(&self) -> impl Iterator<Item = RowChange> {
-        let row = put(RowKey::Topic(self.id), rows::encode_topic(&self.row, &self.lifetime, &self.added));
-        let evicted = self.evicted.map(|deletion| deletion.change(messages_of(self.id)));
-        let pruned = self.keys.pruned.map(|deletion| deletion.change(keys_of(self.id)));
-        let new = rows::pack_idempotency_keys(self.id, self.keys.new.iter()).map(|(key, value)| put(key, value));
-        std::iter::once(row).chain(evicted).chain(pruned).chain(new)
     }
 }
 

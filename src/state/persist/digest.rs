@@ -74,7 +74,7 @@ pub(in crate::state) fn checksum(message: &Message) -> u32 {
 
 /// The digest of a topic's row, which has those of its messages and keys.
 pub(in crate::state) fn of_topic(topic: &Topic) -> Digest {
-    of_topic_row(&rows::encode_topic(&checkpoint::row(topic), &topic.lifetime(), &topic.additions()))
+    of_topic_row(&checkpoint::encoded_row(topic))
 }
 
 pub(super) fn of_topic_row(row: &[u8]) -> Digest {

@@ -37,10 +37,10 @@ impl TopicDigests {
         self.sum.add(summand(topic));
     }
 
-    /// Call it after a topic has changed.
-    pub(in crate::state) fn update(&mut self, topic: &mut Topic) {
+    /// Call it after a topic has changed, with its new row.
+    pub(in crate::state) fn update(&mut self, topic: &mut Topic, row: &[u8]) {
         self.remove(topic);
-        topic.row_digest = digest::of_topic(topic);
+        topic.row_digest = digest::of_topic_row(row);
         self.insert(topic);
     }
 

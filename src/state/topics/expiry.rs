@@ -49,7 +49,7 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
     expires_at(created_at, max_age).is_some_and(|at| at <= now)
 }
 
-/// When a topic has to be checked for expired messages and keys, if at all. Its six bytes share a word with the topic's flags.
+/// When a topic has to be checked for expired messages and keys, if at all. Its six bytes share a word with a flag of the topic.
 ///
 /// It is a lower bound: the oldest message of a busy topic changes with each publish, so the time is only corrected when
 /// it is reached. It is stored with the topic, so that a restored state machine checks the same topics in the same entries.

@@ -131,9 +131,8 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) retained: Retained,
     pub(in crate::state) keys: IdempotencyKeys,
     pub(in crate::state) expiry_check: ExpiryCheck,
-    /// Whether it has changed since the last checkpoint. Maintained by [`super::topic_map::TopicMap`].
-    pub(in crate::state) changed: bool,
-    /// The digest of its row, so that comparing nodes needn't encode all topics. Maintained there too.
+    /// The digest of its row, so that comparing nodes needn't encode all topics. Maintained by
+    /// [`super::topic_map::TopicMap`].
     pub(in crate::state) row_digest: Digest,
 }
 
@@ -169,7 +168,6 @@ impl Topic {
             retained: Retained::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
             expiry_check: ExpiryCheck::NEVER,
-            changed: false,
             row_digest: Digest::default(),
         };
         topic.change_rare(|rare| rare.predecessor_deleted_at = predecessor_offsets.deleted_at);

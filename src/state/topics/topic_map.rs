@@ -1,5 +1,6 @@
 //! All topics, by name and by id.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryCheck};
@@ -14,6 +15,7 @@ use super::topic_table::TopicTable;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
+use crate::state::persist::checkpoint;
 use crate::state::persist::topic_digests::TopicDigests;
 
 /// What ending a topic costs, in steps of expiry: its message is stored and delivered.
@@ -31,8 +33,11 @@ pub(in crate::state) struct TopicMap {
     next_id: TopicId,
     /// The store has no rows (key-value records) of topics from this id on.
     first_unstored_id: TopicId,
-    /// Topics whose rows differ from the store's. Some may have been deleted since.
-    changed: Vec<TopicId>,
+    /// The rows that differ from the store's. Each change encodes one for its digest anyway. Fetching them all from their topics
+    /// at a checkpoint would keep entries waiting.
+    changed: BTreeMap<TopicId, Vec<u8>>,
+    /// Those of them that have got or lost idempotency keys.
+    changed_keys: BTreeSet<TopicId>,
     deleted: Vec<TopicId>,
     /// Whether some topic [has ended and expires](Topic::has_ended_and_expires), or did. Not a part of the state.
     pub(in crate::state) has_ended_and_expiring: bool,
@@ -45,6 +50,14 @@ pub(in crate::state) struct TopicMap {
 pub(crate) struct UnindexedTopics {
     pub(in crate::state) by_id: TopicTable,
     names: NameIndex,
+}
+
+/// What has changed between two checkpoints, without the messages.
+#[derive(Debug)]
+pub(in crate::state) struct TopicChanges {
+    pub(in crate::state) rows: BTreeMap<TopicId, Vec<u8>>,
+    pub(in crate::state) keys: Vec<(TopicId, KeyChanges)>,
+    pub(in crate::state) deleted: Vec<TopicId>,
 }
 
 /// What a topic is due for.
@@ -64,7 +77,8 @@ impl TopicMap {
             digests: TopicDigests::default(),
             next_id,
             first_unstored_id: next_id,
-            changed: Vec::new(),
+            changed: BTreeMap::new(),
+            changed_keys: BTreeSet::new(),
             deleted: Vec::new(),
             has_ended_and_expiring: false,
         }
@@ -164,6 +178,8 @@ impl TopicMap {
         let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
+        self.changed.remove(&topic.id);
+        self.changed_keys.remove(&topic.id);
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
         }
@@ -246,39 +262,30 @@ impl TopicMap {
         self.changed.len() + self.deleted.len()
     }
 
-    /// The changes since the last call, or since the state machine was restored: changed topics with the changes of
-    /// their keys, and deleted ones.
-    pub(in crate::state) fn take_changes<R>(
-        &mut self,
-        mut row: impl FnMut(&Topic, KeyChanges) -> R,
-    ) -> (Vec<R>, Vec<TopicId>) {
+    /// The changes since the last call, or since the state machine was restored.
+    pub(in crate::state) fn take_changes(&mut self) -> TopicChanges {
         self.first_unstored_id = self.next_id;
-        let mut changed = std::mem::take(&mut self.changed);
-        // In memory order, which is faster: `apply` waits for this.
-        changed.sort_unstable();
-        let mut rows = Vec::with_capacity(changed.len());
-        for id in changed {
-            rows.extend(self.by_id.update(id, |topic| {
-                topic.changed = false;
-                let keys = topic.keys.take_changes();
-                row(topic, keys)
-            }));
+        let take_keys = |id| Some((id, self.by_id.get_mut(id)?.keys.take_changes()));
+        TopicChanges {
+            rows: std::mem::take(&mut self.changed),
+            keys: std::mem::take(&mut self.changed_keys).into_iter().filter_map(take_keys).collect(),
+            deleted: std::mem::take(&mut self.deleted),
         }
-        (rows, std::mem::take(&mut self.deleted))
     }
 
     /// Changes a topic, with all bookkeeping.
     fn change<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
         self.by_id.update(id, |topic| {
-            let keys = topic.keys.len();
+            let keys = topic.keys.retained();
             let result = change(topic);
-            self.keys.change(id, keys, topic.keys.len());
-            self.has_ended_and_expiring |= topic.has_ended_and_expires();
-            self.digests.update(topic);
-            if !topic.changed {
-                topic.changed = true;
-                self.changed.push(id);
+            if topic.keys.retained() != keys {
+                self.keys.change(id, keys.end - keys.start, topic.keys.len());
+                self.changed_keys.insert(id);
             }
+            self.has_ended_and_expiring |= topic.has_ended_and_expires();
+            let row = checkpoint::encoded_row(topic);
+            self.digests.update(topic, &row);
+            self.changed.insert(id, row);
             result
         })
     }

@@ -70,7 +70,7 @@ impl TopicTable {
         }
     }
 
-    /// For a restore.
+    /// For a restore, or for what changes neither messages nor the expiry check.
     pub(in crate::state) fn get_mut(&mut self, id: TopicId) -> Option<&mut Topic> {
         let page = self.pages.get_mut(&page_of(id))?;
         page.find(id).and_then(|index| page.topics.get_mut(index))
