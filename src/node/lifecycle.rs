@@ -98,10 +98,12 @@ impl Node {
             // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
             let now = consensus.clock().now();
             let is_due = || consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
+            if !consensus.is_leader() || !is_due() {
+                continue;
+            }
+            self.admit_bulk(TICK_INTERVAL).await;
             // One entry expires only so many. If it fails, the next tick tries again.
-            if consensus.is_leader()
-                && is_due()
-                && consensus.replicate(vec![Command::Tick.encode()]).await.is_ok()
+            if consensus.replicate(vec![Command::Tick.encode()]).await.is_ok()
                 && is_due()
                 && consensus.replica().read(Machine::changed_rows) < CheckpointOptions::default().rows
             {

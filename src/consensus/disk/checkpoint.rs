@@ -39,7 +39,7 @@ impl Default for CheckpointOptions {
 /// checkpoint, the store can't keep up, and the apply loop takes one itself to bound memory.
 const BACKLOG_MAX: u32 = 4;
 
-/// The [throttle](super::throttle) keeps the changed rows within this multiple, so that applying rarely has to stop.
+/// The [throttle](super::throttle) keeps the changed rows near this multiple, so that applying rarely has to stop.
 const BACKLOG_THROTTLED: usize = 2;
 
 impl CheckpointOptions {

@@ -14,6 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tracing::warn;
 
+use super::checkpoint::CheckpointOptions;
 use super::commit_thread::CommitThread;
 use super::disk_space::DiskSpace;
 use super::throttle::Throttle;
@@ -226,6 +227,12 @@ impl Replica {
 
     pub(super) fn throttle(&self) -> &Throttle {
         &self.inner.throttle
+    }
+
+    /// Waits until checkpoints can take a command that changes many topics: see [`super::throttle`].
+    pub(crate) async fn admit_bulk(&self, options: CheckpointOptions) {
+        let rows = self.read_state(|state| state.machine.changed_rows());
+        self.throttle().admit(rows, options.throttled_rows()).await;
     }
 
     /// Waits until nothing else changes the store's rows.

@@ -2,6 +2,9 @@
 //!
 //! What is applied during a checkpoint stays in memory until the next one. If it comes faster than the store writes it, applying
 //! has to wait. Many short waits, spread over the checkpoint, delay a publish far less than one at its end.
+//!
+//! Entries are applied in order, so a wait there delays every publish. What changes many topics at once therefore waits
+//! *before* it is proposed, and applying only if that was not enough.
 
 use std::time::Duration;
 
@@ -20,7 +23,10 @@ const MEASURED_ROWS_MIN: u32 = 5_000;
 /// However large a checkpoint is, this fraction of the limit may change without a wait.
 const BURST_DIVISOR: u32 = 8;
 
-/// Waits grow while a checkpoint is late. The changed rows reach twice their limit when it has taken this multiple of its time.
+/// Applying may be ahead of admission by this fraction of the limit: for what was admitted, and for single publishes.
+const RESERVE_DIVISOR: usize = 8;
+
+/// Waits grow while a checkpoint is late. Twice the limit of rows is admitted when it has taken this multiple of its time.
 const OVERRUN_MAX: f64 = 20.0;
 
 #[derive(Debug)]
@@ -60,11 +66,16 @@ impl Throttle {
 
     /// Waits until this many rows may have changed, so that they reach `limit` when the running checkpoint is expected to end.
     /// It never waits longer than for that end.
-    pub(super) async fn wait(&self, changed: usize, limit: usize) {
+    pub(super) async fn admit(&self, changed: usize, limit: usize) {
         let pace = *self.0.borrow();
         if let Some(at) = pace.allows_at(saturate(changed), saturate(limit)).filter(|at| *at > Instant::now()) {
             drop(timeout_at(at, self.0.subscribe().wait_for(|now| now.running != pace.running)).await);
         }
+    }
+
+    /// As [`Self::admit`], for entries that are committed.
+    pub(super) async fn wait(&self, changed: usize, limit: usize) {
+        self.admit(changed.saturating_sub(limit / RESERVE_DIVISOR), limit).await;
     }
 }
 
@@ -87,20 +98,22 @@ fn saturate(rows: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use tokio::time::sleep;
 
     use super::*;
 
     const LIMIT: usize = 40_000;
 
-    /// Applies groups of 200 rows as fast as it may, beside a checkpoint. Returns their rows, and the longest wait.
+    /// Proposes groups of 200 rows as fast as it may, beside a checkpoint. Returns their rows, and the longest wait.
     async fn flood(throttle: &Throttle, rows: usize, row_time: Duration) -> (usize, Duration) {
         let (mut changed, mut longest) = (0, Duration::ZERO);
         throttle.begin_checkpoint(rows);
         let apply = async {
             loop {
                 let began = Instant::now();
-                throttle.wait(changed, LIMIT).await;
+                throttle.admit(changed, LIMIT).await;
+                assert!(throttle.wait(changed + 2_000, LIMIT).now_or_never().is_some(), "others needn't wait");
                 (changed, longest) = (changed + 200, longest.max(began.elapsed()));
             }
         };
@@ -124,6 +137,13 @@ mod tests {
             );
             assert!(longest <= row_time * 300, "{longest:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_was_not_admitted_waits_to_be_applied() {
+        let throttle = Throttle::default();
+        throttle.begin_checkpoint(LIMIT);
+        assert!(throttle.wait(LIMIT / 2, LIMIT).now_or_never().is_none());
     }
 
     #[tokio::test(start_paused = true)]

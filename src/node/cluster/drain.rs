@@ -39,7 +39,7 @@ pub(in crate::node) struct Drain {
     /// An operator has requested the stop.
     requested: CancellationToken,
     /// New clients are sent elsewhere.
-    begun: CancellationToken,
+    pub(in crate::node) begun: CancellationToken,
     /// The writes in flight, including those that other nodes have forwarded. Closed once new ones are refused.
     pub(in crate::node) writes: TaskTracker,
     /// No more entries will be applied: the node stops, or the cluster has expelled it.
