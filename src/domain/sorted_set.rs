@@ -58,6 +58,15 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
         self.items(at.leaf).get(at.item)
     }
 
+    /// The next item after one that exists, or the end.
+    pub(crate) fn after(&self, Offset { leaf, item }: Offset) -> Offset {
+        if item + 1 < self.items(leaf).len() {
+            Offset { leaf, item: item + 1 }
+        } else {
+            Offset { leaf: leaf + 1, item: 0 }
+        }
+    }
+
     pub(crate) fn all(&self) -> Range<Offset> {
         Offset { leaf: 0, item: 0 }..Offset { leaf: self.leaves.len(), item: 0 }
     }

@@ -27,6 +27,7 @@ mod export;
 mod frozen;
 mod import;
 mod index;
+mod index_block;
 mod iter;
 mod layout;
 mod migration;
