@@ -308,3 +308,15 @@ fn from_format_10_on_a_publish_leaves_the_expiry_of_many_topics_to_ticks() {
     }
     assert_eq!([publish("busy", None), Command::Tick].map(|command| expired_by(&mut machine, command)), [2, 500]);
 }
+
+#[test]
+fn expiry_stays_paced_while_the_topics_become_fewer() {
+    let expired_by_a_tick = |topics| {
+        let mut machine = Machine::new();
+        publish_to_users(&mut machine, 0..topics);
+        apply(&mut machine, 0, [Command::Upgrade(crate::state::FormatVersion::MISSING_TOPICS)]);
+        apply(&mut machine, 1 << 40, [Command::Tick]);
+        machine.evicted()
+    };
+    assert_eq!([1_001, 1_000].map(expired_by_a_tick), [500, 1_000]);
+}

@@ -11,8 +11,12 @@ use crate::state::{FormatVersion, Machine};
 /// milliseconds at most.
 pub const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
 
-/// With so many topics, more can be due at once than checkpoints can write without stopping publishes.
+/// With so many topics, more can be due at once than checkpoints can write without stopping publishes. That is worth beginning
+/// the format in which expiry is paced.
 pub(in crate::state) const PACED_TOPICS_MIN: usize = 20_000;
+
+/// In that format, one entry may check all topics only if there are no more than this.
+const UNPACED_TOPICS_MAX: usize = 2 * TOPICS_PER_TICK;
 
 /// Deleting this many takes about 5 ms.
 const TOPICS_PER_TICK: usize = 500;
@@ -24,7 +28,7 @@ impl Machine {
     /// How many due topics an entry may check. Among many topics, publishes do only their own share, and leave the rest to
     /// ticks, which the leader proposes as fast as its checkpoints allow.
     pub(in crate::state) fn expiry_checks_max(&self, commands: &[Command]) -> usize {
-        if self.topics.len() < PACED_TOPICS_MIN || self.format < FormatVersion::MISSING_TOPICS {
+        if self.topics.len() <= UNPACED_TOPICS_MAX || self.format < FormatVersion::MISSING_TOPICS {
             return usize::MAX;
         }
         let share = |command: &Command| match command {
