@@ -12,11 +12,11 @@ pub(in crate::state) struct Retained(Form);
 
 #[derive(Debug)]
 enum Form {
-    /// Takes no allocation. Where there is a topic for each user, most are like this.
-    Inline {
-        first: u64,
-        only: Option<MessageMeta>,
-    },
+    /// With the seq of the next message.
+    Empty(u64),
+    /// Takes no allocation. Where there is a topic for each user, most are like this. Its seq shares a word with the tag, so a
+    /// message with a higher one is queued.
+    One(u32, MessageMeta),
     Queued(Box<Queued>),
 }
 
@@ -29,7 +29,7 @@ struct Queued {
 
 impl Retained {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self(Form::Inline { first, only: None })
+        Self(Form::Empty(first))
     }
 
     /// Takes the memory of another one. This one must be empty.
@@ -44,7 +44,8 @@ impl Retained {
     /// The seqs of the messages. The end is that of the next one.
     pub(in crate::state) fn numbers(&self) -> Range<u64> {
         match &self.0 {
-            Form::Inline { first, only } => *first..first + u64::from(only.is_some()),
+            Form::Empty(next) => *next..*next,
+            Form::One(seq, _) => u64::from(*seq)..u64::from(*seq) + 1,
             Form::Queued(queued) => queued.queue.numbers(),
         }
     }
@@ -56,28 +57,32 @@ impl Retained {
 
     pub(in crate::state) fn sums(&self) -> Sums {
         match &self.0 {
-            Form::Inline { only, .. } => only.as_ref().map(Sums::of).unwrap_or_default(),
+            Form::Empty(_) => Sums::default(),
+            Form::One(_, only) => Sums::of(only),
             Form::Queued(queued) => queued.sums,
         }
     }
 
     pub(in crate::state) fn oldest(&self) -> Option<&MessageMeta> {
         match &self.0 {
-            Form::Inline { only, .. } => only.as_ref(),
+            Form::Empty(_) => None,
+            Form::One(_, only) => Some(only),
             Form::Queued(queued) => queued.queue.oldest(),
         }
     }
 
     pub(in crate::state) fn newest(&self) -> Option<&MessageMeta> {
         match &self.0 {
-            Form::Inline { only, .. } => only.as_ref(),
+            Form::Empty(_) => None,
+            Form::One(_, only) => Some(only),
             Form::Queued(queued) => queued.queue.newest(),
         }
     }
 
     pub(in crate::state) fn get(&self, seq: u64) -> Option<&MessageMeta> {
         match &self.0 {
-            Form::Inline { first, only } => only.as_ref().filter(|_| seq == *first),
+            Form::Empty(_) => None,
+            Form::One(own, only) => (seq == u64::from(*own)).then_some(only),
             Form::Queued(queued) => queued.queue.get(seq),
         }
     }
@@ -85,16 +90,18 @@ impl Retained {
     /// See [`Queue::range`].
     pub(in crate::state) fn range(&self, seqs: Range<u64>) -> impl DoubleEndedIterator<Item = &MessageMeta> + use<'_> {
         let (inline, queued) = match &self.0 {
-            Form::Inline { first, only } => (only.as_ref().filter(|_| seqs.contains(first)), None),
+            Form::Empty(_) => (None, None),
+            Form::One(seq, only) => (seqs.contains(&u64::from(*seq)).then_some(only), None),
             Form::Queued(queued) => (None, Some(queued.queue.range(seqs))),
         };
         queued.into_iter().flatten().chain(inline)
     }
 
     /// See [`Queue::partition_point`].
-    pub(in crate::state) fn partition_point(&self, is_before: impl FnMut(&MessageMeta) -> bool) -> u64 {
+    pub(in crate::state) fn partition_point(&self, mut is_before: impl FnMut(&MessageMeta) -> bool) -> u64 {
         match &self.0 {
-            Form::Inline { first, only } => first + u64::from(only.as_ref().is_some_and(is_before)),
+            Form::Empty(next) => *next,
+            Form::One(seq, only) => u64::from(*seq) + u64::from(is_before(only)),
             Form::Queued(queued) => queued.queue.partition_point(is_before),
         }
     }
@@ -102,22 +109,24 @@ impl Retained {
     /// See [`BlockSums::oldest`].
     pub(super) fn oldest_until(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, Sums) {
         match &self.0 {
-            Form::Inline { first, .. } if is_enough(*first, 0) => (*first, Sums::default()),
-            Form::Inline { .. } => (self.numbers().end, self.sums()),
+            Form::One(seq, _) if is_enough(u64::from(*seq), 0) => (u64::from(*seq), Sums::default()),
+            Form::Empty(_) | Form::One(..) => (self.numbers().end, self.sums()),
             Form::Queued(queued) => queued.blocks.oldest(&queued.queue, is_enough),
         }
     }
 
     /// Follow it with [`Self::sum_blocks`], or with [`Self::sort`] if messages come in any order.
     pub(in crate::state) fn push(&mut self, meta: MessageMeta) {
-        match &mut self.0 {
-            Form::Inline { only: only @ None, .. } => *only = Some(meta),
-            Form::Inline { first, only: Some(only) } => {
-                let mut queued = Box::new(Queued::starting_at(*first));
-                [*only, meta].into_iter().for_each(|meta| queued.push(meta));
-                self.0 = Form::Queued(queued);
-            }
-            Form::Queued(queued) => queued.push(meta),
+        if let Form::Queued(queued) = &mut self.0 {
+            queued.push(meta);
+        } else if let Form::Empty(next) = self.0
+            && let Ok(seq) = next.try_into()
+        {
+            self.0 = Form::One(seq, meta);
+        } else {
+            let mut queued = Box::new(Queued::starting_at(self.numbers().start));
+            self.oldest().into_iter().chain([&meta]).for_each(|meta| queued.push(*meta));
+            self.0 = Form::Queued(queued);
         }
     }
 
@@ -147,7 +156,7 @@ impl Retained {
     /// Removes the messages before a seq, which have these sums. There must be some.
     pub(super) fn remove_before(&mut self, seq: u64, removed: Sums) {
         match &mut self.0 {
-            Form::Inline { .. } => *self = Self::starting_at(seq),
+            Form::Empty(_) | Form::One(..) => *self = Self::starting_at(seq),
             Form::Queued(queued) => {
                 queued.queue.remove_before(seq);
                 queued.sums = queued.sums.minus(removed);
@@ -158,7 +167,9 @@ impl Retained {
 
     fn inline_if_short(&mut self) {
         if self.len() <= 1 {
-            self.0 = Form::Inline { first: self.numbers().start, only: self.oldest().copied() };
+            let only = self.oldest().copied();
+            *self = Self::starting_at(self.numbers().start);
+            only.into_iter().for_each(|only| self.push(only));
         }
     }
 }
@@ -185,9 +196,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_queue_with_sums_at_any_length(steps in prop::collection::vec((0..7_u8, 0..30_u64, 0..30_u64), 0..80)) {
-            let (mut retained, mut model) = (Retained::starting_at(1), VecDeque::<MessageMeta>::new());
+        fn it_is_a_queue_with_sums_at_any_length(
+            base in prop_oneof![Just(0), Just(u64::from(u32::MAX) - 10)],
+            steps in prop::collection::vec((0..7_u8, 0..30_u64, 0..30_u64), 0..80),
+        ) {
+            let (mut retained, mut model) = (Retained::starting_at(base + 1), VecDeque::<MessageMeta>::new());
             for (kind, from, to) in steps {
+                let (from, to) = (base + from, base + to);
                 match kind {
                     0 | 1 => prop_assert_eq!(retained.pop(), model.pop_front()),
                     2 => {
@@ -217,7 +232,7 @@ mod tests {
                 prop_assert_eq!(retained.sums(), model.iter().map(Sums::of).fold(Sums::default(), Sums::plus));
                 let Range { start, end } = retained.numbers();
                 prop_assert_eq!(retained.partition_point(|meta| meta.position.get() < from), from.clamp(start, end));
-                prop_assert_eq!(matches!(retained.0, Form::Inline { .. }), model.len() <= 1);
+                prop_assert_eq!(matches!(retained.0, Form::Queued(_)), model.len() > usize::from(u32::try_from(start).is_ok()));
             }
         }
     }
