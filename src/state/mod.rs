@@ -71,7 +71,7 @@ pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub use topics::tombstones::TOMBSTONES_MAX;
 pub use topics::topic::TopicId;
-pub(crate) use topics::topic_map::UnindexedTopics;
+pub(crate) use topics::unindexed::UnindexedTopics;
 
 pub use crate::compat::state::*;
 pub use crate::domain::topic_settings::POLICIES_MAX;

@@ -18,7 +18,7 @@ use crate::state::topics::payloads::Payloads;
 use crate::state::topics::policies::Policies;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
 use crate::state::topics::topic::{MessageMeta, TopicId};
-use crate::state::topics::topic_map::UnindexedTopics;
+use crate::state::topics::unindexed::UnindexedTopics;
 use crate::state::{DedupWindow, FormatVersion, Machine, OutboxBatch, Quotas};
 
 /// Why the state machine can't be restored. The store is damaged, or was written by another version.

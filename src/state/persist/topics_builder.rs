@@ -12,7 +12,8 @@ use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::retained::Retained;
 use crate::state::topics::settings_cache::SettingsCache;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
-use crate::state::topics::topic_map::{TopicMap, UnindexedTopics};
+use crate::state::topics::topic_map::TopicMap;
+use crate::state::topics::unindexed::UnindexedTopics;
 
 #[derive(Debug, Default)]
 pub(super) struct TopicsBuilder {
@@ -24,25 +25,32 @@ pub(super) struct TopicsBuilder {
     settings: SettingsCache,
 }
 
-/// What the row of a topic says about its messages and keys, in a tenth of its size.
+/// Checksums of what the row of a topic says about its messages and keys.
 #[derive(Debug)]
 struct Contents {
-    messages: Digest,
-    keys: Digest,
+    messages: u32,
+    keys: u32,
 }
 
 impl Contents {
     fn of(row: &TopicRow) -> Self {
+        let short = |digest: Digest| (digest.get() >> u32::BITS) as u32;
         Self {
-            messages: Digest::of([row.next_seq.get(), row.bytes, row.last_position.get(), row.messages_digest.get()]),
-            keys: Digest::of([row.next_key, row.keys_digest.get()]),
+            messages: short(Digest::of([
+                row.next_seq.get(),
+                row.bytes,
+                row.last_position.get(),
+                row.messages_digest.get(),
+            ])),
+            keys: short(Digest::of([row.next_key, row.keys_digest.get()])),
         }
     }
 }
 
 impl TopicsBuilder {
     pub(super) fn over(topics: UnindexedTopics) -> Self {
-        Self { topics, ..Self::default() }
+        // Growing would leave the old memory with the allocator. What isn't used takes none.
+        Self { expected: Vec::with_capacity(2 * topics.by_id.len()), topics, ..Self::default() }
     }
 
     /// Rows must come sorted by id. `digest` is that of the stored row.
@@ -79,8 +87,8 @@ impl TopicsBuilder {
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
         topic.expiry_check = ExpiryCheck::new(row.expiry_check_at);
-        self.topics.by_id.remove_range(&(self.end..id));
-        self.topics.by_id.overwrite(topic);
+        self.topics.remove_range(&(self.end..id));
+        self.topics.overwrite(topic);
         self.end = TopicId::new(id.get().saturating_add(1));
         Ok(())
     }
@@ -115,7 +123,7 @@ impl TopicsBuilder {
 
     /// Checks that each topic has what its row says. Also returns the size of all messages.
     pub(super) fn finish(mut self, meta: &MetaRow) -> Result<(TopicMap, u64), Inconsistency> {
-        self.topics.by_id.remove_range(&(self.end..TopicId::new(u64::MAX)));
+        self.topics.remove_range(&(self.end..TopicId::new(u64::MAX)));
         let mut bytes = 0;
         for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {
             topic.retained.sort();

@@ -16,5 +16,6 @@ pub(super) mod tombstones;
 pub(super) mod topic;
 pub(super) mod topic_map;
 pub(super) mod topic_table;
+pub(super) mod unindexed;
 
 pub(crate) use self::topic::TopicInfo;

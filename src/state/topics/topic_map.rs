@@ -12,6 +12,7 @@ use super::settings_cache::SettingsCache;
 use super::tombstones::LastOffsets;
 use super::topic::{Topic, TopicId};
 use super::topic_table::TopicTable;
+use super::unindexed::UnindexedTopics;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
@@ -41,15 +42,6 @@ pub(in crate::state) struct TopicMap {
     deleted: Vec<TopicId>,
     /// Whether some topic [has ended and expires](Topic::has_ended_and_expires), or did. Not a part of the state.
     pub(in crate::state) has_ended_and_expiring: bool,
-}
-
-/// Topics that a restore writes over, and an index that is only kept for its memory.
-///
-/// Freeing them first would not do: the allocator keeps freed memory for the thread that has allocated it.
-#[derive(Debug, Default)]
-pub(crate) struct UnindexedTopics {
-    pub(in crate::state) by_id: TopicTable,
-    names: NameIndex,
 }
 
 /// What has changed between two checkpoints, without the messages.
@@ -84,28 +76,25 @@ impl TopicMap {
         }
     }
 
-    /// With the topics of the store. Builds each index at once, in the memory of an old one.
+    /// With the topics of the store.
     ///
     /// # Errors
     /// The id of a topic whose name is taken.
     pub(in crate::state) fn restore(next_id: TopicId, topics: UnindexedTopics) -> Result<Self, TopicId> {
-        let UnindexedTopics { mut by_id, names } = topics;
+        let (by_id, names) = topics.index()?;
         let mut map = Self { names, ..Self::new(next_id) };
-        by_id.reindex();
         for topic in by_id.all() {
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
         }
-        let ids = by_id.all().map(|topic| (topic.name.clone(), topic.id.get()));
-        map.names.refill(by_id.len(), ids).map_err(TopicId::new)?;
         Ok(Self { by_id, ..map })
     }
 
     /// Leaves no topics.
     pub(in crate::state) fn take(&mut self) -> UnindexedTopics {
         let Self { by_id, names, .. } = std::mem::replace(self, Self::new(self.next_id));
-        UnindexedTopics { by_id, names }
+        UnindexedTopics::new(by_id, names)
     }
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {

@@ -1,7 +1,6 @@
 //! The topics by id, and by when they are due for an expiry check.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use super::topic::{Topic, TopicId};
 use crate::domain::{Position, Timestamp};
@@ -99,19 +98,6 @@ impl TopicTable {
         page.topics.insert(page.rank(id), topic);
     }
 
-    /// For a restore: inserts a topic without messages. It takes the memory of any other with its id.
-    pub(in crate::state) fn overwrite(&mut self, new: Topic) {
-        let Some(topic) = self.get_mut(new.id) else {
-            self.insert(new);
-            return;
-        };
-        let old = std::mem::replace(topic, new);
-        topic.retained.reuse(old.retained);
-        if old.name == topic.name {
-            topic.name = old.name;
-        }
-    }
-
     pub(in crate::state) fn remove(&mut self, id: TopicId) -> Option<Topic> {
         let page = self.pages.get_mut(&page_of(id))?;
         let topic = page.topics.remove(page.find(id)?);
@@ -126,15 +112,6 @@ impl TopicTable {
             page.topics.shrink_to_fit();
         }
         Some(topic)
-    }
-
-    pub(in crate::state) fn remove_range(&mut self, ids: &Range<TopicId>) {
-        let first = |table: &Self| table.from(ids.start).next().map(|topic| topic.id).filter(|id| ids.contains(id));
-        while !ids.is_empty()
-            && let Some(id) = first(self)
-        {
-            self.remove(id);
-        }
     }
 
     /// Each page from this number on: its number, and its topics unless all are quiet after the cursor.
@@ -217,7 +194,7 @@ mod tests {
                     0 => drop((table.remove(id), model.remove(&id))),
                     1 => {
                         topic.expiry_check = ExpiryCheck::new(at);
-                        table.overwrite(topic);
+                        match table.get_mut(id) { Some(old) => *old = topic, None => table.insert(topic) }
                         table.reindex();
                     }
                     _ => {

@@ -1,0 +1,131 @@
+//! The topics during a restore.
+
+use std::ops::Range;
+
+use super::name_index::NameIndex;
+use super::topic::{Topic, TopicId};
+use super::topic_table::TopicTable;
+
+/// Topics that a restore writes over, in the order of their ids. Those that it has again keep their entries in the index of names.
+///
+/// Freeing them first would not do: the allocator keeps freed memory for the thread that has allocated it.
+#[derive(Debug, Default)]
+pub(crate) struct UnindexedTopics {
+    pub(in crate::state) by_id: TopicTable,
+    /// Gets new names only at the end. Until then, an earlier topic may still have one of them.
+    names: NameIndex,
+    /// The first topic that `names` lacks, and how many it lacks.
+    new: Option<(TopicId, usize)>,
+}
+
+impl UnindexedTopics {
+    pub(super) fn new(by_id: TopicTable, names: NameIndex) -> Self {
+        Self { by_id, names, new: None }
+    }
+
+    /// Inserts a topic without messages. It takes the memory of any other with its id.
+    pub(in crate::state) fn overwrite(&mut self, topic: Topic) {
+        let id = topic.id;
+        if let Some(place) = self.by_id.get_mut(id) {
+            let old = std::mem::replace(place, topic);
+            place.retained.reuse(old.retained);
+            if old.name == place.name {
+                place.name = old.name;
+                return;
+            }
+            self.names.remove(&old.name);
+        } else {
+            self.by_id.insert(topic);
+        }
+        self.new.get_or_insert((id, 0)).1 += 1;
+    }
+
+    /// Removes earlier topics.
+    pub(in crate::state) fn remove_range(&mut self, ids: &Range<TopicId>) {
+        let first =
+            |table: &TopicTable| table.from(ids.start).next().map(|topic| topic.id).filter(|id| ids.contains(id));
+        while !ids.is_empty()
+            && let Some(topic) = first(&self.by_id).and_then(|id| self.by_id.remove(id))
+        {
+            self.names.remove(&topic.name);
+        }
+    }
+
+    /// Adds the new names. If most are new, it builds the index at once, which is faster but needs memory for sorting all.
+    ///
+    /// # Errors
+    /// The id of a topic whose name is taken.
+    pub(super) fn index(self) -> Result<(TopicTable, NameIndex), TopicId> {
+        let Self { mut by_id, mut names, new } = self;
+        by_id.reindex();
+        let Some((first, count)) = new else { return Ok((by_id, names)) };
+        if count > by_id.len() / 2 {
+            let ids = by_id.all().map(|topic| (topic.name.clone(), topic.id.get()));
+            names.refill(by_id.len(), ids).map_err(TopicId::new)?;
+        } else {
+            for topic in by_id.from(first) {
+                match names.get(&topic.name).map(TopicId::new) {
+                    None => names.insert(&topic.name, topic.id.get()),
+                    Some(other) if other != topic.id => return Err(other.max(topic.id)),
+                    Some(_) => {}
+                }
+            }
+        }
+        Ok((by_id, names))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::ops::Bound;
+    use std::sync::Arc;
+
+    use proptest::prelude::*;
+
+    use super::super::tombstones::LastOffsets;
+    use super::*;
+    use crate::domain::{Pattern, Timestamp, TopicName};
+
+    fn name(number: u64) -> TopicName {
+        TopicName::parse(&format!("n{number}:{}", number % 2)).expect("a name")
+    }
+
+    fn restore(mut topics: UnindexedTopics, names: &BTreeMap<u64, u64>) -> Result<(TopicTable, NameIndex), TopicId> {
+        for id in 0..30 {
+            match names.get(&id).copied().map(name) {
+                Some(name) => topics.overwrite(Topic::new(
+                    TopicId::new(id),
+                    name,
+                    Arc::default(),
+                    Timestamp::default(),
+                    LastOffsets::default(),
+                )),
+                None => topics.remove_range(&(TopicId::new(id)..TopicId::new(id + 1))),
+            }
+        }
+        topics.index()
+    }
+
+    proptest! {
+        #[test]
+        fn a_restore_over_earlier_topics_finds_the_same_names_as_one_over_none(
+            earlier in 0..20_u64,
+            changes in prop::collection::vec((0..24_u64, prop::option::of(0..60_u64)), 0..12),
+        ) {
+            let mut wanted: BTreeMap<_, _> = (0..earlier).zip(0..).collect();
+            let (by_id, names) = restore(UnindexedTopics::default(), &wanted).expect("distinct names");
+            for (id, name) in changes {
+                wanted.remove(&id);
+                wanted.extend(name.map(|name| (id, name)));
+            }
+            let odd = Pattern::parse("*:1").expect("a pattern");
+            let [over, fresh] = [UnindexedTopics::new(by_id, names), UnindexedTopics::default()].map(|topics| {
+                let (by_id, names) = restore(topics, &wanted).ok()?;
+                let candidates: Vec<_> = names.candidates(&odd, "", None).map(|(name, _)| name.clone()).collect();
+                Some((by_id.len(), names.from(Bound::Unbounded).cloned().collect::<Vec<_>>(), candidates))
+            });
+            prop_assert_eq!(over, fresh);
+        }
+    }
+}
