@@ -19,6 +19,7 @@ use super::start_hint::start_command;
 use super::{EnvVars, command, exit, report};
 use crate::config::Config;
 use crate::server::{self, BackupSummary};
+use crate::storage::SyncingWriter;
 
 const AFTER_HELP: &str = "\
 A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
@@ -117,9 +118,9 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<(BackupSummary, u64)> {
     let unfinished = PathBuf::from(unfinished);
     let written = (|| {
         // As private as the data directory, since it contains the same messages.
-        let mut out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+        let out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
         let progress = Progress::start("saving");
-        let missing = admin.download_backup(&mut progress.counting(&mut out))?;
+        let missing = admin.download_backup(&mut progress.counting(&mut SyncingWriter::new(&out)))?;
         out.sync_all()?;
         drop(progress);
         warn_of(missing);

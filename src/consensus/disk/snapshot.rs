@@ -24,7 +24,7 @@ use crate::consensus::transport::wire::{ReadSnapshot, SnapshotOffer};
 use crate::consensus::types::SnapshotMeta;
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, UnindexedTopics};
-use crate::storage::{self, Import, Space, Store, StoreError};
+use crate::storage::{self, Import, Space, Store, StoreError, Unsynced};
 
 /// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
@@ -182,7 +182,7 @@ pub(super) async fn remove_files(dir: &Path, kept: Option<&Path>) -> io::Result<
 /// Resumes an earlier attempt. Verifies the whole file, since a power cut may have damaged the earlier part.
 async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), SnapshotError> {
     let mut file = fs::OpenOptions::new().create(true).append(true).open(path).await?;
-    let mut offset = file.metadata().await?.len();
+    let (mut offset, mut unsynced) = (file.metadata().await?.len(), Unsynced::default());
     while offset < offer.bytes {
         let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
         let data = chunk.data.ok_or(SnapshotError::Gone)?;
@@ -190,6 +190,9 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), 
             return Err(SnapshotError::Damaged);
         }
         file.write_all(&data).await?;
+        if unsynced.is_due_with(data.len()) {
+            file.sync_data().await?;
+        }
         offset += data.len() as u64;
     }
     file.flush().await?;
