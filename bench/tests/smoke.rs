@@ -199,7 +199,7 @@ fn filled_servers_are_restarted_and_serve_resumes() {
     assert!(rows[0]["checkpoint_ms"].is_number(), "{rows:?}");
     let costs = rows[0]["operations"].as_array().expect("the operations of repl");
     let names: Vec<_> = costs.iter().map(|cost| &cost["operation"]).collect();
-    assert_eq!(names, ["join", "checkpoints", "listing", "backup", "snapshot", "verify", "expiry"]);
+    assert_eq!(names, ["checkpoints", "listing", "backup", "join", "snapshot", "verify", "expiry"]);
     for cost in costs {
         assert_eq!(count(cost, "topics"), 1_200, "{cost}");
         assert_positive(cost, &["peak_mib", "longest_publish_ms"]);

@@ -58,14 +58,14 @@ struct Done {
 impl Run<'_> {
     /// Goes on after a failure with what doesn't depend on it, and returns the failures.
     pub(super) async fn maintain(&mut self) -> Vec<Error> {
-        let joined = self.observe(Operation::Join, Self::add_learner).await;
-        // A leader keeps its log for a minute for a node that is down. The next operations use that time.
-        self.kill_learner();
+        // Before any learner is killed: a virtual machine may stall its disk while it returns that memory to its host.
         let mut results = vec![
             self.observe(Operation::Checkpoints, Self::cause_checkpoints).await,
             self.observe(Operation::Listing, Self::list).await,
-            self.observe(Operation::Backup, Self::save_backup).await,
+            self.save_backup().await,
         ];
+        let joined = self.observe(Operation::Join, Self::add_learner).await;
+        self.kill_learner();
         results.push(if joined.is_ok() { self.bring_learner_back().await } else { joined });
         self.kill_learner();
         results.push(self.expire().await);
@@ -130,11 +130,11 @@ impl Run<'_> {
         Ok(Done { topics: Some(listed), ..Done::default() })
     }
 
-    async fn save_backup(&mut self) -> Result<Done> {
+    async fn save_backup(&mut self) -> Result<()> {
         let file = self.cluster()?.first_dir()?.join("backup");
-        let done = self.administer(&["backup", "save", &file.to_string_lossy()]).await?;
-        fs::remove_file(file).context("can't remove the backup")?;
-        Ok(done)
+        self.observe(Operation::Backup, async |run| run.administer(&["backup", "save", &file.to_string_lossy()]).await)
+            .await?;
+        fs::remove_file(file).context("can't remove the backup")
     }
 
     async fn add_learner(&mut self) -> Result<Done> {
