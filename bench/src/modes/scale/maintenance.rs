@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -67,7 +68,7 @@ impl Run<'_> {
         let joined = self.observe(Operation::Join, Self::add_learner).await;
         self.kill_learner();
         results.push(if joined.is_ok() { self.bring_learner_back().await } else { joined });
-        self.kill_learner();
+        results.push(self.pause_learner());
         results.push(self.expire().await);
         results.into_iter().filter_map(Result::err).collect()
     }
@@ -189,6 +190,12 @@ impl Run<'_> {
         if let Some(cluster) = &mut self.running.cluster {
             cluster.kill(LEARNER);
         }
+    }
+
+    /// Takes its load away, and unlike a kill frees no memory.
+    fn pause_learner(&self) -> Result<()> {
+        let pid = self.cluster()?.pids().nth(LEARNER).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        pid.map_or(Ok(()), |pid| kill_process(pid, Signal::STOP)).context("can't pause the learner")
     }
 
     async fn expire(&mut self) -> Result<()> {
