@@ -18,8 +18,8 @@ use super::progress::Progress;
 use super::start_hint::start_command;
 use super::{EnvVars, command, exit, report};
 use crate::config::Config;
+use crate::platform::SyncingWriter;
 use crate::server::{self, BackupSummary};
-use crate::storage::SyncingWriter;
 
 const AFTER_HELP: &str = "\
 A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \

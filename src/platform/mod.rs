@@ -1,4 +1,4 @@
-//! What differs between Linux, where nodes run in production, and macOS, where people develop.
+//! What differs between Linux, where nodes run in production, and macOS, where people develop. Also the [writeback] of large files.
 //!
 //! `linux.rs` and `fallbacks.rs` have the same items, and no other module asks which system it runs on. The feature `fallbacks`
 //! selects the second on Linux too, so that `make macos` can run it.
@@ -9,11 +9,13 @@
 #[cfg_attr(all(target_os = "linux", not(feature = "fallbacks")), path = "linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "fallbacks"), path = "fallbacks.rs")]
 mod system;
+mod writeback;
 
 use std::env;
 use std::path::PathBuf;
 
 pub(crate) use self::system::*;
+pub(crate) use self::writeback::{SyncingWriter, Unsynced};
 
 /// Where to put temporary files, among them a socket at a relative path as long as this one: `/tmp`, if `TMPDIR` leaves no room.
 pub(crate) fn temp_dir_for_socket(socket: &str) -> PathBuf {

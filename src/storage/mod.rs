@@ -11,7 +11,6 @@ mod log;
 mod set_aside;
 mod space;
 mod store;
-mod writeback;
 
 // The bootstrap plan lists the initial members of a new cluster.
 pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
@@ -23,6 +22,5 @@ pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
 };
 pub(crate) use store::{DamagedRow, DeadBytes, FrozenRows, Import, ScrubOccasion, VirtualExport};
-pub(crate) use writeback::{SyncingWriter, Unsynced};
 
 pub use crate::compat::storage::*;

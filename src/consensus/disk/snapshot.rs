@@ -22,9 +22,10 @@ use crate::consensus::codec::CodecError;
 use crate::consensus::transport::call::AskError;
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotOffer};
 use crate::consensus::types::SnapshotMeta;
+use crate::platform::Unsynced;
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, UnindexedTopics};
-use crate::storage::{self, Import, Space, Store, StoreError, Unsynced};
+use crate::storage::{self, Import, Space, Store, StoreError};
 
 /// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
