@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 
-/// What a disk writes in 10 to 50 ms.
+/// A disk that takes 200 MB a second writes this in about 40 ms.
 const STEP_BYTES: usize = 8 * 1024 * 1024;
 
 /// Counts what a file has got since its last sync.

@@ -7,7 +7,7 @@ use crate::domain::SortedSet;
 use crate::state::eviction;
 use crate::state::rows::PackedKey;
 
-/// A change writes its block anew, which takes about a microsecond at this length.
+/// Longer blocks save memory, but each change writes its whole block anew.
 const BLOCK_SLOTS_MAX: usize = 64;
 
 /// A shorter block is merged with the next one.
