@@ -109,7 +109,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: repl
-          image: repl:0.3.0
+          image: repl:0.4.0
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
