@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Client, Cluster, hub, with_timeout};
 use crate::sources::root;
 
-const RELEASED: [&str; 3] = ["b5a8546", "64f7c26", "a622645"];
+const RELEASED: [&str; 4] = ["b5a8546", "64f7c26", "a622645", "0f0bc1d5"];
 
 fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)
