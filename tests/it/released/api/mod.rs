@@ -89,6 +89,8 @@ fn type_of<T>(_: &T) -> PhantomData<T> {
     PhantomData
 }
 
+// Each later release that added something has a file of its own.
+mod added_in_0f0bc1d5;
 mod auth;
 mod broker;
 mod broker_frame;
