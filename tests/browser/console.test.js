@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
 import test from 'node:test'
-import {gzipSync} from 'node:zlib'
 
 import {Broker, leaderOf, startCluster} from './support/broker.js'
 import {checkAccessibility, issuer, open, press, SCREENSHOT_DIR, signIn, stall, takePicture} from './support/console.js'
@@ -291,7 +290,9 @@ test('the console loads only its own files, and they are small', {skip}, async (
   assert.deepEqual(urls.filter((url) => !url.startsWith(`${node.url}/console`)), [])
   // The feed is data, not a file.
   const files = await Promise.all(urls.filter((url) => !url.endsWith('/feed')).map(async (url) => (await fetch(url)).text()))
-  const size = files.reduce((sum, text) => sum + gzipSync(text).length, 0)
+  // Not `node:zlib`, whose output differs between builds of Node.js.
+  const {gzip} = await import('pako')
+  const size = files.reduce((sum, text) => sum + gzip(text).length, 0)
   assert.ok(files.length > 10 && size <= GZIPPED_BYTES_MAX, `${files.length} files, ${size} bytes`)
 })
 

@@ -2,9 +2,9 @@ import {execFileSync} from 'node:child_process'
 import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
-import {gzipSync} from 'node:zlib'
 
 import {build} from 'esbuild'
+import {gzip} from 'pako'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient} from '../src/index.js'
@@ -26,7 +26,7 @@ const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx
   ([, language = '', text = '']) => ({language, text}),
 )
 
-/** Bytes that a page downloads for this program. */
+/** Bytes that a page downloads for this program. Not by `node:zlib`, whose output differs between builds of Node.js. */
 async function size(program: string): Promise<number> {
   const options = {
     bundle: true,
@@ -38,7 +38,7 @@ async function size(program: string): Promise<number> {
   } as const
   const stdin = {contents: program, resolveDir: root}
   const {outputFiles} = await build({...options, stdin, external: ['react']})
-  return gzipSync(outputFiles[0]?.contents ?? '', {level: 9}).length
+  return gzip(outputFiles[0]?.contents ?? '', {level: 9}).length
 }
 
 describe('the package', () => {
