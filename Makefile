@@ -17,7 +17,7 @@ SEED ?=
 include tests/verify/steps.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run test verify repeat fix macos packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
+.PHONY: help run test verify repeat fix macos newest packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
@@ -56,6 +56,9 @@ macos: client ## On Linux: check that the program compiles for macOS, and test t
 	tests/macos/check
 	$(CARGO_TEST) --features fallbacks --test it -- $(WITH_FALLBACKS)
 	tests/macos/run
+
+newest: ## Follow the guides with the newest packages, in place of the locked ones
+	NEWEST=1 $(MAKE) test-guides
 
 # Without a build: make packages PROGRAM=path/to/repl. See docs/install.md.
 PACKAGES ?= $(TARGET)/packages

@@ -15,11 +15,7 @@ import {until} from './support/until.js'
 
 const ROOT = new URL('../../', import.meta.url)
 
-/** Downloads are slower than anything else that is waited for. */
-const INSTALL_TIMEOUT_MS = 900_000
-
 const README = Document.of('README.md')
-const CLIENT = Document.of('clients/ts/README.md')
 
 const FIRST_LINES = {
   ...README.codeBlocks('', 'js', 'subscribe'),
@@ -84,10 +80,6 @@ const HUB = {
   ...MERCURE.codeBlocks('Move from another hub', 'sh', 'serve'),
 }
 const READER = Document.of('docs/protocol.md').codeBlocks('A whole client', 'js', 'program')
-const LIVE = {
-  ...CLIENT.codeBlocks('Five minutes to a live page', 'sh', 'start', 'project', 'publish'),
-  ...CLIENT.codeBlocks('Five minutes to a live page', 'ts', 'main'),
-}
 const SERVED = Document.of('examples/eventsource/README.md').codeBlocks('', 'sh', 'serve')
 const EXAMPLES = {
   chat: Document.of('examples/chat/README.md').codeBlocks('', 'sh', 'run'),
@@ -111,6 +103,7 @@ const ELSEWHERE = [
   ['docs/operations.md', "A message didn't arrive", 'sh', 'tests/it/users.rs'],
   ['CONTRIBUTING.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['clients/ts/README.md', '', 'sh', 'clients/ts/tests/package.test.ts, with what is installed already'],
+  ['clients/ts/README.md', 'Five minutes to a live page', 'sh', 'tests/guides'],
   ['clients/ts/README.md', undefined, 'ts', 'clients/ts/tests/package.test.ts'],
   ['clients/ts/README.md', undefined, 'tsx', 'clients/ts/tests/package.test.ts'],
   ['clients/python/README.md', 'Start', 'sh', 'clients/python/tests/test_readme.py'],
@@ -430,30 +423,6 @@ test('the troubleshooting commands do what their page says', async (t) => {
   await terminal.run('touch repl.toml; systemctl() { :; }; journalctl() { tail -n 50 log; }')
   const replacements = {7375: port, '/var/lib/repl': 'repl-data', '/etc/repl/repl.toml': 'repl.toml'}
   assert.match(await terminal.run(substitute(TRIAGE.status, replacements)), /1 of 1 voters.*ready.*can start with these settings/s)
-})
-
-test("the client's five-minute tutorial makes a live page", {skip}, async (t) => {
-  const port = await freePorts()
-  const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
-  terminal.start(LIVE.start)
-  const dir = terminal.dir
-  execFileSync('npm', ['pack', '--silent', '--ignore-scripts', '--pack-destination', dir], {cwd: new URL('clients/ts', ROOT)})
-  // Answers yes when npm asks whether to install.
-  const project = shell(t, {npm_config_yes: 'true'})
-  if ((await project.run('npm view --silent create-vite version || echo none')).includes('none')) {
-    return t.skip('npm has no create-vite here')
-  }
-  await project.run(`(${substitute(LIVE.project, {'path/to': dir})}) </dev/null`, INSTALL_TIMEOUT_MS)
-  writeFileSync(join(project.dir, 'live/src/main.ts'), substitute(LIVE.main, {7375: port}))
-  const vite = await freePorts()
-  // What `npm run dev` runs, as one process that ends with its shell.
-  project.start(`live/node_modules/.bin/vite live --host 127.0.0.1 --port ${vite} --strictPort`)
-  await until('a server', async () => (await fetch(`http://127.0.0.1:${vite}`).catch(() => undefined))?.ok)
-
-  const page = await browse(t, `http://127.0.0.1:${vite}`)
-  await page.getByText('Hello from a page').first().waitFor()
-  assert.match(await shell(t).run(substitute(LIVE.publish, {7375: port})), /"text":"Hello from a terminal"/)
-  await page.getByText('Hello from a terminal').waitFor()
 })
 
 test('the example page shows messages in every window, and comes back after a restart', {skip}, async (t) => {

@@ -6,7 +6,7 @@ import {startCluster} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {until} from '../browser/support/until.js'
-import {LINK_CLIENT, PYTHON_CLIENT, withLockedPackages} from './support/packages.js'
+import {LINK_CLIENT, PYTHON_CLIENT} from './support/packages.js'
 import {Provider} from './support/provider.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
@@ -28,7 +28,7 @@ test('every block of the guide to answers is run', () => assert.deepEqual(GUIDE.
 
 test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t) => {
   const {workspace, nodes, provider, run} = await setUp(t)
-  await run(LINK_CLIENT + withLockedPackages(CHAT.install) + CHAT.server + CHAT.page).waitForSuccess()
+  await run(CHAT.install + LINK_CLIENT + CHAT.server + CHAT.page).waitForSuccess()
   const serve = async () => {
     const terminal = run(CHAT.serve)
     await terminal.waitForOutput(workspace.pageUrl)
@@ -131,7 +131,7 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
 
 test('the SDKs of OpenAI and Anthropic', {skip: NO_PACKAGES || NO_SDKS, timeout}, async (t) => {
   const {workspace, nodes, provider, run, ports} = await setUp(t)
-  await run(LINK_CLIENT + withLockedPackages(READERS.install) + READERS.javascript + READERS.python).waitForSuccess()
+  await run(READERS.install + LINK_CLIENT + READERS.javascript + READERS.python).waitForSuccess()
   /** Starts a writer, and waits until both readers show its first words. */
   const write = async (name, words) => {
     const writer = run(WRITERS[name])

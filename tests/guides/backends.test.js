@@ -5,7 +5,7 @@ import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NO_PYTHON, NO_PHP, NO_GO, NO_JAVA, NO_RUBY, NO_DOTNET} = process.env
+const {NO_PYTHON, NO_SDKS, NO_PHP, NO_GO, NO_JAVA, NO_RUBY, NO_DOTNET} = process.env
 
 /** Python serves the page. */
 const skip = noBrowser || NO_PYTHON
@@ -41,7 +41,7 @@ for (const [language, missing] of Object.entries(LANGUAGES)) {
   })
 }
 
-test('a generated client publishes and reads history', {skip, timeout}, async (t) => {
+test('a generated client publishes and reads history', {skip: skip || NO_SDKS, timeout}, async (t) => {
   const {workspace, page} = await setUp(t)
   const terminal = workspace.runInTerminal(GENERATED.program)
   await terminal.waitForSuccess()

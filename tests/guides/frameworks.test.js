@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import {fileURLToPath} from 'node:url'
 
+import {Document} from '../browser/support/document.js'
 import {browse, skip} from '../browser/support/page.js'
 import {commandsOf, WITH_OUTBOX, withoutComposer} from './support/frameworks.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NO_PYTHON, NO_POSTGRES, NO_LARAVEL, NO_SYMFONY} = process.env
+const {NO_TEMPLATES, NO_SDKS, NO_POSTGRES, NO_LARAVEL, NO_SYMFONY} = process.env
 
 /** Each framework for browsers, and the script of its template that checks types. */
 const FRONTENDS = {React: 'build', Vue: 'build', Svelte: 'check'}
@@ -14,7 +16,7 @@ const FRONTENDS = {React: 'build', Vue: 'build', Svelte: 'check'}
 const PHP = {Laravel: NO_LARAVEL, Symfony: NO_SYMFONY}
 
 for (const [name, check] of Object.entries(FRONTENDS)) {
-  test(`the guide for ${name} makes a live page, whose types are right`, {skip, timeout}, async (t) => {
+  test(`the guide for ${name} makes a live page, whose types are right`, {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
     const {start, create, write, serve, publish} = commandsOf(name, 'serve', 'publish')
     const workspace = await Workspace.create(t)
     const broker = await workspace.startBroker(start)
@@ -32,8 +34,24 @@ for (const [name, check] of Object.entries(FRONTENDS)) {
   })
 }
 
+test("the client's five-minute tutorial makes a live page", {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
+  const [readme, section] = [Document.of('clients/ts/README.md'), 'Five minutes to a live page']
+  const {start, create, publish} = readme.codeBlocks(section, 'sh', 'start', 'create', 'publish')
+  const {main} = readme.codeBlocks(section, 'ts', 'main')
+  const workspace = await Workspace.create(t)
+  workspace.rename({'path/to': '..'})
+  await workspace.startBroker(start)
+  const pack = `npm pack --silent --ignore-scripts '${fileURLToPath(new URL('../../clients/ts', import.meta.url))}'\n`
+  // Answers yes when npm asks whether to install.
+  const project = `${pack}export npm_config_yes=true\n${create}cat >src/main.ts <<'END'\n${main}END\n`
+  const page = await browse(t, await workspace.serve(`${project}npm run dev -- --port 8000 --strictPort`, 'localhost'))
+  await page.getByText('Hello from a page').first().waitFor()
+  await workspace.runInTerminal(publish).waitForOutput('"text":"Hello from a terminal"')
+  await page.getByText('Hello from a terminal').waitFor()
+})
+
 for (const name of WITH_OUTBOX) {
-  test(`the guide for ${name} makes a live page, which shows only what is committed`, {skip: skip || NO_PYTHON || NO_POSTGRES, timeout}, async (t) => {
+  test(`the guide for ${name} makes a live page, which shows only what is committed`, {skip: skip || NO_SDKS || NO_POSTGRES, timeout}, async (t) => {
     const {database, start, create, write, serve, rollBack} = commandsOf(name, 'serve')
     const workspace = await Workspace.create(t)
     await workspace.createDatabase(t, database)

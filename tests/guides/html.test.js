@@ -6,7 +6,6 @@ import {startCluster} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {until} from '../browser/support/until.js'
-import {withLockedPackages} from './support/packages.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
 const skip = noBrowser || process.env.NO_PACKAGES || process.env.NO_PYTHON
@@ -28,7 +27,7 @@ test('htmx, Turbo and Datastar show each fragment once, while a node is killed a
   const balancer = await Balancer.start(t, [first, second])
   workspace.rename({7375: new URL(balancer.url).port})
   const run = (commands) => workspace.runInTerminal(`export REPL_SERVER=${third.url}\n${commands}`).waitForSuccess()
-  await run(withLockedPackages(install) + LIBRARIES.map(({write}) => write).join(''))
+  await run(install + LIBRARIES.map(({write}) => write).join(''))
   const site = await workspace.serve(serve)
 
   // So that all pages connect to the first node.

@@ -20,7 +20,7 @@ const PRINT_OCCUPIED = 'import sqlite3; print(*sqlite3.connect("state.db").execu
 
 test('every block of the guide to users who have gone is run', () => assert.deepEqual(GUIDE.unusedBlocks(), []))
 
-test('the recipes for users who have gone', {skip: process.env.NO_PYTHON, timeout}, async (t) => {
+test('the recipes for users who have gone', {skip: process.env.NO_SDKS, timeout}, async (t) => {
   const workspace = await Workspace.create(t)
   const run = (commands) => workspace.runInTerminal(`export REPL_SERVER=http://127.0.0.1:7375\n${commands}`)
   const get = async (path) => (await fetch(workspace.brokerUrl + path)).json()

@@ -13,7 +13,7 @@ import {commandsOf, withoutComposer} from './support/frameworks.js'
 import {HOST, startSite} from './support/site.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NO_PYTHON, NO_POSTGRES, NO_LARAVEL} = process.env
+const {NO_PACKAGES, NO_SDKS, NO_POSTGRES, NO_LARAVEL} = process.env
 
 const DJANGO = commandsOf('Django', 'serve')
 const LARAVEL = commandsOf('Laravel', 'serve')
@@ -27,7 +27,7 @@ const EXPRESS = Document.of('docs/sessions.md').codeBlocks('Express', 'sh', 'cre
 const FRAMEWORKS = {
   Django: {
     ...DJANGO,
-    missing: NO_PYTHON || NO_POSTGRES,
+    missing: NO_SDKS || NO_POSTGRES,
     create: `${DJANGO.create}${DJANGO.write}${DJANGO.route}${DJANGO.settings}
       cp "$PROJECTS/sessions/django_routes.py" live
       printf '%s\\n' 'from django.urls import include' 'urlpatterns += [path("test/", include("live.django_routes"))]' >>live/urls.py
@@ -49,6 +49,7 @@ const FRAMEWORKS = {
   },
   Express: {
     ...EXPRESS,
+    missing: NO_PACKAGES,
     create: `${EXPRESS.create}
       printf '%s\\n' "import {addRoutes} from '$PROJECTS/sessions/express_routes.mjs'" 'addRoutes(app)' >>server.mjs`,
     cookie: 'connect.sid',

@@ -14,7 +14,6 @@ import {Broker, freePorts, leaderOf, startCluster} from '../browser/support/brok
 import {Document} from '../browser/support/document.js'
 import {Subscriber} from '../browser/support/subscriber.js'
 import {until} from '../browser/support/until.js'
-import {withLockedPackages} from './support/packages.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
 const {NO_GO, NO_PACKAGES, NO_PHP, NO_SDKS, SDKS_VENV} = process.env
@@ -40,7 +39,7 @@ test("the guide's receiver prints what is published, while there are two secrets
   const workspace = await Workspace.create(t)
   await workspace.startBroker(start)
   await workspace.runInTerminal(`echo ${newSecret()} >>webhook.secret`).waitForSuccess()
-  const receiver = workspace.runInTerminal(`${withLockedPackages('npm install standardwebhooks@1.4.2\n')}node --input-type=module <<'END'\n${program}END`)
+  const receiver = workspace.runInTerminal(`npm install standardwebhooks\nnode --input-type=module <<'END'\n${program}END`)
   await workspace.runInTerminal(`repl pub orders:1 '"paid"' --server ${workspace.brokerUrl}`).waitForSuccess()
   await receiver.waitForOutput('orders:1 paid')
 })

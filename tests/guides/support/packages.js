@@ -1,49 +1,87 @@
+// The guides' commands that install packages. Tests replace them with links to what `setup` has installed from lock
+// files, so that they need no registry and have the same verdict every day. `make newest` runs them as they are.
 import assert from 'node:assert/strict'
-import {readFileSync} from 'node:fs'
+import {existsSync, readFileSync} from 'node:fs'
+import {join} from 'node:path'
 import {fileURLToPath} from 'node:url'
 
 const SUITE = fileURLToPath(new URL('..', import.meta.url))
-const {devDependencies} = JSON.parse(readFileSync(`${SUITE}package.json`, 'utf8'))
+const TEMPLATES = join(SUITE, 'templates')
+const CLIENT = join(SUITE, '../../clients/ts')
+const INSTALLED_CLIENT = 'node_modules/@repl-broker/client'
+
+/** A copy, so that it imports the project's React. */
+const COPY_CLIENT = `mkdir -p ${INSTALLED_CLIENT}; cp -r '${CLIENT}'/{dist,package.json} ${INSTALLED_CLIENT}\n`
+
+/** An installation in a form that isn't replaced fails with these. */
+const OFFLINE = 'export npm_config_offline=true PIP_NO_INDEX=1 GOPROXY=off\n'
 
 /** Commands that stand in for the installation of the TypeScript client. */
-export const LINK_CLIENT = link('@repl-broker/client', `${SUITE}../../clients/ts`)
+export const LINK_CLIENT = link(CLIENT, INSTALLED_CLIENT)
 
 /** On `PYTHONPATH`, it stands in for the installation of the Python client. */
-export const PYTHON_CLIENT = `${SUITE}../../clients/python/src`
+export const PYTHON_CLIENT = join(SUITE, '../../clients/python/src')
 
 /**
- * Replaces `npm install` with links to the packages of this suite's lock file, which must have the versions that it names.
+ * Replaces installations. A project gets only the packages that it names, so a page that forgets one fails.
  *
  * @param {string} commands
  */
 export function withLockedPackages(commands) {
-  return replaceInstalls(commands, (names) => [...names, '.bin'].map((name) => link(name, `${SUITE}node_modules/${name}`)).join(''))
+  if (process.env.NEWEST) return commands
+  const template = /--template (\S+)/.exec(commands)?.[1]
+  return OFFLINE + replaceNpmInstalls(commands, (names) => linkPackages(SUITE, names) + (template ? linkTemplate(template) : ''))
+    .replace(/^npm create (?:--yes )?vite@latest (\S+) --/gm, `'${TEMPLATES}/node_modules/.bin/create-vite' $1`)
+    .replace(/^python3 -m venv \.venv/gm, '$& --without-pip')
+    .replace(/^(\.venv\/bin\/)?pip install/gm, `"$SDKS_VENV/bin/python" '${SUITE}support/link_packages.py' .venv`)
 }
 
 /**
- * The same with copies, also of the client, for a bundler that follows no link out of its project.
+ * Replaces `npm install` with copies, for a bundler that follows no link out of its project.
  *
  * @param {string} commands
  */
 export function withCopiedPackages(commands) {
-  const client = 'node_modules/@repl-broker/client'
-  const copyClient = `mkdir -p ${client}; cp -r '${SUITE}../../clients/ts/'{dist,package.json} ${client}`
   // Hard links are faster, but need one file system.
-  const copyAll = `cp -al '${SUITE}node_modules' . 2>/dev/null || cp -a '${SUITE}node_modules' .\n`
-  return replaceInstalls(commands.replace(/^npm install git\+.*/m, copyClient), () => copyAll)
+  const copy = `cp -al '${SUITE}node_modules' . 2>/dev/null || cp -a '${SUITE}node_modules' .\n`
+  return replaceNpmInstalls(commands, (names) => (names.length > 0 ? copy : ''))
 }
 
-function replaceInstalls(commands, replace) {
-  return commands.replaceAll('\\\n', '').replace(/^npm install (.*)\n/gm, (_, list) => {
-    const names = list.split(/ +/).map((spec) => {
-      const [, name, version] = /^(.[^@]*)@(.*)$/.exec(spec)
-      assert.equal(version, devDependencies[name], `the version of ${name}`)
+/** `install` returns the commands for the packages of a registry. The lock file must have the versions that are named. */
+function replaceNpmInstalls(commands, install) {
+  return commands.replace(/^npm install (?:--prefix \. )?((?:.*\\\n)*.*)\n/gm, (_, list) => {
+    if (list.startsWith('git+')) return install([]) + COPY_CLIENT
+    if (list.endsWith('.tgz')) return `${install([])}mkdir -p ${INSTALLED_CLIENT}; tar -xf ${list} --strip-components 1 -C ${INSTALLED_CLIENT}\n`
+    const {devDependencies} = manifestOf(SUITE)
+    return install(list.split(/[\s\\]+/).map((spec) => {
+      const [, name, version] = /^(.[^@]*)(?:@(.*))?$/.exec(spec)
+      assert.ok(name in devDependencies, `tests/guides/package.json lacks ${name}`)
+      if (version) assert.equal(version, devDependencies[name], `the version of ${name}`)
       return name
-    })
-    return replace(names)
+    }))
   })
 }
 
-function link(name, target) {
-  return `mkdir -p "$(dirname node_modules/${name})"; ln -sfn '${target}' node_modules/${name}\n`
+function linkTemplate(name) {
+  const {dependencies, devDependencies} = manifestOf(join(TEMPLATES, 'node_modules/create-vite', `template-${name}`))
+  return linkPackages(join(TEMPLATES, name), Object.keys({...dependencies, ...devDependencies}))
+}
+
+/** Links packages of a project, and their programs. Those of a workspace may be in the folder above it. */
+function linkPackages(project, names) {
+  return names.flatMap((name) => {
+    const folder = ['.', '..'].map((up) => join(project, up, 'node_modules', name)).find(existsSync)
+    assert.ok(folder, `${name} is not installed in ${project}`)
+    const {bin = {}} = manifestOf(folder)
+    const programs = Object.entries(typeof bin === 'string' ? {[name]: bin} : bin)
+    return [link(folder, `node_modules/${name}`), ...programs.map(([program, file]) => link(join(folder, file), `node_modules/.bin/${program}`))]
+  }).join('')
+}
+
+function manifestOf(folder) {
+  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
+}
+
+function link(target, path) {
+  return `mkdir -p "$(dirname ${path})"; ln -sfn '${target}' ${path}\n`
 }

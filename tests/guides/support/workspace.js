@@ -6,6 +6,7 @@ import {fileURLToPath} from 'node:url'
 import {freePorts, LONG_TIMEOUT_ENV, REPL_BINARY} from '../../browser/support/broker.js'
 import {substitute} from '../../browser/support/document.js'
 import {until} from '../../browser/support/until.js'
+import {withLockedPackages} from './packages.js'
 import {Postgres} from './postgres.js'
 import {Terminal} from './terminal.js'
 
@@ -17,9 +18,6 @@ const REPOSITORY = new URL('../../..', import.meta.url).href
 const ENV = {
   ...LONG_TIMEOUT_ENV,
   PROJECTS: fileURLToPath(new URL('../projects', import.meta.url)),
-  // The guides install the latest versions. These two pin them.
-  npm_config_before: '2026-12-20',
-  PIP_CONSTRAINT: new URL('../constraints.txt', import.meta.url).href,
   npm_config_audit: 'false',
   PIP_COMPILE: 'false',
   DOTNET_CLI_TELEMETRY_OPTOUT: '1',
@@ -73,7 +71,7 @@ export class Workspace {
   }
 
   /**
-   * Pastes commands into a new terminal.
+   * Pastes commands into a new terminal, with locked packages in place of those that they install.
    *
    * @param {string} commands
    */
@@ -81,7 +79,7 @@ export class Workspace {
     const PATH = join(this.#root, 'bin') + delimiter + process.env.PATH
     const env = {...process.env, ...ENV, ...this.#postgres?.env, PATH, REPL_LISTEN: `127.0.0.1:${this.#brokerPort}`}
     const ports = {7375: this.#brokerPort, 8000: this.#pagePort, ...(this.#postgres && {5432: this.#postgres.port})}
-    const here = substitute(commands, {...ports, ...this.#names, 'file:///path/to/repl': REPOSITORY})
+    const here = withLockedPackages(substitute(commands, {...ports, ...this.#names, 'file:///path/to/repl': REPOSITORY}))
     const terminal = new Terminal(here, {cwd: join(this.#root, 'work'), env})
     this.#terminals.push(terminal)
     return terminal
