@@ -57,8 +57,8 @@ macos: client ## On Linux: check that the program compiles for macOS, and test t
 	$(CARGO_TEST) --features fallbacks --test it -- $(WITH_FALLBACKS)
 	tests/macos/run
 
-newest: ## Follow the guides with the newest packages, in place of the locked ones
-	NEWEST=1 $(MAKE) test-guides
+newest: ## Follow the guides and docs/install.md with the newest packages, in place of the locked ones
+	NEWEST=1 $(MAKE) --keep-going test-guides test-packages
 
 # Without a build: make packages PROGRAM=path/to/repl. See docs/install.md.
 PACKAGES ?= $(TARGET)/packages

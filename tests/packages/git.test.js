@@ -1,9 +1,8 @@
 // Installation from a clone, with the commands of docs/install.md.
 import assert from 'node:assert/strict'
-import {basename, dirname, join} from 'node:path'
+import {basename, join} from 'node:path'
 import test from 'node:test'
 
-import {REPL_BINARY} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {ROOT, checkClient, checkBinary, checkPythonClient, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
@@ -18,7 +17,13 @@ test("the manifest at the root agrees with the client's", () => {
   const [root, client] = ['', 'clients/ts'].map((folder) => JSON.parse(read(ROOT, folder, 'package.json')))
   const shared = Object.keys(client).filter((key) => !['keywords', 'scripts', 'devDependencies'].includes(key))
   for (const key of shared) assert.deepEqual(root[key], client[key], key)
-  for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, client.devDependencies[name])
+  // It has no lock file, so it names the dependencies of its dependencies, too.
+  const {packages} = JSON.parse(read(ROOT, 'clients/ts/package-lock.json'))
+  for (const [name, version] of Object.entries(root.devDependencies)) {
+    const locked = packages[`node_modules/${name}`]
+    assert.equal(version, locked.version, name)
+    for (const needed in locked.dependencies) assert.ok(needed in root.devDependencies, needed)
+  }
 })
 
 test('npm installs a client that receives a message', () => {
@@ -42,7 +47,9 @@ test('cargo installs a binary that can publish and deliver a message', async (t)
   const root = newFolder()
   // There are no examples, but asking for them gives the dependencies the features that they are built with already.
   const command = substitute(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug --bins --examples'})
-  const log = sh(root, `(${command}) 2>&1 | tee >(cat >&2)`, {CARGO_INSTALL_ROOT: root, CARGO_TARGET_DIR: warmTarget()})
+  const RUSTC_WRAPPER = process.env.NEWEST ? '' : join(ROOT, 'tests/packages/cached-rustc')
+  const env = {CARGO_INSTALL_ROOT: root, CARGO_TARGET_DIR: warmTarget(), RUSTC_WRAPPER}
+  const log = sh(root, `(${command}) 2>&1 | tee >(cat >&2)`, env)
   t.diagnostic(`crates compiled: ${log.match(/Compiling/g).length}`)
   const binary = join(root, 'bin/repl')
   checkBinary(binary, await serve(t, binary))
@@ -54,6 +61,6 @@ function warmTarget() {
   const copy = `mkdir ${target}/debug
     find .fingerprint build deps -mindepth 1 -maxdepth 1 \\( -type d -o -name 'lib*' \\) ! -name 'librepl*' |
       xargs cp --archive --reflink=auto --parents --target-directory ${target}/debug`
-  sh(dirname(REPL_BINARY), copy)
+  sh(process.env.DEPENDENCIES, copy)
   return target
 }

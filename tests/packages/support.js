@@ -14,6 +14,12 @@ export const ROOT = fileURLToPath(new URL('../../', import.meta.url))
 const SCRATCH = mkdtempSync(join(tmpdir(), 'repl-packages-'))
 process.on('exit', () => rmSync(SCRATCH, {recursive: true}))
 
+/** pip gets the dependencies that the client is tested with, and this backend to build it. */
+const VERSIONS = join(SCRATCH, 'versions.txt')
+const tested = readFileSync(join(ROOT, 'clients/python/requirements.txt'), 'utf8').match(/^\w\S*==\S+/gm)
+writeFileSync(VERSIONS, process.env.NEWEST ? '' : [...tested, 'flit_core==4.2.0'].join('\n'))
+const PIP = {PIP_CONSTRAINT: VERSIONS, PIP_BUILD_CONSTRAINT: VERSIONS, PIP_COMPILE: 'false'}
+
 /** Variables with which a test broker finds the program. */
 const WITH_PROGRAM = {...process.env, PATH: `${dirname(REPL_BINARY)}:${process.env.PATH}`}
 
@@ -31,14 +37,16 @@ export const read = (...path) => readFileSync(join(...path), 'utf8')
  * @param {Record<string, string>} [env]
  */
 export function sh(cwd, commands, env) {
-  const options = {cwd, env: {...process.env, ...env}, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe']}
+  const options = {cwd, env: {...process.env, ...PIP, ...env}, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe']}
   return execFileSync('bash', ['-eo', 'pipefail', '-c', commands], options)
 }
 
-/** A clone of the last commit. */
+/** A repository with the files of the last commit. It has no history, which each installation would copy. */
 export function newClone() {
   const clone = newFolder()
-  sh(clone, `git -c 'safe.directory=*' clone --quiet "$ROOT" .`, {ROOT})
+  sh(clone, `git -c 'safe.directory=*' -C "$ROOT" archive HEAD | tar --extract
+    git init --quiet && git add --all --force
+    git -c user.name=test -c user.email=test@example.org commit --quiet --no-gpg-sign --message test`, {ROOT})
   return clone
 }
 
@@ -103,13 +111,11 @@ export function checkClient(project) {
 /**
  * Asserts that a command installs a Python client that is complete, starts a broker, publishes a message, and receives it.
  *
- * @param {string} install It runs in a new virtual environment, and gets the dependencies that the client is tested with.
+ * @param {string} install It runs in a new virtual environment.
  */
 export function checkPythonClient(install) {
   const project = newFolder()
-  const versions = read(ROOT, 'clients/python/requirements.txt').match(/^\w\S*==\S+/gm)
-  writeFileSync(join(project, 'versions.txt'), versions.join('\n'))
-  sh(project, `python3 -m venv venv; . venv/bin/activate; ${install}`, {PIP_CONSTRAINT: join(project, 'versions.txt')})
+  sh(project, `python3 -m venv venv; . venv/bin/activate; ${install}`)
   const licence = sh(project, 'cd venv/lib/*/site-packages; cat repl_broker/py.typed repl_broker-*/licenses/LICENSE')
   assert.equal(licence, read(ROOT, 'LICENSE'))
 
