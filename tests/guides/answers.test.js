@@ -185,8 +185,7 @@ async function setUp(t) {
   const ports = {7375: nodes[0].port, 7385: nodes[1].port, 7395: nodes[2].port}
   // On a busy machine, a writer that waits for the test must not count as dead.
   workspace.rename({...ports, 'end-after 2m': 'end-after 30m'})
-  // Without cached bytecode, each import of an SDK takes seconds.
-  const python = `PATH="${SDKS_VENV}/bin:$PATH" PYTHONPATH='${PYTHON_CLIENT}' PYTHONDONTWRITEBYTECODE=`
+  const python = `PATH="${SDKS_VENV}/bin:$PATH" PYTHONPATH='${PYTHON_CLIENT}'`
   const exports = `${provider.exports}export REPL_SERVER=${nodes[0].url} ${python}\n`
   const run = (commands) => workspace.runInTerminal(exports + commands)
   await run(policy).waitForSuccess()

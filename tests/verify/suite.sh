@@ -13,6 +13,8 @@ LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
 # The whole browser works too, but spends seconds on the user interface of each window, even if it is headless.
 export CHROMIUM=${CHROMIUM:-/usr/bin/chromium-headless-shell} PROGRAM=${PROGRAM:-$TARGET/debug/repl}
+# Without cached bytecode, each import of Django or of an SDK takes seconds.
+unset PYTHONDONTWRITEBYTECODE
 
 # In a container, the clone may belong to another user.
 git() { command git -c 'safe.directory=*' "$@"; }
