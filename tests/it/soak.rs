@@ -2,6 +2,8 @@
 //!
 //! `REPL_SOAK_MESSAGES` and `REPL_SOAK_TOPICS` set their numbers. `make soak` publishes five million messages, `make soak-topics`
 //! creates a million topics. Both print each node's resource usage.
+//!
+//! `make verify` leaves them out, since resident memory shows a leak only in a long run. It has `tests/leaks` instead.
 
 use std::env;
 use std::io::Write;

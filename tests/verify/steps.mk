@@ -3,7 +3,7 @@
 # Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
 CHECKS := check-format check-scripts check-client check-python check-lints check-docs
 TESTS := test-it test-browser test-durability test-unit test-bench test-doc test-client old-build test-guides test-openapi \
-	test-h2spec test-mercure test-python test-packages test-upgrade test-checks
+	test-h2spec test-mercure test-python test-packages test-upgrade test-leaks test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-balance
 .PHONY: $(STEPS)
 
@@ -64,10 +64,13 @@ test-doc: build
 	$(STEP) $(CARGO_TEST) --doc -- $(ARGS)
 
 test-it: setup build
-	$(STEP) tests/verify/own-network env REPL_CHAOS_SEED=$(SEED) $(TIMED_TEST) --test it -- --skip rolling_upgrade $(ARGS)
+	$(STEP) tests/verify/own-network env REPL_CHAOS_SEED=$(SEED) $(TIMED_TEST) --test it -- --skip rolling_upgrade --skip soak:: $(ARGS)
 
 test-durability: setup build
 	$(STEP) $(TIMED_TEST) --test durability -- $(ARGS)
+
+test-leaks: build
+	$(STEP) $(TIMED_TEST) --test leaks -- $(ARGS)
 
 test-bench: setup build
 	$(STEP) $(TIMED_TEST) --test smoke -- $(ARGS)
