@@ -1,7 +1,8 @@
 //! A rolling upgrade under load. Writes that older builds can't decode are refused until all nodes are upgraded.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use reqwest::Method;
 use serde_json::json;
@@ -23,9 +24,8 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     };
     let seed = numbers("REPL_CHAOS_SEED").pop().unwrap_or(1);
     print_progress(&format!("seed {seed}: from {} to {}", old.display(), this_build().display()));
-    let help = std::process::Command::new(&old).arg("--help").output().expect("it runs").stdout;
     // All that this test uses came with the webhook, or before it.
-    let has_all = String::from_utf8_lossy(&help).contains("--webhook-url");
+    let has_all = help(&old, &[]).contains("--webhook-url");
     let newer =
         [Feature::ManyTopics, Feature::Churn, Feature::Answers, Feature::Presence, Feature::Hub, Feature::Webhook];
     // Every node leads once, and one receives a snapshot, with each mix of builds.
@@ -39,6 +39,10 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
 
     let mut testbed = Testbed::new(world, &old).await;
     testbed.start_nodes().await;
+    // So that the builds exchange the newest entries and snapshots that both read.
+    if help(&old, &["cluster"]).contains("upgrade-format") {
+        testbed.cluster.nodes[0].admin(&["upgrade-format"]).await;
+    }
     let mut run = Run::start(&testbed, &testbed.scene()).await;
     for node in 0..3 {
         testbed.cluster.nodes[node].set_program(&this_build());
@@ -53,6 +57,11 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     if let Some(failure) = failure(&mut testbed) {
         panic!("{failure}");
     }
+}
+
+fn help(program: &Path, command: &[&str]) -> String {
+    let output = Command::new(program).args(command).arg("--help").output().expect("it runs");
+    String::from_utf8(output.stdout).expect("UTF-8")
 }
 
 /// Newer builds hash long keys, and older ones don't.
