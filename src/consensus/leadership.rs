@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::Consensus;
+use super::timing::runtime::RaftInstant;
 use super::types::{ClusterNode, Metrics, TypeConfig};
 use crate::domain::NodeId;
 
@@ -20,6 +21,8 @@ pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for a successor to receive the backlog: a few entries of several megabytes, over a saturated link.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+const LOCK: &str = "nothing panics under these locks";
 
 /// What this node knows about the leader and the commit index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,7 +90,7 @@ impl Consensus {
             is_only_voter(metrics)
                 || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < self.contact_timeout())
         } else {
-            self.inner.last_append.lock().expect("nothing panics under this lock").elapsed() < self.contact_timeout()
+            self.inner.last_append.lock().expect(LOCK).elapsed() < self.contact_timeout()
         };
         in_contact.then_some(leader)
     }
@@ -187,12 +190,14 @@ impl Consensus {
         timeout(CATCH_UP_TIMEOUT, caught_up).await.ok()?
     }
 
-    /// Transfers leadership, and waits until another node is the leader. From now on this node proposes nothing, so if
-    /// `successor` fails to take over, the others hold an election as if this node were dead.
+    /// Transfers leadership, and waits until another node is the leader. This node proposes nothing more in its term. If
+    /// `successor` fails to take over, there is an ordinary election.
     pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str, paused: Option<OwnedRwLockWriteGuard<()>>) {
         info!("handing leadership to node {successor}, because {reason}");
         let term = self.leadership().term;
         self.record_transfer(term);
+        *self.inner.resigned_at.lock().expect(LOCK) = Some(RaftInstant::now());
+        self.update_candidacy();
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
             // The proposals that have waited learn at once that they must go to the successor.
             self.inner.proposer.resign(term);
@@ -200,6 +205,14 @@ impl Consensus {
             let elsewhere = self.wait(|now| now.stopped || now.leader.is_some_and(|leader| leader != self.inner.node));
             let _ = TypeConfig::timeout(MAJORITY_TIMEOUT, elsewhere).await;
         }
+    }
+
+    /// Tells openraft whether this node may start an election: not while it can't store, nor while its successor has time to
+    /// take over. openraft would give that one only an election timeout, which two slow flushes outlast.
+    pub(super) fn update_candidacy(&self) {
+        let resigned_at = *self.inner.resigned_at.lock().expect(LOCK);
+        let hands_over = self.is_leader() && resigned_at.is_some_and(|at| at.elapsed() < MAJORITY_TIMEOUT);
+        self.inner.raft.runtime_config().elect(self.can_store() && !hands_over);
     }
 
     pub(super) fn record_transfer(&self, term: u64) {

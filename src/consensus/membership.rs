@@ -179,7 +179,7 @@ impl Consensus {
         let members = metrics.committed_membership_config.membership();
         metrics.membership_config != metrics.committed_membership_config
             || is_joint(members)
-            || members.learner_ids().any(|node| is_up(node) && is_due(node, members, metrics.current_leader))
+            || members.non_write_voter_ids().any(|node| is_up(node) && is_due(node, members, metrics.current_leader))
     }
 
     /// The cluster that calls this node as one of its members, while this node is the only member of its own. Then it was
@@ -229,7 +229,7 @@ pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, no
 /// Whether a learner has moved to an address at which another member is still listed. It waits until that one has announced its
 /// own: two members at one address mean that the learner [replaces](promotion) the other.
 fn learner_address_conflicts(members: &Membership, node: NodeId, now: &ClusterNode) -> bool {
-    members.learner_ids().any(|learner| learner == node)
+    members.non_write_voter_ids().any(|learner| learner == node)
         && members.nodes().any(|(other, member)| *other != node && member.peer == now.peer)
 }
 
@@ -251,7 +251,7 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         let matched = replication.get(node).and_then(Option::as_ref).map(|matched| matched.index);
         matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
     };
-    membership.learner_ids().filter(caught_up).find_map(|learner| {
+    membership.non_write_voter_ids().filter(caught_up).find_map(|learner| {
         let change = promotion(learner, membership, Some(metrics.id))?;
         Some((format!("learner {learner} became a voter"), change))
     })
@@ -263,7 +263,7 @@ fn is_joint(membership: &Membership) -> bool {
 
 /// Whether a node is a learner that the leader will promote once it has caught up.
 fn is_due(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> bool {
-    membership.learner_ids().any(|learner| learner == node) && promotion(node, membership, leader).is_some()
+    membership.non_write_voter_ids().any(|learner| learner == node) && promotion(node, membership, leader).is_some()
 }
 
 /// Makes a learner a voter, unless it is a permanent one or there are [`VOTERS_MAX`]. Another member with the same address is

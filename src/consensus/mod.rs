@@ -71,7 +71,6 @@ pub use self::leadership::Leadership;
 pub use self::membership::VOTERS_MAX;
 pub use self::options::{Options, Timing};
 use self::proposer::Proposer;
-use self::read_index::FollowerAcks;
 pub(crate) use self::revocations::{RevocationSignal, RevocationWatch};
 use self::timing::election_backoff::ElectionBackoff;
 pub(crate) use self::timing::log_clock::LogClock;
@@ -137,7 +136,6 @@ struct Inner {
     proposer: Proposer,
     /// Lets the commit index travel with the next entry.
     piggyback: Piggyback,
-    follower_acks: FollowerAcks,
     exports: SnapshotExports,
     peers: Peers,
     log: Log,
@@ -153,6 +151,8 @@ struct Inner {
     round_trips: Mutex<RoundTrips>,
     /// The last term whose leader has asked for a transfer.
     transferred_term: AtomicU64,
+    /// When this node last began to hand over its leadership.
+    resigned_at: Mutex<Option<RaftInstant>>,
 }
 
 /// The role of a member.
@@ -199,19 +199,26 @@ impl Consensus {
         std::fs::create_dir_all(&export_dir).map_err(StartError::Exports)?;
         let exports = SnapshotExports::default();
         let clock = LogClock::new(replica.clone());
-        let (piggyback, follower_acks) = (Piggyback::default(), FollowerAcks::default());
+        let piggyback = Piggyback::default();
         let network = Network {
             peers: peers.clone(),
             replica: replica.clone(),
             clock: clock.clone(),
             piggyback: piggyback.clone(),
-            follower_acks: follower_acks.clone(),
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
-        let machine = StateMachine::new(replica.clone(), exports.clone(), checkpoint, producer, incoming_dir.clone());
         let backoff = ElectionBackoff::new(timing.election_min);
-        let raft = Raft::new(node, Arc::new(config), network, LogStorage::new(log.clone(), backoff.clone()), machine)
+        let entries = LogStorage::new(log.clone(), backoff.clone());
+        let machine = StateMachine::new(
+            replica.clone(),
+            Some(entries.clone()),
+            exports.clone(),
+            checkpoint,
+            producer,
+            incoming_dir.clone(),
+        );
+        let raft = Raft::new(node, Arc::new(config), network, entries, machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
         let before = membership::members(&raft).get_node(&node).cloned();
@@ -235,7 +242,6 @@ impl Consensus {
             clock,
             proposer,
             piggyback,
-            follower_acks,
             exports,
             peers,
             log,
@@ -247,6 +253,7 @@ impl Consensus {
             last_append: Mutex::new(RaftInstant::now()),
             round_trips: Mutex::default(),
             transferred_term: AtomicU64::default(),
+            resigned_at: Mutex::default(),
         };
         let consensus = Self { inner: Arc::new(inner) };
         if let Some(initial_members) = initial_members {

@@ -1,74 +1,24 @@
 //! Linearizable reads by Raft's read index: the leader must hear from a majority *after* the read began.
-//!
-//! openraft 0.10.0-alpha.37 checks that, but with pipelined appends it takes the response to one for a response to
-//! the empty appends after it, too. Responses that a partition has delayed can then confirm a deposed leader. So a
-//! read also checks when the acknowledged requests were really sent. openraft 0.10.2 corrects this (`drain_acked`).
-
-use std::collections::BTreeMap;
 
 use openraft::ReadPolicy;
 use openraft::type_config::TypeConfigExt;
-use tokio::sync::watch;
-use tokio::time::Instant;
 
 use super::leadership::MAJORITY_TIMEOUT;
-use super::types::{Membership, TypeConfig};
+use super::types::TypeConfig;
 use super::{Consensus, Progress};
-use crate::domain::NodeId;
-
-/// The followers' acknowledgements of this node as their leader. Shared by the connections to all of them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct FollowerAcks(watch::Sender<TermAcks>);
-
-#[derive(Debug, Default)]
-struct TermAcks {
-    term: u64,
-    /// When the newest request that each follower has acknowledged was sent.
-    sent_at: BTreeMap<NodeId, Instant>,
-}
-
-impl FollowerAcks {
-    pub(super) fn record(&self, follower: NodeId, term: u64, sent_at: Instant) {
-        self.0.send_modify(|acks| {
-            if term > acks.term {
-                *acks = TermAcks { term, sent_at: BTreeMap::new() };
-            }
-            if term == acks.term {
-                acks.sent_at.entry(follower).and_modify(|newest| *newest = sent_at.max(*newest)).or_insert(sent_at);
-            }
-        });
-    }
-}
-
-impl TermAcks {
-    /// Whether a majority has acknowledged requests sent after `since`: in a joint configuration, one of each half.
-    fn confirm(&self, leader: NodeId, term: u64, since: Instant, members: &Membership) -> bool {
-        let has_acked = |voter: &&NodeId| {
-            **voter == leader || self.term == term && self.sent_at.get(voter).is_some_and(|sent_at| *sent_at > since)
-        };
-        members.get_joint_config().iter().all(|voters| 2 * voters.iter().filter(has_acked).count() > voters.len())
-    }
-}
 
 impl Consensus {
     /// The applied index for a linearizable read, if a majority confirms that this node is the leader.
     pub async fn read_index(&self) -> Option<Progress> {
-        let began = Instant::now();
-        let confirmed = async {
-            let read = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.ok()?;
-            let (term, members) = (read.committed_leader_id().term, self.members());
-            let mut acks = self.inner.follower_acks.0.subscribe();
-            acks.wait_for(|acks| acks.confirm(self.node(), term, began, &members)).await.ok()?;
-            Some(*self.progress().borrow())
-        };
-        TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?
+        let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?.ok()?;
+        Some(*self.progress().borrow())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::time::Duration;
 
     use futures_util::poll;
     use openraft::raft::{AppendEntriesRequest, VoteResponse};
@@ -130,9 +80,9 @@ mod tests {
                 respond(&Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)))
             }
             Some(
-                RaftCall::RequestVote(RequestVote(request), respond)
-                | RaftCall::RequestPreVote(RequestPreVote(request), respond),
-            ) => respond(&Timed::now(VoteResponse::new(request.vote, None, true))),
+                RaftCall::RequestVote(RequestVote(candidacy), respond)
+                | RaftCall::RequestPreVote(RequestPreVote(candidacy), respond),
+            ) => respond(&Timed::now(VoteResponse::new(candidacy.vote, None, true))),
             _ => return,
         };
         request.replier.respond(response).expect("a small response");
@@ -172,24 +122,5 @@ mod tests {
             read.await
         };
         assert_eq!(timeout(TEST_TIMEOUT, scenario).await.expect("the scenario ends"), None);
-    }
-
-    #[test]
-    fn a_read_needs_new_acks_of_its_term_from_both_halves_of_a_joint_configuration() {
-        let halves = [[1, 2, 3], [1, 4, 5]].map(|voters| voters.map(NodeId::new).into());
-        let members = Membership::new_with_defaults(halves.into(), [NodeId::new(6)]);
-        let (acks, began) = (FollowerAcks::default(), Instant::now());
-        let later = began + Duration::from_millis(1);
-        let confirms_after = |follower, term, sent_at| {
-            acks.record(NodeId::new(follower), term, sent_at);
-            acks.0.borrow().confirm(NodeId::new(1), 7, began, &members)
-        };
-        assert!(!confirms_after(2, 7, later), "only one half");
-        assert!(!confirms_after(6, 7, later), "a learner");
-        assert!(!confirms_after(4, 7, began), "not sent after the read began");
-        assert!(!confirms_after(4, 6, later), "an earlier term");
-        assert!(confirms_after(4, 7, later));
-        assert!(confirms_after(4, 7, began), "a late response doesn't replace a newer one");
-        assert!(!confirms_after(2, 8, later) && !confirms_after(4, 8, later), "a later term");
     }
 }

@@ -123,6 +123,11 @@ impl Consensus {
         self.inner.log.write_age() >= STALLED_AFTER
     }
 
+    /// Whether the log can flush nothing at present.
+    pub(in crate::consensus) fn is_log_blocked(&self) -> bool {
+        self.inner.log.full().borrow().is_some() || self.is_disk_stalled()
+    }
+
     /// Whether the disk is neither full nor stalled.
     pub(crate) fn can_store(&self) -> bool {
         !self.is_disk_full() && !self.is_disk_stalled()
@@ -146,13 +151,12 @@ impl Consensus {
                     return;
                 }
             }
+            self.update_candidacy();
             let can_store = self.can_store();
             if can_store == could_store {
                 continue;
             }
             could_store = can_store;
-            let raft_config = self.inner.raft.runtime_config();
-            raft_config.elect(can_store);
             if can_store {
                 info!("the disk works again");
             } else if self.is_disk_full() {
@@ -165,7 +169,7 @@ impl Consensus {
             if !can_store {
                 self.transfer_leadership().await;
             }
-            raft_config.heartbeat(can_store);
+            self.inner.raft.runtime_config().heartbeat(can_store);
         }
     }
 }

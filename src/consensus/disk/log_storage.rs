@@ -6,18 +6,22 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::oneshot;
 
 use crate::consensus::codec;
 use crate::consensus::timing::election_backoff::ElectionBackoff;
-use crate::consensus::types::{LogId, RaftEntry, TypeConfig, Vote};
+use crate::consensus::types::{LogId, Proposal, RaftEntry, TypeConfig, Vote};
 use crate::domain::LogIndex;
 use crate::storage::Log;
 
 /// Size limit of the entries in one append request or apply batch. A larger entry is read alone.
 const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// openraft holds the entries that wait to be applied in memory, a thousand or more. Larger proposals are left in the log
+/// until it is their turn.
+const WAITING_PROPOSAL_BYTES_MAX: usize = 1024;
 
 /// The log as openraft sees it. Every clone is a handle to the same log.
 #[derive(Clone, Debug)]
@@ -29,6 +33,16 @@ pub(in crate::consensus) struct LogStorage {
 impl LogStorage {
     pub(in crate::consensus) fn new(log: Log, backoff: ElectionBackoff) -> Self {
         Self { log, backoff }
+    }
+
+    /// An entry of [`RaftLogReader::entries_stream`], with its proposal.
+    pub(super) async fn complete(&self, entry: RaftEntry) -> io::Result<RaftEntry> {
+        if !matches!(&entry.payload, EntryPayload::Normal(Proposal(bytes)) if bytes.is_empty()) {
+            return Ok(entry);
+        }
+        let index = entry.log_id.index;
+        let read = self.read_from(index, index + 1, None).await?.pop();
+        read.ok_or_else(|| io::Error::other(format!("entry {index} has left the log before it was applied")))
     }
 
     /// As [`Self::read`], but fails if the first entry was purged. openraft doesn't check that, and would send or apply the
@@ -65,6 +79,16 @@ async fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Sen
     wait.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
 }
 
+/// The entry, with an empty proposal in place of a large one. No real proposal is empty.
+fn abridge(mut entry: RaftEntry) -> RaftEntry {
+    if let EntryPayload::Normal(Proposal(bytes)) = &mut entry.payload
+        && bytes.len() > WAITING_PROPOSAL_BYTES_MAX
+    {
+        *bytes = Bytes::new();
+    }
+    entry
+}
+
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
@@ -80,6 +104,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<TypeConfig> for LogStorage {
+    /// The entries to apply, [abridged](abridge).
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<RaftEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -97,7 +122,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
                     Ok(entries) if entries.is_empty() => None,
                     Ok(entries) => {
                         let next = from + u64::try_from(entries.len()).expect("fewer entries than indexes");
-                        Some((stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()), next))
+                        Some((stream::iter(entries.into_iter().map(abridge).map(Ok).collect::<Vec<_>>()), next))
                     }
                     Err(error) => Some((stream::iter(vec![Err(error)]), to)),
                 }

@@ -9,6 +9,7 @@ use openraft::{EntryPayload, OptionalSend};
 
 use super::checkpoint::{self, CheckpointOptions};
 use super::exports::SnapshotExports;
+use super::log_storage::LogStorage;
 use super::replica::{Replica, StoreMetadata};
 use super::snapshot::{self, Received};
 use crate::broker::Producer;
@@ -37,6 +38,8 @@ pub(in crate::consensus) enum SnapshotData {
 #[derive(Debug)]
 pub(in crate::consensus) struct StateMachine {
     replica: Replica,
+    /// Completes the entries that it has abridged. `None` with another log.
+    log: Option<LogStorage>,
     exports: SnapshotExports,
     checkpoints: CheckpointOptions,
     /// Passes applied messages to subscribers, in order of position.
@@ -51,13 +54,14 @@ pub(in crate::consensus) struct CheckpointBuilder(Replica);
 impl StateMachine {
     pub(in crate::consensus) fn new(
         replica: Replica,
+        log: Option<LogStorage>,
         exports: SnapshotExports,
         checkpoints: CheckpointOptions,
         mut producer: Producer,
         incoming_dir: PathBuf,
     ) -> Self {
         producer.reset(replica.read(Machine::position));
-        Self { replica, exports, checkpoints, producer, incoming_dir }
+        Self { replica, log, exports, checkpoints, producer, incoming_dir }
     }
 
     /// Takes a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
@@ -91,7 +95,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.bound_memory().await?;
             let (mut entries, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
             for item in iter::once(first).chain(iter::from_fn(|| stream.next().now_or_never().flatten())) {
-                let (entry, responder) = item?;
+                let (mut entry, responder) = item?;
+                if let Some(log) = &self.log {
+                    entry = log.complete(entry).await?;
+                }
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     bytes += proposal.0.len();
                 }
@@ -172,15 +179,16 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    use futures_util::stream;
+    use futures_util::{TryStreamExt, stream};
     use openraft::StorageError;
     use openraft::entry::RaftEntry as _;
+    use openraft::storage::{RaftLogReader, RaftLogStorageExt};
     use openraft::testing::log::{StoreBuilder, Suite};
     use tempfile::TempDir;
 
-    use super::super::log_storage::LogStorage;
     use super::*;
     use crate::broker::{Broker, BrokerOptions};
+    use crate::consensus::codec::encode_entry;
     use crate::consensus::testing::TEST_TIMEOUT;
     use crate::consensus::timing::election_backoff::ElectionBackoff;
     use crate::consensus::types::{Proposal, RaftEntry};
@@ -208,7 +216,7 @@ mod tests {
         // The epoch identifies the cluster's history in SSE event ids.
         let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
-        StateMachine::new(replica, exports, checkpoints, producer, dir.to_owned())
+        StateMachine::new(replica, None, exports, checkpoints, producer, dir.to_owned())
     }
 
     #[tokio::test]
@@ -222,30 +230,52 @@ mod tests {
     struct Fixture {
         machine: StateMachine,
         next: u64,
-        _dir: TempDir,
+        dir: TempDir,
     }
 
     impl Fixture {
         fn new() -> Self {
             let dir = tempfile::tempdir().expect("a directory");
-            Self { machine: state_machine(dir.path(), OPTIONS), next: 1, _dir: dir }
+            Self { machine: state_machine(dir.path(), OPTIONS), next: 1, dir }
         }
 
-        /// Applies a kilobyte of messages, while nothing else runs, as when openraft replays the log.
-        async fn apply(&mut self) -> LogId {
+        /// The next entry, with a message of this size.
+        fn entry(&mut self, bytes: usize) -> RaftEntry {
             let log_id = LogId { leader_id: 1.into(), index: self.next };
             self.next += 1;
-            let value = JsonText::parse(&format!("\"{}\"", "x".repeat(1_000))).expect("JSON");
+            let value = JsonText::parse(&format!("\"{}\"", "x".repeat(bytes))).expect("JSON");
             let message = NewMessage::new(value, Headers::default(), None, None);
             let topic = TopicName::parse("orders").expect("a name");
             let publish = Command::Publish { topic, messages: vec![message], create: Some(DefaultSettings::default()) };
             let time = Timestamp::from_millis(self.next);
             let encoded = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
-            let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(encoded)));
+            RaftEntry::new(log_id, EntryPayload::Normal(Proposal(encoded)))
+        }
+
+        /// Applies a kilobyte of messages, while nothing else runs, as when openraft replays the log.
+        async fn apply(&mut self) -> LogId {
+            let entry = self.entry(1_000);
+            let log_id = entry.log_id;
             let applied = self.machine.apply(stream::iter([Ok((entry, None))]));
             tokio::time::timeout(TEST_TIMEOUT, applied).await.expect("in time").expect("applied");
             log_id
         }
+    }
+
+    #[tokio::test]
+    async fn entries_that_wait_to_be_applied_leave_large_proposals_in_the_log() {
+        let mut fixture = Fixture::new();
+        let log = Log::open(&fixture.dir.path().join("log"), LogOptions::default()).expect("an empty log");
+        let mut log = LogStorage::new(log, ElectionBackoff::new(Duration::from_secs(1)));
+        fixture.machine.log = Some(log.clone());
+        let sizes = [10, 50_000, 20, 60_000];
+        log.blocking_append(sizes.map(|bytes| fixture.entry(bytes))).await.expect("flushed");
+
+        let waiting: Vec<RaftEntry> = log.entries_stream(1..5).await.try_collect().await.expect("read");
+        assert!(waiting.iter().all(|entry| encode_entry(entry).len() < 200));
+        let waiting = stream::iter(waiting).map(|entry| Ok((entry, None)));
+        fixture.machine.apply(waiting).await.expect("applied");
+        assert_eq!(fixture.machine.replica.read(Machine::position).get(), 4);
     }
 
     #[tokio::test]

@@ -110,7 +110,7 @@ impl World {
         let exports = SnapshotExports::default();
         let (broker, producer, timer) = Broker::new(epoch(), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
-        let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, producer, dir);
+        let machine = StateMachine::new(replica.clone(), None, exports, NO_CHECKPOINTS, producer, dir);
         let config = options::config(Uuid::from_u128(7), Timing::default()).expect("a valid config");
         let network = Network { net: self.net.clone(), own: node };
         let disk = self.disks.entry(node).or_insert_with(|| Disk::new(self.seed ^ node.get(), self.disks_ignore_fsync));

@@ -10,10 +10,12 @@
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
 use std::sync::RwLock;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
+use thiserror::Error;
 use tokio::time::{self, Instant};
 
 /// openraft's runtime has no state of its own, so there is one clock for the whole process.
@@ -86,6 +88,14 @@ impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         Self(CLOCK.read().expect(LOCK).at(Instant::now()))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
+    }
 }
 
 impl Add<Duration> for RaftInstant {
@@ -124,6 +134,28 @@ impl Sub for RaftInstant {
     }
 }
 
+/// A future with a deadline on this clock, which may change its rate meanwhile. openraft's timers for heartbeats and
+/// elections are such timeouts.
+pub(crate) struct Timeout<F> {
+    future: Pin<Box<F>>,
+    expiry: <RaftRuntime as AsyncRuntime>::Sleep,
+}
+
+#[derive(Debug, Error)]
+#[error("the deadline has passed")]
+pub(crate) struct Elapsed;
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.future.as_mut().poll(context) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => self.expiry.as_mut().poll(context).map(|()| Err(Elapsed)),
+        }
+    }
+}
+
 /// Tokio, with this clock.
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(TokioRuntime);
@@ -133,8 +165,8 @@ impl AsyncRuntime for RaftRuntime {
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
     type Instant = RaftInstant;
-    type TimeoutError = time::error::Elapsed;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = time::Timeout<T>;
+    type TimeoutError = Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
@@ -166,11 +198,11 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        time::timeout(scale_timeout(duration), future)
+        Self::timeout_at(<RaftInstant as openraft::Instant>::now() + duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: RaftInstant, future: F) -> Self::Timeout<R, F> {
-        Self::timeout(until(deadline), future)
+        Timeout { future: Box::pin(future), expiry: Self::sleep_until(deadline) }
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

@@ -11,8 +11,8 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend};
 use tokio::time::{Instant, sleep};
@@ -24,7 +24,6 @@ use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Ti
 use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
-use crate::consensus::read_index::FollowerAcks;
 use crate::consensus::timing::log_clock::LogClock;
 use crate::consensus::timing::runtime::scale_timeout;
 use crate::consensus::types::{ClusterNode, LogId, RaftEntry, TypeConfig, Vote};
@@ -63,7 +62,6 @@ pub(in crate::consensus) struct Network {
     pub(in crate::consensus) clock: LogClock,
     /// Lets the commit index travel with the next entry.
     pub(in crate::consensus) piggyback: Piggyback,
-    pub(in crate::consensus) follower_acks: FollowerAcks,
     pub(in crate::consensus) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
     pub(in crate::consensus) own_address: String,
@@ -220,23 +218,17 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let append = Append { session: self.network.peers.next_session(), request };
         let reply = self.call(&append, scale_timeout(option.soft_ttl()), RPCTypes::AppendEntries).await?;
-        Ok(match reply {
-            Ok(matching) if matching == last => AppendEntriesResponse::Success,
-            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        Ok(reply.map_err(Into::into))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -248,19 +240,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .filter(input, |request| request.entries.is_empty())
             // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
             .then(move |request| {
-                let (peer, term, sent_at) = (peer.clone(), request.vote.leader_id.term, Instant::now());
-                async move {
-                    let append = this.missing(Append { session, request }).await;
-                    (peer.queue(&append, APPEND_TIMEOUT).await, term, sent_at)
-                }
+                let peer = peer.clone();
+                async move { peer.queue(&this.missing(Append { session, request }).await, APPEND_TIMEOUT).await }
             })
-            .map(move |(sent, term, sent_at)| async move {
+            .map(move |sent| async move {
                 let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
                 let (reply, _) = sent.map_err(error)?.response_with_rtt().await.map_err(error)?;
-                if let Ok(_) | Err(StreamAppendError::Conflict(_)) = reply {
-                    this.network.follower_acks.record(this.target, term, sent_at);
-                }
-                Ok(reply)
+                Ok(reply.map_err(Into::into))
             })
             .buffered(APPENDS_IN_FLIGHT);
         async move { Ok(replies.boxed()) }.boxed()
@@ -271,7 +257,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.call_timed(&RequestVote(request), &option, RPCTypes::Vote).await
+        self.call_timed(&RequestVote(request.into()), &option, RPCTypes::Vote).await
     }
 
     async fn pre_vote(
@@ -279,7 +265,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.call_timed(&RequestPreVote(request), &option, RPCTypes::Vote).await
+        self.call_timed(&RequestPreVote(request.into()), &option, RPCTypes::PreVote).await
     }
 
     async fn full_snapshot(
@@ -329,7 +315,6 @@ mod tests {
             replica,
             exports: SnapshotExports::default(),
             piggyback: Piggyback::default(),
-            follower_acks: FollowerAcks::default(),
             own_address: String::new(),
         };
         // openraft sends votes through the client that it uses for entries.

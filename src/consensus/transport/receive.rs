@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::{StreamExt, pin_mut};
 use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::warn;
 
@@ -28,25 +28,25 @@ const SESSION_QUEUE: usize = 64;
 
 impl Consensus {
     /// Handles one of Raft's requests. `None` if the kind isn't Raft's, the body can't be decoded, or this node
-    /// has failed.
+    /// has failed or can't store.
     pub(crate) async fn handle_request(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
         let raft = &self.inner.raft;
+        let own_vote = || raft.server_metrics().borrow_watched().vote;
         Some(match RaftCall::decode(kind, body)? {
             RaftCall::Append(Append { request, .. }, respond) => {
-                let heartbeat = request.entries.is_empty().then_some(request.vote);
-                let reply = tokio::select! {
-                    biased;
-                    reply = append(raft, request) => reply?,
-                    Some(reply) = self.answer_before_flush(heartbeat) => reply,
-                };
+                let reply = append(raft, request).await?;
+                // The leader must not count on a node that can flush nothing, although it gets no more than heartbeats.
+                if self.is_log_blocked() {
+                    return None;
+                }
                 self.record_append(&reply);
                 respond(&reply)
             }
-            RaftCall::RequestVote(RequestVote(request), respond) => {
-                respond(&Timed::now(raft.vote(request).await.ok()?))
+            RaftCall::RequestVote(RequestVote(candidacy), respond) => {
+                respond(&Timed::now(raft.vote(candidacy.addressed_to(own_vote())).await.ok()?))
             }
-            RaftCall::RequestPreVote(RequestPreVote(request), respond) => {
-                respond(&Timed::now(raft.pre_vote(request).await.ok()?))
+            RaftCall::RequestPreVote(RequestPreVote(candidacy), respond) => {
+                respond(&Timed::now(raft.pre_vote(candidacy.addressed_to(own_vote())).await.ok()?))
             }
             RaftCall::TransferLeader(TransferLeader(request), respond) => {
                 self.record_transfer(request.from_leader().leader_id.term);
@@ -64,19 +64,6 @@ impl Consensus {
     /// Receives the appends of one connection.
     pub(crate) fn appends(&self) -> AppendPipeline {
         AppendPipeline { consensus: self.clone(), session: None }
-    }
-
-    /// openraft answers a heartbeat only when all earlier entries are flushed, so on slow disks a leader would take its
-    /// followers for gone. This reply confirms the `leader`, and no entry. `None` if this node can't store: then it
-    /// is of no use to the leader.
-    async fn answer_before_flush(&self, leader: Option<Vote>) -> Option<AppendReply> {
-        let leader = leader?;
-        // Time for openraft's own reply, which may be a refusal.
-        sleep(self.inner.timing.heartbeat / 6).await;
-        // Not `with_raft_state`, which logs an error if it is cancelled.
-        let (sender, vote) = oneshot::channel();
-        self.inner.raft.external_request(|state| sender.send(*state.vote_ref()).unwrap_or_default()).await.ok()?;
-        (vote.await.ok()? == leader && self.can_store()).then_some(Ok(None))
     }
 
     /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
@@ -116,7 +103,7 @@ impl Consensus {
 async fn append(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Option<AppendReply> {
     let replies = raft.stream_append(futures_util::stream::iter([request]));
     pin_mut!(replies);
-    replies.next().await?.ok()
+    Some(replies.next().await?.ok()?.map_err(Into::into))
 }
 
 /// Passes the appends of one connection to openraft in order, without waiting for one to be flushed before the next.
@@ -166,6 +153,7 @@ impl Session {
         tokio::spawn(async move {
             pin_mut!(replies);
             while let Some(Ok(reply)) = replies.next().await {
+                let reply = reply.map_err(Into::into);
                 consensus.record_append(&reply);
                 let Some(replier) = waiting.lock().expect(LOCK).pop_front() else { return };
                 let _ = replier.respond(Append::respond(&reply));
@@ -259,7 +247,7 @@ mod tests {
         assert!(poll!(&mut appended).is_pending());
         consensus.wait(|now| now.last == Some(id(2).index)).await;
         let heartbeat = tokio::time::timeout(TEST_TIMEOUT, append(id(1), Vec::new())).await;
-        assert_eq!(heartbeat, Ok(Ok(None)), "it confirms no entry");
+        assert_eq!(heartbeat, Ok(Ok(Some(id(1)))), "it confirms what was flushed before");
         assert!(poll!(&mut appended).is_pending(), "an entry is confirmed only when it is flushed");
         drop(disk);
         assert_eq!(appended.await, Ok(Some(id(2))));

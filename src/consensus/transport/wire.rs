@@ -119,10 +119,34 @@ fn get_framed(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
 pub(in crate::consensus) type AppendReply = StreamAppendResult<TypeConfig>;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct RequestVote(pub(in crate::consensus) VoteRequest<TypeConfig>);
+pub(in crate::consensus) struct RequestVote(pub(in crate::consensus) Candidacy);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct RequestPreVote(pub(in crate::consensus) VoteRequest<TypeConfig>);
+pub(in crate::consensus) struct RequestPreVote(pub(in crate::consensus) Candidacy);
+
+/// A [`VoteRequest`] between nodes. It says whether a leader has asked for this election, and not which one.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct Candidacy {
+    pub(in crate::consensus) vote: Vote,
+    last_log_id: Option<LogId>,
+    is_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<TypeConfig>) -> Self {
+        Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl Candidacy {
+    /// The request to a voter with the vote `own`. A successor stands in the term after its leader's, and a term has one
+    /// leader. So a transfer overrides that leader's lease, and no other.
+    pub(super) fn addressed_to(self, own: Vote) -> VoteRequest<TypeConfig> {
+        let Self { vote, last_log_id, is_transfer } = self;
+        let follows_own = own.committed && vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+        VoteRequest { vote, last_log_id, leadership_transfer_from: (is_transfer && follows_own).then_some(own) }
+    }
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct TransferLeader(pub(in crate::consensus) TransferLeaderRequest<TypeConfig>);
@@ -290,7 +314,7 @@ mod tests {
         let time = Some(Timestamp::from_millis(1_000));
         let entries = vec![RaftEntry::new(log_id(3, 5), EntryPayload::Normal(Proposal(Bytes::from_static(b"entry"))))];
         let request = AppendEntriesRequest { vote, prev_log_id: last, entries, leader_commit: Some(log_id(2, 3)) };
-        let candidacy = VoteRequest::new(Vote::new(3, NodeId::new(1)), last);
+        let candidacy = Candidacy::from(VoteRequest::new(Vote::new(3, NodeId::new(1)), last));
         let granted = VoteResponse::new(candidacy.vote, last, true);
         let transfer = TransferLeaderRequest::new(vote, NodeId::new(2), last);
         let meta = SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() };
@@ -304,7 +328,7 @@ mod tests {
             ["0000000b07030101010102040102030000000e010000000000000003656e747279", "00010204"],
         );
         check_encoding(
-            &RequestVote(candidacy.clone()),
+            &RequestVote(candidacy),
             &Timed { response: granted.clone(), time },
             2,
             ["0301010001020400", "0301010001010204e807"],
@@ -339,6 +363,21 @@ mod tests {
         );
         check_encoding(&Identify, &"a:1".to_owned(), 13, ["", "03613a31"]);
         check_encoding(&Ping, &(), 11, ["", ""]);
+    }
+
+    #[test]
+    fn a_transfer_is_one_byte_and_overrides_only_the_lease_of_the_term_before() {
+        let leader = |term| Vote::new_committed(term, NodeId::new(2));
+        let ordinary = VoteRequest::new(Vote::new(3, NodeId::new(1)), Some(log_id(2, 4)));
+        let transfer = VoteRequest { leadership_transfer_from: Some(leader(2)), ..ordinary };
+        let sent = RequestVote(transfer.clone().into()).encode();
+        assert_eq!(*sent, [3, 1, 1, 0, 1, 2, 4, 1]);
+        let RequestVote(received) = RequestVote::decode(&sent).expect("a request");
+        assert_eq!(received.addressed_to(leader(2)), transfer);
+        for own in [leader(1), leader(3), Vote::new(2, NodeId::new(2))] {
+            assert_eq!(received.addressed_to(own), ordinary, "{own}");
+        }
+        assert_eq!(Candidacy::from(ordinary.clone()).addressed_to(leader(2)), ordinary);
     }
 
     #[test]
