@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use repl::config::{SETTINGS, Settings, duration};
@@ -10,7 +9,7 @@ use serde_json::Value;
 
 use crate::cli::repl;
 use crate::cluster::Cluster;
-use crate::sources::read;
+use crate::repository::read;
 
 /// The time that a shutdown may take beyond the drain window, in which streams move to other nodes.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
@@ -231,22 +230,5 @@ fn the_pods_of_the_stateful_set_find_each_other() {
     for file in variables.iter().filter_map(|(name, value)| name.ends_with("_FILE").then_some(value)) {
         let key = file.strip_prefix(mounted["secrets"]).expect("it is mounted there").trim_start_matches('/');
         assert!(manifest.contains(&format!("--from-literal={key}=")), "the file says how to create {key}");
-    }
-}
-
-#[test]
-fn the_build_context_has_every_tracked_file() {
-    let ignored = read(".dockerignore");
-    let ignored: Vec<&str> = ignored.lines().filter(|line| !line.starts_with('#')).collect();
-    let mut git = Command::new("git");
-    git.args(["-c", "safe.directory=*", "ls-files"]).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let files = String::from_utf8(git.output().expect("git is installed").stdout).expect("UTF-8");
-    assert!(files.lines().any(|file| file == "Cargo.lock"));
-    for file in files.lines() {
-        let is_ignored = |pattern: &&str| match pattern.strip_prefix("**/") {
-            Some(name) => file.split('/').any(|part| part == name),
-            None => file == *pattern || file.starts_with(&format!("{pattern}/")),
-        };
-        assert!(!ignored.iter().any(is_ignored), "{file}");
     }
 }

@@ -46,16 +46,6 @@ async fn every_page_exists_and_so_does_every_heading_that_it_links_to() {
 }
 
 #[tokio::test]
-async fn the_first_page_leads_to_every_page_of_the_menu() {
-    let index = page(&Api::start().await, "/docs").await;
-    let (menu, text) = index.split_once("<main").expect("a text");
-    let linked = targets(text, "./");
-    for path in targets(menu, "./").iter().filter(|link| link.starts_with("/docs/") && !link.contains('.')) {
-        assert!(linked.contains(path), "docs/README.md lacks {path}");
-    }
-}
-
-#[tokio::test]
 async fn the_search_index_links_to_every_section() {
     let api = Api::start().await;
     let response = api.get_raw("/docs/search.json", None).await;

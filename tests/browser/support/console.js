@@ -18,7 +18,7 @@ export const TIME_ZONE = 'Asia/Tokyo'
 /** Where `make pictures` saves the screenshots for the docs. Without it, they are taken and discarded. */
 export const SCREENSHOT_DIR = process.env.CONSOLE_PICTURES
 
-/** Largest file that may be committed: see tests/it/tidy.rs. */
+/** Largest file that may be committed: see tests/text/tidy.rs. */
 const SCREENSHOT_BYTES_MAX = 200_000
 
 /** Opens a console, and waits until it has data or asks for a token. Errors on the page fail the test. */

@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use crate::cli::stdout_of;
 use crate::cluster::{Cluster, Subscriber, wait_until};
 use crate::golden;
-use crate::sources::read;
+use crate::repository::read;
 
 /// The beginning of a page.
 fn page(title: &str, about: &str) -> String {

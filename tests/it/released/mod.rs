@@ -20,7 +20,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::{Client, Cluster, hub, with_timeout};
-use crate::sources::root;
+use crate::repository::root;
 
 const RELEASED: [&str; 4] = ["b5a8546", "64f7c26", "a622645", "0f0bc1d5"];
 

@@ -5,27 +5,31 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::sources::{read, root, tracked_files};
 
-/// A page without its blocks of code.
-struct Page {
+/// A page with spaces in place of its blocks of code.
+pub(crate) struct Page {
     file: String,
-    prose: String,
+    pub(crate) prose: String,
 }
 
 impl Page {
-    fn read(file: &str) -> Self {
+    pub(crate) fn read(file: &str) -> Self {
+        Self::new(file, &read(file))
+    }
+
+    pub(crate) fn new(file: &str, text: &str) -> Self {
         let mut in_block = false;
         let mut prose = String::new();
-        for line in read(file).lines() {
+        for line in text.lines() {
             let is_fence = line.trim_start().starts_with("```");
             in_block ^= is_fence;
-            prose += if in_block || is_fence { "" } else { line };
+            prose += &if in_block || is_fence { " ".repeat(line.len()) } else { line.to_owned() };
             prose.push('\n');
         }
         Self { file: file.to_owned(), prose }
     }
 
     /// The label and target of each link within the repository.
-    fn links(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn links(&self) -> impl Iterator<Item = (&str, &str)> {
         self.prose.match_indices("](").filter_map(|(at, _)| {
             let target = self.prose[at + 2..].split(')').next()?;
             let label = self.prose[..at].rsplit('[').next()?;
@@ -39,10 +43,11 @@ impl Page {
         headings.map(|line| anchor(line.trim_start_matches('#').trim())).collect()
     }
 
-    /// The file that a link leads to, from the root of the repository.
-    fn resolve(&self, path: &str) -> String {
+    /// The file that a link leads to, from the root of the repository, and its anchor.
+    pub(crate) fn follow<'a>(&self, target: &'a str) -> (String, &'a str) {
+        let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
         if path.is_empty() {
-            return self.file.clone();
+            return (self.file.clone(), anchor);
         }
         let mut found = PathBuf::new();
         for part in Path::new(&self.file).with_file_name(path).components() {
@@ -51,7 +56,7 @@ impl Page {
                 part => found.push(part),
             }
         }
-        found.to_string_lossy().into_owned()
+        (found.to_string_lossy().into_owned(), anchor)
     }
 }
 
@@ -67,8 +72,7 @@ fn pages() -> BTreeMap<String, Page> {
 
 /// Why a link is broken, or `None`.
 fn check(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str) -> Option<String> {
-    let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
-    let file = page.resolve(path);
+    let (file, anchor) = page.follow(target);
     if !root().join(&file).exists() {
         return Some(format!("there is no {file}"));
     }
@@ -106,7 +110,7 @@ fn a_broken_link_is_found() {
     assert_eq!(found("it", "../README.md#limits"), None);
     assert_eq!(found("it", "nowhere.md"), Some("there is no docs/nowhere.md".to_owned()));
     assert_eq!(found("it", "../README.md#nothing"), Some("README.md has no heading nothing".to_owned()));
-    assert_eq!(found("`is_test`", "../tests/it/documents.rs"), None);
-    assert!(found("`no_such_test`", "../tests/it/documents.rs").is_some());
+    assert_eq!(found("`is_test`", "../tests/text/documents.rs"), None);
+    assert!(found("`no_such_test`", "../tests/text/documents.rs").is_some());
     assert_eq!(page.anchors(), ["a-b-c"]);
 }

@@ -11,11 +11,12 @@ type Crates = BTreeMap<String, String>;
 /// The linked crates according to Cargo.lock.
 fn linked() -> Crates {
     let mut cargo = cargo();
-    cargo.args(["tree", "--locked", "--offline", "--package", "repl", "--edges", "normal"]);
+    cargo.args(["tree", "--locked", "--package", "repl", "--edges", "normal"]);
     cargo.args(["--prefix", "none", "--no-dedupe", "--format", "{p}\t{l}"]);
-    let settings: toml::Table = read("deploy/licences/about.toml").parse().expect("TOML");
-    for target in settings["targets"].as_array().expect("a list") {
-        cargo.arg("--target").arg(target.as_str().expect("a string"));
+    let settings = read("deploy/licences/about.toml");
+    let targets = settings.lines().find_map(|line| line.strip_prefix("targets = ")).expect("a list of targets");
+    for target in targets.split('"').skip(1).step_by(2) {
+        cargo.args(["--target", target]);
     }
     let output = cargo.output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -11,7 +11,7 @@ const HARMLESS: [&str; 4] = ["memchr/use_std", "scopeguard/default", "scopeguard
 /// The features, as `crate/feature`, by crate and version.
 fn features(arguments: &str) -> BTreeMap<String, BTreeSet<String>> {
     let mut cargo = cargo();
-    cargo.args(["tree", "--locked", "--offline", "--prefix", "none", "--format", "{p}\t{f}\t"]);
+    cargo.args(["tree", "--locked", "--prefix", "none", "--format", "{p}\t{f}\t"]);
     let output = cargo.args(arguments.split(' ')).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let mut crates = BTreeMap::<_, BTreeSet<_>>::new();

@@ -14,7 +14,7 @@ pub(crate) type Violations = Vec<(usize, String)>;
 #[track_caller]
 pub(crate) fn check_all(rule: Rule) {
     let files = tracked_files();
-    assert!(files.iter().any(|file| file == "tests/it/sources.rs"), "{files:?}");
+    assert!(files.iter().any(|file| file == "tests/text/sources.rs"), "{files:?}");
     // A deleted file is listed until the deletion is committed.
     let texts = files.iter().filter_map(|file| Some((file, fs::read_to_string(root().join(file)).ok()?)));
     let violations: Vec<String> = texts.flat_map(|(file, text)| report(rule, file, &text)).collect();
@@ -36,7 +36,7 @@ fn report(rule: Rule, file: &str, text: &str) -> Vec<String> {
 }
 
 pub(crate) fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this is tests/text")
 }
 
 /// Cargo in this repository, without the variable that `tests/verify/timed` sets for the test harness.

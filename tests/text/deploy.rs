@@ -1,0 +1,58 @@
+//! What the files of deploy/ name in the manual, and what the image is built from.
+
+use std::collections::BTreeSet;
+
+use crate::sources::{read, tracked_files};
+
+/// The names of repl's metrics in a text.
+fn metrics(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    words.filter(|word| word.starts_with("repl_")).collect()
+}
+
+#[test]
+fn every_metric_in_the_alerts_and_the_dashboard_exists() {
+    let reference = read("docs/reference/metrics.md");
+    let known = metrics(&reference);
+    for file in ["deploy/prometheus/alerts.yml", "deploy/grafana/repl.json"] {
+        let text = read(file);
+        let named = metrics(&text);
+        assert!(!named.is_empty(), "{file}");
+        // The reference names a histogram once, and Prometheus stores three series of it.
+        let is_series = |name: &str| {
+            ["_bucket", "_count", "_sum"].iter().any(|end| {
+                name.strip_suffix(end).is_some_and(|name| reference.contains(&format!("| `{name}` | histogram |")))
+            })
+        };
+        let unknown: Vec<_> = named.iter().filter(|name| !known.contains(*name) && !is_series(name)).collect();
+        assert!(unknown.is_empty(), "{file}: {unknown:?}");
+    }
+}
+
+#[test]
+fn every_alert_has_a_section_in_the_operations_guide() {
+    let headings: BTreeSet<String> = read("docs/operations.md")
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "))
+        .map(|heading| heading.to_lowercase().replace(' ', "-"))
+        .collect();
+    let alerts = read("deploy/prometheus/alerts.yml");
+    let runbooks: Vec<_> = alerts.lines().filter_map(|line| line.split_once("docs/operations.md#")).collect();
+    assert_eq!(runbooks.len(), alerts.matches("- alert: ").count(), "each alert has a runbook");
+    for (_, anchor) in runbooks {
+        assert!(headings.contains(anchor), "{anchor} is none of {headings:?}");
+    }
+}
+
+#[test]
+fn the_build_context_has_every_tracked_file() {
+    let ignored = read(".dockerignore");
+    let ignored: Vec<&str> = ignored.lines().filter(|line| !line.starts_with('#')).collect();
+    for file in tracked_files() {
+        let is_ignored = |pattern: &&str| match pattern.strip_prefix("**/") {
+            Some(name) => file.split('/').any(|part| part == name),
+            None => file == *pattern || file.starts_with(&format!("{pattern}/")),
+        };
+        assert!(!ignored.iter().any(is_ignored), ".dockerignore hides {file}");
+    }
+}
