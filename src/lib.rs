@@ -71,6 +71,7 @@ pub mod rpc;
 pub mod server;
 pub mod state;
 pub mod storage;
+mod task;
 mod text;
 pub mod tls;
 pub mod trace;

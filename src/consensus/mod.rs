@@ -92,6 +92,7 @@ use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
 use crate::state::eviction::LeftOut;
 use crate::storage::{Log, LogFailure, LogMetrics, VirtualExport};
+use crate::task;
 
 /// Consensus could not be started.
 #[derive(Debug, Error)]
@@ -231,7 +232,7 @@ impl Consensus {
         raft.runtime_config().elect(true);
         let now = clock.clone();
         let (proposer, proposing) = Proposer::new(raft.clone(), move || now.now(), dedup_window, quotas);
-        tasks.spawn(stop.clone().run_until_cancelled_owned(proposing));
+        task::spawn_until(tasks, &stop, proposing);
 
         let inner = Inner {
             cluster,
@@ -260,11 +261,11 @@ impl Consensus {
             // Each of them may do this, as long as all use the same list. It does nothing if the log has entries.
             let _ = raft.initialize(initial_members).await;
         }
-        tasks.spawn(stop.clone().run_until_cancelled_owned(consensus.clone().manage_membership()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(consensus.clone().watch_elections(backoff)));
-        tasks.spawn(consensus.clone().watch_disk(stop.clone()));
+        task::spawn_until(tasks, &stop, consensus.clone().manage_membership());
+        task::spawn_until(tasks, &stop, consensus.clone().watch_elections(backoff));
+        task::spawn(tasks, consensus.clone().watch_disk(stop.clone()));
         let compacting = consensus.clone();
-        tasks.spawn(async move {
+        task::spawn(tasks, async move {
             let ended = compacting.compact(checkpoint, stop.clone()).await;
             if let Err(error) = ended
                 && !(stop.is_cancelled() && matches!(error, CompactionError::Stopped))
@@ -389,7 +390,7 @@ impl Consensus {
             file.rewind()?;
             Ok(file)
         };
-        tokio::task::spawn_blocking(write).await.expect("an export never panics")
+        task::spawn_blocking(write).await.expect("an export never panics")
     }
 
     /// Everything that is applied here. Needs no disk space but that of a checkpoint.

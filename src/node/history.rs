@@ -10,6 +10,7 @@ use crate::consensus::Replica;
 use crate::domain::{Message, Position, TopicName};
 use crate::state::{CodecError, HistoryRange, MessageSource, PageLimit, TopicId, rows};
 use crate::storage::StoreError;
+use crate::task;
 
 /// Size limit of a page. Without it, a full page of large messages could reach 64 MiB.
 const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -92,7 +93,7 @@ pub(super) async fn load(
         return Ok(Some(sources.into_iter().filter_map(in_memory).collect()));
     }
     let replica = replica.clone();
-    tokio::task::spawn_blocking(move || read(&replica, sources)).await.expect("reading never panics")
+    task::spawn_blocking(move || read(&replica, sources)).await.expect("reading never panics")
 }
 
 /// As [`load`], but only up to the first damaged message. With them comes the position of the last damaged one in a row from there.
@@ -115,7 +116,7 @@ pub(super) async fn load_up_to_damage(
         }
         Ok(Some((messages, last_lost)))
     };
-    tokio::task::spawn_blocking(read_singly).await.expect("reading never panics")
+    task::spawn_blocking(read_singly).await.expect("reading never panics")
 }
 
 fn in_memory(source: MessageSource) -> Option<Arc<Message>> {

@@ -9,6 +9,7 @@ use crate::consensus::{CheckpointOptions, Expelled, Fault, Leadership};
 use crate::domain::NodeId;
 use crate::state::Machine;
 use crate::state::log::Command;
+use crate::task;
 
 /// How often the leader looks for expired messages and idempotency keys.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -20,23 +21,21 @@ impl Node {
     /// Starts all that a node does by itself.
     pub(super) fn spawn_tasks(&self) {
         let Inner { tasks, stop, .. } = &*self.inner;
-        tasks.spawn(self.clone().poll_peers());
-        tasks.spawn(self.clone().catch_up());
-        tasks.spawn(self.clone().announce());
-        tasks.spawn(self.clone().tick());
-        tasks.spawn(self.clone().report_presence());
-        tasks.spawn(self.clone().expire_members());
-        tasks.spawn(self.clone().move_members_when_isolated());
-        tasks.spawn(self.clone().watch_leadership());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().watch_space()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().scrub()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().keep_house()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().keep_policies()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().log_format()));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().repair()));
-        tasks.spawn(
-            stop.clone().run_until_cancelled_owned(self.inner.consensus.clone().erase(self.inner.settings.erasure)),
-        );
+        task::spawn(tasks, self.clone().poll_peers());
+        task::spawn(tasks, self.clone().catch_up());
+        task::spawn(tasks, self.clone().announce());
+        task::spawn(tasks, self.clone().tick());
+        task::spawn(tasks, self.clone().report_presence());
+        task::spawn(tasks, self.clone().expire_members());
+        task::spawn(tasks, self.clone().move_members_when_isolated());
+        task::spawn(tasks, self.clone().watch_leadership());
+        task::spawn_until(tasks, stop, self.clone().watch_space());
+        task::spawn_until(tasks, stop, self.clone().scrub());
+        task::spawn_until(tasks, stop, self.clone().keep_house());
+        task::spawn_until(tasks, stop, self.clone().keep_policies());
+        task::spawn_until(tasks, stop, self.clone().log_format());
+        task::spawn_until(tasks, stop, self.clone().repair());
+        task::spawn_until(tasks, stop, self.inner.consensus.clone().erase(self.inner.settings.erasure));
     }
 
     pub(super) fn has_started_serving(&self) -> bool {

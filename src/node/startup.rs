@@ -33,6 +33,7 @@ use crate::diagnosis::UserHistory;
 use crate::domain::{Epoch, NodeId, TemporaryCluster, Timestamp};
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space};
+use crate::task;
 
 /// The node can't start.
 #[derive(Debug, Error)]
@@ -254,7 +255,7 @@ impl Startup {
     fn into_node(self, epoch: Epoch, consensus: Consensus, broker: Broker, has_joined: bool) -> Node {
         let Self { settings, dir, tasks, stop } = self;
         let (forwarder, forwarding) = Forwarder::new(consensus.clone());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(forwarding));
+        task::spawn_until(&tasks, &stop, forwarding);
         let rollout = Rollout::new(has_joined && !settings.member.is_permanent_learner());
         let inner = Inner {
             streams: Arc::default(),

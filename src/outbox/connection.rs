@@ -6,13 +6,13 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
 
 use super::target::{Io, Target};
 use super::{Options, OutboxError};
+use crate::task;
 
 /// For each transaction.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
@@ -46,7 +46,7 @@ impl Connection {
     pub(super) async fn open(options: &Options) -> Result<Self, OutboxError> {
         let options = options.clone();
         // It is only cancelled when the runtime stops.
-        let target = spawn_blocking(move || Target::read(&options)).await.map_err(|_| OutboxError::Closed)??;
+        let target = task::spawn_blocking(move || Target::read(&options)).await.map_err(|_| OutboxError::Closed)??;
         let (client, io) = Box::pin(target.connect()).await?;
         Ok(Self { client, io })
     }

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
@@ -15,6 +14,7 @@ use super::table::{BATCH_ROWS_MAX, Table, Waiting};
 use super::{Leading, Options, Outbox, OutboxError};
 use crate::node::{FeedError, NoRoom, Node};
 use crate::state::{OutboxBatch, OutboxRow};
+use crate::task;
 use crate::text::with_causes;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -173,7 +173,7 @@ impl Relay {
     /// If it can't be read, connecting says why.
     async fn url(&self) -> Option<Vec<u8>> {
         let url = self.options.url.clone();
-        spawn_blocking(move || url.read()).await.ok()?.ok()
+        task::spawn_blocking(move || url.read()).await.ok()?.ok()
     }
 
     fn deadline(&self) -> Instant {

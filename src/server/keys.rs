@@ -17,6 +17,7 @@ use crate::config::{Config, JwksUrl, secret_warning};
 use crate::domain::Timestamp;
 use crate::node::Node;
 use crate::proxy;
+use crate::task;
 use crate::text::{self, Input, TextError};
 
 /// Interval between fetches from the issuer. Most issuers publish a key long before they use it.
@@ -224,7 +225,7 @@ impl Keys {
             // Before the keys are read, so that a signal in the meantime is not lost.
             next_reload.set(reload.notified());
             let files = self.files.clone();
-            let contents = tokio::task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
+            let contents = task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
             let read = contents.and_then(|contents| self.update_files(contents));
             // After a failed fetch, retry on every iteration.
             let is_due = triggered || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;

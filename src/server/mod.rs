@@ -60,6 +60,7 @@ use crate::peer;
 use crate::platform;
 use crate::rpc::{Secret, SecretError};
 use crate::storage::DataDirError;
+use crate::task;
 use crate::webhook::Secrets;
 
 /// A node with its ports, ready to run in this process.
@@ -162,7 +163,7 @@ impl Server {
     ) -> Result<(), RunError> {
         let path = self.config.admin_socket_path();
         let (listener, _file) = admin::listen(&path).map_err(|source| RunError::Admin { path, source })?;
-        tasks.tracker.spawn(http::serve_admin(listener, api, tasks.stop.clone()));
+        task::spawn(&tasks.tracker, http::serve_admin(listener, api, tasks.stop.clone()));
         running.await?;
         wait_for("clients to move to other nodes", node.drain()).await;
         wait_for("writes in flight", node.finish_writes()).await;

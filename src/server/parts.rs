@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::http::{self, Api, App, ClientPort, Metrics, StartupGate};
 use crate::node::Node;
 use crate::outbox::Outbox;
+use crate::task;
 use crate::trace::Tracer;
 use crate::{logging, mercure, peer};
 
@@ -109,7 +110,7 @@ impl<'a> Parts<'a> {
         let limits = options::connection_limits(self.config);
         descriptors::preallocate(&clients, limits.connections_max);
         if let Some(monitors) = monitors {
-            tracker.spawn(http::serve_monitoring(monitors, self.gate.clone(), stop.clone()));
+            task::spawn(tracker, http::serve_monitoring(monitors, self.gate.clone(), stop.clone()));
         }
         let (proxies, tls) = (options::proxies(self.config), self.certificates.clients.clone());
         let port = ClientPort { gate: self.gate.clone(), metrics: self.metrics.clone() };
@@ -121,7 +122,7 @@ impl<'a> Parts<'a> {
         let Self { config, tasks, options, mut registry, metrics, .. } = self;
         registry.register_collector(Box::new(WebhookCollector(node.clone())));
         registry.register_collector(Box::new(NodeCollector(node.clone())));
-        tasks.tracker.spawn(self.health_checks.run(node.clone()));
+        task::spawn(&tasks.tracker, self.health_checks.run(node.clone()));
         if let Some((outbox, options)) = self.outbox {
             tasks.spawn_until_stop(outbox.run(node.clone(), options));
         }
@@ -131,7 +132,7 @@ impl<'a> Parts<'a> {
         for verifier in self.verifiers {
             tasks.spawn_until_stop(keys::end_streams(verifier, node.clone()));
         }
-        tasks.tracker.spawn(peer::serve(peers, node.clone(), node.endpoint().clone(), self.peer_metrics));
+        task::spawn(&tasks.tracker, peer::serve(peers, node.clone(), node.endpoint().clone(), self.peer_metrics));
         if let Some(hub) = &options.hub {
             info!("the Mercure hub is at {}{}, with keys of its own", config.client_url(self.listen), mercure::PATH);
             // Configures the internal topic that stores all Mercure updates.

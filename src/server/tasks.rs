@@ -8,6 +8,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use crate::task;
+
 /// A shutdown step that takes longer is logged, since an operator may be waiting at a terminal.
 const SLOW_STOP_LOG_AFTER: Duration = Duration::from_millis(500);
 
@@ -23,8 +25,8 @@ pub(super) struct Tasks {
 
 impl Tasks {
     /// Spawns work that is safe to cancel, and doesn't watch for the stop itself.
-    pub(super) fn spawn_until_stop(&self, work: impl Future<Output: Send> + Send + 'static) {
-        self.tracker.spawn(self.stop.clone().run_until_cancelled_owned(work));
+    pub(super) fn spawn_until_stop(&self, work: impl Future + Send + 'static) {
+        task::spawn_until(&self.tracker, &self.stop, work);
     }
 
     /// Stops all tasks, and waits for them.

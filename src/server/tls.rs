@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::RunError;
 use crate::config::Config;
+use crate::task;
 use crate::tls::{Acceptor, MutualTls};
 
 /// The certificates that a node presents, as far as it has any.
@@ -34,7 +34,7 @@ impl Certificates {
             next.as_mut().enable();
             let certificates = self.clone();
             // Awaited, so that only one runs at a time.
-            let _ = spawn_blocking(move || certificates.reload()).await;
+            let _ = task::spawn_blocking(move || certificates.reload()).await;
         }
     }
 

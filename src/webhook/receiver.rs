@@ -6,12 +6,12 @@ use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, StatusCode, redirect};
 use thiserror::Error;
-use tokio::task::spawn_blocking;
 use url::Url;
 
 use super::signature::{self, SecretError, Secrets};
 use crate::domain::Timestamp;
 use crate::proxy;
+use crate::task;
 use crate::text::Input;
 
 /// Standard Webhooks recommends 15 to 30 seconds.
@@ -72,7 +72,7 @@ impl Receiver {
     /// Makes one attempt. It reads the secrets anew, so that they can be replaced.
     pub(super) async fn post(&mut self, body: &Bytes) -> Result<StatusCode, PostError> {
         let input = self.secrets.clone();
-        let secrets = spawn_blocking(move || Secrets::read(&input)).await.expect("reading never panics")?;
+        let secrets = task::spawn_blocking(move || Secrets::read(&input)).await.expect("reading never panics")?;
         let (id, timestamp) = (signature::id(body), Timestamp::now().as_millis() / 1_000);
         let request = self.client()?.post(self.url.clone()).header(CONTENT_TYPE, "application/json");
         let request = request

@@ -10,6 +10,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("domain", &[]),
     ("platform", &[]),
     ("text", &[]),
+    ("task", &[]),
     ("histogram", &[]),
     ("trace", &["domain"]),
     ("health", &["domain"]),
@@ -26,11 +27,12 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("proxy", &[]),
     ("forward_auth", &["domain", "text", "auth", "proxy"]),
     ("rpc", &["domain", "text", "tls"]),
-    ("consensus", &["domain", "platform", "histogram", "state", "storage", "broker", "rpc"]),
+    ("consensus", &["domain", "task", "platform", "histogram", "state", "storage", "broker", "rpc"]),
     (
         "node",
         &[
             "domain",
+            "task",
             "text",
             "diagnosis",
             "health",
@@ -49,6 +51,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "http",
         &[
             "domain",
+            "task",
             "platform",
             "text",
             "diagnosis",
@@ -65,13 +68,14 @@ const LAYERS: &[(&str, &[&str])] = &[
             "node",
         ],
     ),
-    ("outbox", &["domain", "text", "config", "state", "tls", "node"]),
-    ("webhook", &["domain", "text", "state", "broker", "proxy", "node"]),
+    ("outbox", &["domain", "task", "text", "config", "state", "tls", "node"]),
+    ("webhook", &["domain", "task", "text", "state", "broker", "proxy", "node"]),
     ("peer", &["domain", "state", "rpc", "consensus", "node"]),
     (
         "server",
         &[
             "domain",
+            "task",
             "platform",
             "text",
             "histogram",

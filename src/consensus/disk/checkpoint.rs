@@ -14,6 +14,7 @@ use crate::consensus::codec;
 use crate::state::rows::{self, RowChange};
 use crate::state::{Checkpoint, Machine};
 use crate::storage::{Change, ScrubOccasion, StoreError};
+use crate::task;
 
 /// When to take a checkpoint: whichever limit is reached first.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +110,7 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
     committed?;
     replica.write_state(|state| state.machine.end_checkpoint(&checkpoint));
     // Freeing millions of messages takes too long for a thread that serves requests.
-    tokio::task::spawn_blocking(move || drop(checkpoint));
+    task::drop_blocking(checkpoint);
     debug!(
         entry = metadata.applied.map(|applied| applied.index),
         rows,
@@ -127,7 +128,7 @@ pub(in crate::consensus) async fn has_room(replica: &Replica) -> bool {
     let (rows, bytes) = replica.read(|machine| (machine.changed_rows(), machine.changed_bytes()));
     let store = replica.store();
     let check = move || Ok::<_, StoreError>(store.reserve_for(rows)? && store.space()?.free >= bytes + bytes / 8);
-    tokio::task::spawn_blocking(check).await.expect("reserving never panics").unwrap_or(true)
+    task::spawn_blocking(check).await.expect("reserving never panics").unwrap_or(true)
 }
 
 /// What a checkpoint commits.

@@ -6,6 +6,8 @@
 use std::sync::{OnceLock, mpsc};
 use std::thread;
 
+use crate::task;
+
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Starts with its first job, and ends when this is dropped.
@@ -16,7 +18,7 @@ impl CommitThread {
     pub(super) async fn run<T: Send + 'static>(&self, commit: impl FnOnce() -> T + Send + 'static) -> T {
         let (jobs, (done, result)) = (self.0.get_or_init(start).clone(), mpsc::channel());
         // The runtime waits for its own threads when it shuts down, and so for this job.
-        let waited = tokio::task::spawn_blocking(move || {
+        let waited = task::spawn_blocking(move || {
             if let Err(mpsc::SendError(job)) = jobs.send(Box::new(move || drop(done.send(commit())))) {
                 job();
             }

@@ -11,6 +11,7 @@ use super::disk_space::Headroom;
 use super::replica::CheckpointError;
 use crate::consensus::Consensus;
 use crate::storage::{ScrubOccasion, Store, StoreError};
+use crate::task;
 
 /// No more checkpoints can be taken: this node must stop.
 #[derive(Debug, Error)]
@@ -110,7 +111,7 @@ impl Consensus {
             return;
         }
         let store = self.inner.replica.store();
-        let space = tokio::task::spawn_blocking(move || store.space()).await.expect("measuring never panics");
+        let space = task::spawn_blocking(move || store.space()).await.expect("measuring never panics");
         if space.is_ok_and(|space| space.free >= ROLL_BYTES) {
             self.inner.log.roll();
         }
@@ -158,7 +159,7 @@ impl Consensus {
     ) -> Result<Option<T>, CheckpointError> {
         let (replica, store) = (&self.inner.replica, self.inner.replica.store());
         let step = move || (store.space().and_then(|space| step(&store, space.free)), store.has_failed());
-        match tokio::task::spawn_blocking(step).await.expect("compacting never panics") {
+        match task::spawn_blocking(step).await.expect("compacting never panics") {
             (Ok(done), _) => Ok(Some(done)),
             (Err(StoreError::Replaced), _) => Ok(Some(T::default())),
             (Err(error), false) => {

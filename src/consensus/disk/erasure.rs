@@ -19,6 +19,7 @@ use super::disk_space::Headroom;
 use super::snapshot;
 use crate::consensus::Consensus;
 use crate::domain::LogIndex;
+use crate::task;
 
 /// How often the ages are checked, at least.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -150,7 +151,7 @@ impl Consensus {
             set_aside.remove(age, why);
             set_aside.bytes()
         };
-        tokio::task::spawn_blocking(tend).await.expect("removing never panics")
+        task::spawn_blocking(tend).await.expect("removing never panics")
     }
 }
 

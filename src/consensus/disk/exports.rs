@@ -14,6 +14,7 @@ use crate::consensus::transport::wire::{ReadSnapshot, SnapshotChunk, SnapshotOff
 use crate::consensus::types::{LogId, SnapshotMeta};
 use crate::state::eviction::LeftOut;
 use crate::storage::{FrozenRows, StoreError, VirtualExport};
+use crate::task;
 
 /// How long a snapshot is kept after it was last read, so that an interrupted transfer can resume. Until then, messages that
 /// were deleted after it keep their disk space.
@@ -130,7 +131,7 @@ impl SnapshotExports {
         let unwanted: Vec<_> = self.lock().extract_if(.., |exported| is_unwanted(exported)).collect();
         if !unwanted.is_empty() {
             // It may delete files.
-            tokio::task::spawn_blocking(move || drop(unwanted));
+            task::drop_blocking(unwanted);
         }
     }
 
@@ -165,7 +166,7 @@ impl SnapshotExports {
         let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
         self.record_activity();
         let (offset, exports) = (request.offset, self.clone());
-        let read = tokio::task::spawn_blocking(move || {
+        let read = task::spawn_blocking(move || {
             // A repair doesn't change the segments that it reads.
             let forget = |_: &StoreError| exports.lock().retain(|exported| !Arc::ptr_eq(&exported.content, &content));
             content.read(offset, CHUNK_BYTES / 2).inspect_err(forget)
@@ -195,7 +196,7 @@ const LOCK: &str = "nothing panics under these locks";
 pub(in crate::consensus) async fn export(replica: &Replica) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
     replica.damage().map_or(Ok(()), Err)?;
     let (meta, rows) = freeze(replica).await?;
-    Ok((meta, tokio::task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
+    Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
 }
 
 /// As [`export`], but without what is damaged, and all that comes before it in its topic.
@@ -204,14 +205,14 @@ pub(in crate::consensus) async fn export_intact(
 ) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
     let (_, mut rows) = freeze(replica).await?;
     let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
-    tokio::task::spawn_blocking(export).await.expect("an export never panics")
+    task::spawn_blocking(export).await.expect("an export never panics")
 }
 
 async fn freeze(replica: &Replica) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
     // No checkpoint may change the rows between reading the metadata and freezing them.
     let _lock = replica.lock_store().await;
     let (meta, store) = (replica.last_checkpoint().into(), replica.store());
-    Ok((meta, tokio::task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?))
+    Ok((meta, task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use crate::consensus::timing::election_backoff::ElectionBackoff;
 use crate::consensus::types::{LogId, Proposal, RaftEntry, TypeConfig, Vote};
 use crate::domain::LogIndex;
 use crate::storage::Log;
+use crate::task;
 
 /// Size limit of the entries in one append request or apply batch. A larger entry is read alone.
 const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -62,7 +63,7 @@ impl LogStorage {
             // Blocks for tens of milliseconds: each entry is a read, and 4 MiB hold many small ones.
             None => {
                 let log = self.log.clone();
-                let read = tokio::task::spawn_blocking(move || log.read(from, to_exclusive, max_bytes));
+                let read = task::spawn_blocking(move || log.read(from, to_exclusive, max_bytes));
                 read.await.map_err(io::Error::other)?.map_err(io::Error::other)?
             }
         };

@@ -33,6 +33,7 @@ use crate::domain::LogIndex;
 use crate::rpc::{Channel, Peer};
 use crate::state::{self, Machine, UnindexedTopics};
 use crate::storage::{Log, SetAside, Store, StoreError};
+use crate::task;
 
 /// The state that consensus starts with.
 #[derive(Debug)]
@@ -141,7 +142,7 @@ pub async fn recover(
                 let (machine, metadata) = loading::load(&store, UnindexedTopics::default())?;
                 Ok(recovery.finish((store, machine, metadata)))
             };
-            tokio::task::spawn_blocking(load).await.expect("loading never panics")
+            task::spawn_blocking(load).await.expect("loading never panics")
         }
         None => Err(RecoveryError::Lost { dir: state_dir.to_owned(), why, first: recovery.log.state().first }),
     }
@@ -228,7 +229,7 @@ impl Recovery {
     /// The store, or why it needs a replacement.
     async fn load(&self) -> Result<Result<Loaded, String>, RecoveryError> {
         let this = self.clone();
-        match tokio::task::spawn_blocking(move || this.open()).await.expect("opening never panics") {
+        match task::spawn_blocking(move || this.open()).await.expect("opening never panics") {
             Ok(loaded) => Ok(Ok(loaded)),
             Err(Unusable::Lost(_)) if self.log.state().is_blank() => {
                 Err(RecoveryError::LogMissing { dir: self.dir.clone() })

@@ -10,6 +10,7 @@ use crate::domain::TopicName;
 use crate::state::rows::PackedKey;
 use crate::state::{Hurt, Machine, MissingMessages, PackedRows, RowContent};
 use crate::storage::{Change, DamagedRow, StoreError};
+use crate::task;
 
 /// The rows of one repair, which are in memory together: those of a whole segment.
 const ROWS_MAX: usize = 16 * 1024;
@@ -71,7 +72,7 @@ impl Consensus {
             let new = rows.into_iter().map(|(key, value)| Change::Put { key, value });
             [Change::Delete { key: key.to_vec() }].into_iter().chain(new)
         });
-        tokio::task::spawn_blocking(move || store.commit(changes)).await.expect("a commit never panics")?;
+        task::spawn_blocking(move || store.commit(changes)).await.expect("a commit never panics")?;
         Ok(count)
     }
 
@@ -82,7 +83,7 @@ impl Consensus {
             return Ok(());
         }
         if self.checkpoint(replica.read_state(|state| state.applied)).await && checkpoint::has_room(replica).await {
-            tokio::task::spawn_blocking(move || store.forget_unreadable()).await.expect("a commit never panics")?;
+            task::spawn_blocking(move || store.forget_unreadable()).await.expect("a commit never panics")?;
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
 use crate::state::log::{Command, Entry, Outcome};
 use crate::state::{Event, Machine, UnindexedTopics};
 use crate::storage::{ScrubOccasion, Store, StoreError};
+use crate::task;
 
 /// How far this node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,7 +150,7 @@ impl Replica {
     /// Checks sled's files. The next checkpoint replaces them if they are damaged.
     pub(crate) async fn scrub_database(&self, occasion: ScrubOccasion) {
         let store = self.store();
-        match tokio::task::spawn_blocking(move || store.scrub_database(occasion)).await.expect("a scrub never panics") {
+        match task::spawn_blocking(move || store.scrub_database(occasion)).await.expect("a scrub never panics") {
             Ok(()) | Err(StoreError::Replaced) => {}
             Err(error) => warn!(error = &error as &dyn std::error::Error, "can't scrub the store"),
         }

@@ -26,6 +26,7 @@ use crate::platform::Unsynced;
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, UnindexedTopics};
 use crate::storage::{self, Import, Space, Store, StoreError};
+use crate::task;
 
 /// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
@@ -110,7 +111,7 @@ impl Received {
 
     /// Replaces the store's rows.
     pub(super) async fn put_in_place(self, store: Store) -> Result<Store, StoreError> {
-        tokio::task::spawn_blocking(move || store.finish_import(self.import)).await.expect("an import never panics")
+        task::spawn_blocking(move || store.finish_import(self.import)).await.expect("an import never panics")
     }
 }
 
@@ -135,7 +136,7 @@ pub(in crate::consensus) async fn receive(
                 set_aside.remove(Duration::ZERO, NEEDS_THE_ROOM);
             }
         };
-        tokio::task::spawn_blocking(make_room).await.expect("removing never panics");
+        task::spawn_blocking(make_room).await.expect("removing never panics");
         room = measure()?;
     }
     let attempt = async {
@@ -145,7 +146,7 @@ pub(in crate::consensus) async fn receive(
         }
         fetch(source, offer, &path).await?;
         let (store, file) = (store()?, path.clone());
-        tokio::task::spawn_blocking(move || Received::read(&store, &file)).await.expect("an import never panics")
+        task::spawn_blocking(move || Received::read(&store, &file)).await.expect("an import never panics")
     };
     match attempt.await {
         Ok(received) if SnapshotMeta::from(received.metadata.clone()) != offer.meta => {
@@ -198,7 +199,7 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), 
     }
     file.flush().await?;
     let fetched = path.to_owned();
-    let verified = tokio::task::spawn_blocking(move || storage::verify_export(&fetched));
+    let verified = task::spawn_blocking(move || storage::verify_export(&fetched));
     if let Err(error) = verified.await.expect("verifying never panics") {
         // The next attempt starts from scratch.
         fs::remove_file(path).await?;
@@ -216,7 +217,7 @@ pub(super) async fn install(replica: &Replica, received: Received) -> Result<(),
     let entry = received.metadata.applied.map(|last| last.index);
     let (store, replica) = (received.put_in_place(replica.store()).await?, replica.clone());
     let replace = move || replica.replace(store.clone(), |topics| load_patiently(&store, topics));
-    tokio::task::spawn_blocking(replace).await.expect("loading never panics")?;
+    task::spawn_blocking(replace).await.expect("loading never panics")?;
     info!(entry, "installed a snapshot");
     Ok(())
 }

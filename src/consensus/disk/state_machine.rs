@@ -17,6 +17,7 @@ use crate::consensus::types::{LogId, Proposed, SnapshotMeta, StoredMembership, T
 use crate::domain::LogIndex;
 use crate::state::Machine;
 use crate::storage::Store;
+use crate::task;
 
 /// Entries applied under one lock and delivered to the broker as one batch. The bound keeps readers from waiting for long
 /// while a node catches up.
@@ -134,7 +135,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             SnapshotData::Received(received) => *received,
             SnapshotData::Store(store) => {
                 let (own, file) = (self.replica.store(), self.incoming_dir.join("copy"));
-                let copy = tokio::task::spawn_blocking(move || Received::read(&own, &store.export(&file)?.file));
+                let copy = task::spawn_blocking(move || Received::read(&own, &store.export(&file)?.file));
                 copy.await.expect("an export never panics").map_err(io::Error::other)?
             }
         };

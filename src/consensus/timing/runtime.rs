@@ -178,7 +178,8 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        // In a box, so that tokio's task is compiled once for each type of output, and not for each of openraft's futures.
+        TokioRuntime::spawn(Box::pin(future) as Pin<Box<dyn Future<Output = T::Output> + Send>>)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -13,6 +13,7 @@ use crate::http::body::JSON;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::mercure::{ActiveSubscription, PATH, ProtocolVersion, SubscriptionsPath, Topic, event_id};
+use crate::task;
 
 pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
     context.respond(document(&app, &context, &parts).await)
@@ -39,7 +40,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
     }
     let link = format!("<{PATH}>; rel=\"mercure\"; last-event-id=\"{last_event_id}\"");
     let version = grants.version;
-    let document = tokio::task::spawn_blocking(move || {
+    let document = task::spawn_blocking(move || {
         let all = members.iter().filter_map(|data| ActiveSubscription::from_json(data.as_str()));
         path.to_document(all, &last_event_id, version)
     });

@@ -15,6 +15,7 @@ use crate::state::Machine;
 use crate::state::eviction::LeftOut;
 use crate::state::log::Command;
 use crate::storage::{StoreError, VirtualExport};
+use crate::task;
 
 /// How much of a backup is in memory at a time.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -112,7 +113,7 @@ impl Backup {
         let export =
             export.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "the backup was not read in time"))?;
         let offset = self.offset;
-        let read = tokio::task::spawn_blocking(move || export.read(offset, CHUNK_BYTES));
+        let read = task::spawn_blocking(move || export.read(offset, CHUNK_BYTES));
         let chunk = read.await.expect("reading never panics")?;
         self.offset += chunk.len() as u64;
         lock(&self.reading).read_at = Instant::now();

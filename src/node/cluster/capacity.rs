@@ -16,6 +16,7 @@ use crate::health::{DiskUse, Finding};
 use crate::node::{Node, Role, ticker};
 use crate::state::{Machine, Part};
 use crate::storage::{DeadBytes, Space};
+use crate::task;
 
 /// The watermark is an eighth of a disk, but no more than the publishes in flight, two checkpoints and a compaction can take.
 const WATERMARK_BYTES_MAX: u64 = 512 * 1024 * 1024;
@@ -143,7 +144,7 @@ impl Node {
             let (path, ballast) = (self.inner.dir.path().to_owned(), self.inner.dir.ballast());
             let measure = move || Space::of(&path).inspect(|space| ballast.adjust(*space));
             // If the directory is gone, the log reports it.
-            let Ok(Ok(space)) = tokio::task::spawn_blocking(measure).await else { continue };
+            let Ok(Ok(space)) = task::spawn_blocking(measure).await else { continue };
             let disk = Disk::new(space, unstored);
             *capacity.own.lock().expect(LOCK) = Some((disk, written));
             let headroom = disk.headroom(capacity.refused_bytes.load(Ordering::Relaxed));

@@ -15,6 +15,7 @@ use crate::consensus::{ClusterNode, Peers};
 use crate::node::Node;
 use crate::rpc::Channel;
 use crate::storage::{DataDir, DataDirError, Identity};
+use crate::task;
 use crate::text::with_causes;
 
 /// Interval between attempts to join or to announce.
@@ -82,7 +83,7 @@ impl Node {
     ) -> bool {
         // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
         let (node, known) = (self.clone(), known.clone());
-        let Ok(saved) = tokio::task::spawn_blocking(move || save(&node.inner.dir, &known)).await else { return false };
+        let Ok(saved) = task::spawn_blocking(move || save(&node.inner.dir, &known)).await else { return false };
         if let Err(error) = &saved
             && throttle.allows("", &with_causes(error))
         {

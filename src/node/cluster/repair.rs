@@ -16,6 +16,7 @@ use crate::node::{HistoryQuery, Inner, Node};
 use crate::rpc::Channel;
 use crate::state::{self, Hurt, MissingMessages, PackedRows};
 use crate::storage::{ScrubOccasion, StoreError};
+use crate::task;
 use crate::text::with_causes;
 
 /// The pace of a scrub: a tenth of what a small cloud volume delivers.
@@ -50,7 +51,7 @@ impl Node {
             let mut left = self.inner.consensus.replica().store().segments_bytes();
             while left > 0 {
                 let store = self.inner.consensus.replica().store();
-                match tokio::task::spawn_blocking(move || store.scrub(after)).await.expect("a scrub never panics") {
+                match task::spawn_blocking(move || store.scrub(after)).await.expect("a scrub never panics") {
                     Ok(Some(step)) => {
                         (after, left) = (step.segment, left.saturating_sub(step.bytes));
                         sleep(Duration::from_secs(step.bytes) / SCRUB_BYTES_PER_SECOND).await;
@@ -132,7 +133,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         while let Some(damage) = consensus.replica().store().damage() {
             let store = consensus.replica().store();
-            if tokio::task::spawn_blocking(move || store.assess_damage()).await.expect("a scrub never panics")? {
+            if task::spawn_blocking(move || store.assess_damage()).await.expect("a scrub never panics")? {
                 self.inner.upkeep.has_new_damage.notify_one();
             }
             match consensus.repair(|missing| self.fetch_messages(missing)).await? {

@@ -22,6 +22,7 @@ use crate::health::DownReason;
 use crate::node::{Node, ticker};
 use crate::rpc::{CallError, Channel, ConnectError, NotSent, Refusal};
 use crate::state::FormatVersion;
+use crate::task;
 use crate::text::with_causes;
 
 /// How often the other nodes are asked.
@@ -396,7 +397,7 @@ impl Node {
                 let is_stalled = reply.down_reason.is_none()
                     && reply.report.as_ref().is_some_and(|report| report.stalled_term.is_some());
                 if poll_all || reply.status.is_none() || is_stalled {
-                    self.inner.tasks.spawn(self.clone().poll_peer(id, member));
+                    task::spawn(&self.inner.tasks, self.clone().poll_peer(id, member));
                 }
             }
         }
