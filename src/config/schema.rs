@@ -118,11 +118,13 @@ macro_rules! settings {
         impl $name {
             /// Parses all values. Adds the invalid ones to `errors`.
             pub(super) fn read(sources: Sources, errors: &mut Vec<ConfigError>) -> Option<Self> {
-                $($(
-                    let row = Setting::of(stringify!($field));
-                    let $field = sources.read(row).map_err(|error| errors.push(error)).ok();
-                )+)+
-                Some(Self { $($($field: $field?,)+)+ sources })
+                // One pattern: with a `?` for each field, the code that drops the others grows with the square of their number.
+                let ($($(Some($field),)+)+) = ($($(
+                    sources.read(Setting::of(stringify!($field))).map_err(|error| errors.push(error)).ok(),
+                )+)+) else {
+                    return None;
+                };
+                Some(Self { $($($field,)+)+ sources })
             }
         }
     };
