@@ -58,7 +58,7 @@ old-build: build
 	$(STEP) tests/verify/build-revision $(FROM) $(TARGET)/upgrade
 
 test-unit: build
-	$(STEP) $(TIMED_TEST) --lib --bins --no-fail-fast -- $(ARGS)
+	$(STEP) env $(if $(SEED),REPL_SIMULATION_SEED=$(SEED) REPL_FUZZ_SEED=$(SEED)) $(TIMED_TEST) --lib --bins --no-fail-fast -- $(ARGS)
 
 test-doc: build
 	$(STEP) $(CARGO_TEST) --doc -- $(ARGS)
