@@ -11,13 +11,13 @@ FROM ?= 0f0bc1d5
 
 # Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
 export PROPTEST_RNG_SEED ?= 1
-# The chaos test has the same worlds in each run. One more: make verify SEED=5.
+# The chaos test, the simulation and the fuzzers have fixed seeds. Another one: make verify SEED=5.
 SEED ?=
 
 include tests/verify/steps.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run test verify repeat fix macos newest packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
+.PHONY: help run check test verify repeat fix macos newest packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
@@ -28,15 +28,18 @@ run: ## Start a broker on this machine (ARGS="…" are its arguments)
 # Tests in tests/it about faults, disks and load, which take most of the time. `make test` leaves them out, `make verify` doesn't.
 SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: limits:: rollout:: slow_disk:: soak:: under_load
 
-# These tests wait for timers and other processes about half of the time.
-test: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
-test: ## Run the unit tests and most integration tests: for use while you work
+check: ## Check format, lints and text, without running the program: for use before each commit
+	@tests/verify/all setup $(CRATE_CHECKS) $(QUICK_CHECKS)
+
+test: QUICK = 1
+test: ## Run the unit tests and most integration tests. Needs only Rust
+	$(CARGO_TEST) --test text
 	$(CARGO_TEST) --lib
 	$(CARGO_TEST) --test it -- $(addprefix --skip ,$(SLOW))
 
-# Without incremental compilation and line numbers, which only slow down a build that is made once.
+# Incremental compilation would only slow down lints that run once.
 verify: ## Install what tests need, and run every check and test. With STRICT=1, as in CI, a skip fails
-	@CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false tests/verify/all $(STEPS)
+	@CARGO_INCREMENTAL=0 tests/verify/all $(STEPS)
 
 # Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-balance, which needs idle cores.
 TIMES ?= 3
@@ -85,7 +88,7 @@ fuzz: ## Feed 10 million mutated inputs to everything that parses external data 
 	REPL_FUZZ_INPUTS=$${REPL_FUZZ_INPUTS:-1100000} $(CARGO_TEST) --lib -- fuzz --nocapture
 
 failover: ## Make the leader fail in six ways, 100 times each, and show how long writes were unavailable (some ways need root)
-	REPL_FAILOVER_ROUNDS=$${REPL_FAILOVER_ROUNDS:-100} $(CARGO) test --release --locked --test it failover -- --test-threads 1
+	REPL_FAILOVER_ROUNDS=$${REPL_FAILOVER_ROUNDS:-100} $(CARGO_TEST) --test it failover:: -- --test-threads 1
 
 soak: ## Publish five million messages, and check that resource usage stays bounded
 	REPL_SOAK_MESSAGES=$${REPL_SOAK_MESSAGES:-5000000} $(CARGO) test --release --locked --test it soak::resources_stay_bounded_under

@@ -1,7 +1,9 @@
 # The steps of `make verify`, and what each needs first. Each is also a target of its own, and the tests take ARGS.
 
 # Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
-CHECKS := check-format check-scripts check-client check-python check-lints check-docs
+QUICK_CHECKS := check-format check-text check-scripts check-client check-python
+CRATE_CHECKS := check-lints check-docs
+CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
 TESTS := test-it test-browser test-durability test-unit test-bench test-doc test-client old-build test-guides test-openapi \
 	test-h2spec test-mercure test-python test-packages test-upgrade test-leaks test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-balance
@@ -10,9 +12,9 @@ STEPS := setup client $(CHECKS) build $(TESTS) test-balance
 # `all` and `repeat` set it to a wrapper that records the step.
 STEP :=
 
-# Only when all steps run. Those that compile go in turn, since cargo locks its folder.
+# Only in `make check` and `make verify`. Steps that compile go in turn, since cargo locks its folder.
 ifdef IN_ORDER
-check-lints: check-format
+check-lints: $(if $(filter build,$(MAKECMDGOALS)),$(QUICK_CHECKS),check-text)
 check-docs: check-lints
 build: check-docs
 $(TESTS): $(CHECKS)
@@ -20,7 +22,10 @@ test-packages: old-build
 test-balance: $(TESTS)
 endif
 
-CARGO_TEST = env UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked
+# One build for all steps, so that a test that has failed runs again without compiling. Incremental compilation and line
+# numbers would only slow it down. With QUICK=1 it is that of `cargo test`, which is slower to run, and quicker after an edit.
+BUILD = $(if $(QUICK),,CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/verify/optimise")
+CARGO_TEST = env $(BUILD) UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked
 TIMED_TEST = $(CARGO_TEST) --config 'target."cfg(unix)".runner = "tests/verify/timed"'
 
 setup: ## Install what checks and tests need (see CONTRIBUTING.md)
@@ -28,6 +33,9 @@ setup: ## Install what checks and tests need (see CONTRIBUTING.md)
 
 check-format:
 	$(STEP) $(CARGO) fmt --all --check
+
+check-text:
+	$(STEP) $(TIMED_TEST) --test text -- $(ARGS)
 
 check-scripts: setup
 	$(STEP) tests/lint/run
@@ -47,21 +55,25 @@ check-docs:
 	$(STEP) env RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" \
 		$(CARGO) doc --workspace --locked --no-deps --document-private-items --lib --bin repl-bench --examples
 
+# `find` prints something if a source is newer than the build, or if there is no build.
 client: setup
-	$(STEP) tests/verify/npm-run clients/ts build
+	$(STEP) $(if $(shell find clients/ts/src clients/ts/*.json -newer clients/ts/dist/index.js 2>&1),tests/verify/npm-run clients/ts build,true)
 
 # All programs and tests at once: the suites run the program that is built for tests/it.
 build:
 	$(STEP) $(CARGO) test --workspace --locked --no-run
 
 old-build: build
-	$(STEP) tests/verify/build-revision $(FROM) $(TARGET)/upgrade
+	$(STEP) env $(BUILD) RUSTC_WORKSPACE_WRAPPER= tests/verify/build-revision $(FROM) $(TARGET)/upgrade
 
 test-unit: build
 	$(STEP) env $(if $(SEED),REPL_SIMULATION_SEED=$(SEED) REPL_FUZZ_SEED=$(SEED)) $(TIMED_TEST) --lib --bins --no-fail-fast -- $(ARGS)
 
 test-doc: build
 	$(STEP) $(CARGO_TEST) --doc -- $(ARGS)
+
+# These tests wait for timers and other processes about half of the time.
+test test-it: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 
 test-it: setup build
 	$(STEP) tests/verify/own-network env REPL_CHAOS_SEED=$(SEED) $(TIMED_TEST) --test it -- --skip rolling_upgrade --skip soak:: $(ARGS)
