@@ -232,7 +232,31 @@ fn until(deadline: RaftInstant) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::env;
+    use std::future::pending;
+    use std::process::Command;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_ends_sooner_when_the_clock_speeds_up() {
+        // In a process of its own, since it changes the clock of all tests.
+        const IS_ALONE: &str = "CLOCK_TEST_IS_ALONE";
+        if env::var_os(IS_ALONE).is_none() {
+            let mut alone = Command::new(env::current_exe().expect("this binary has a path"));
+            let output = alone.arg("a_timeout_ends_sooner").env(IS_ALONE, "1").output().expect("it starts");
+            let text = String::from_utf8_lossy(&output.stdout);
+            return assert!(text.contains("ok. 1 passed"), "{text}");
+        }
+        set_network_scale(25);
+        let (began, heartbeat) = (Instant::now(), Duration::from_millis(60));
+        let speed_up = async {
+            set_network_scale(1);
+            pending::<()>().await;
+        };
+        RaftRuntime::timeout(heartbeat, speed_up).await.expect_err("it never ends");
+        assert!((heartbeat..2 * heartbeat).contains(&began.elapsed()), "{:?}", began.elapsed());
+    }
 
     #[test]
     fn a_slower_clock_continues_from_where_it_was() {

@@ -171,6 +171,7 @@ mod tests {
     use super::super::wire::SnapshotOffer;
     use super::*;
     use crate::consensus::Timing;
+    use crate::consensus::leadership::MAJORITY_TIMEOUT;
     use crate::consensus::testing::{TEST_TIMEOUT, start_first_node, start_first_node_on};
     use crate::consensus::types::{LogId, Membership, RaftEntry};
     use crate::domain::NodeId;
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_heartbeat_does_not_wait_for_the_flush_of_earlier_entries() {
+    async fn a_heartbeat_is_answered_before_earlier_entries_are_flushed_until_the_disk_stalls() {
         static DISK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let sync = |file: &std::fs::File| {
             drop(DISK.blocking_lock());
@@ -249,6 +250,16 @@ mod tests {
         let heartbeat = tokio::time::timeout(TEST_TIMEOUT, append(id(1), Vec::new())).await;
         assert_eq!(heartbeat, Ok(Ok(Some(id(1)))), "it confirms what was flushed before");
         assert!(poll!(&mut appended).is_pending(), "an entry is confirmed only when it is flushed");
+
+        let request =
+            AppendEntriesRequest { vote: vote(9), prev_log_id: Some(id(1)), entries: Vec::new(), leader_commit: None };
+        let (heartbeat, mut beats) = (Append { session: 1, request }.encode(), tokio::time::interval(timing.heartbeat));
+        let until_unanswered = async {
+            while consensus.handle_request(Append::KIND, &heartbeat).await.is_some() {
+                beats.tick().await;
+            }
+        };
+        tokio::time::timeout(TEST_TIMEOUT, until_unanswered).await.expect("the disk counts as stalled");
         drop(disk);
         assert_eq!(appended.await, Ok(Some(id(2))));
     }
@@ -265,6 +276,18 @@ mod tests {
         drop(paused);
         tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("in time").expect("it is the leader");
         assert!(consensus.leadership().last > last_log_index);
+    }
+
+    #[tokio::test]
+    async fn a_leader_stands_again_only_after_its_successor_has_had_time() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let (term, began) = (consensus.leadership().term, RaftInstant::now());
+        // There is no such node.
+        consensus.transfer_to(NodeId::new(2), "of a test", None).await;
+        let elected = consensus.wait(|now| now.term > term && now.leader == Some(consensus.node()));
+        assert_eq!(tokio::time::timeout(TEST_TIMEOUT, elected).await, Ok(true));
+        assert!(began.elapsed() >= MAJORITY_TIMEOUT);
     }
 
     #[tokio::test]
