@@ -60,7 +60,7 @@ class Chat {
     })
   }
 
-  /** Signs up a new user in a new browser. */
+  /** Signs up a new user in a context of their own. */
   async signUp(t, name, prepare = () => {}) {
     const page = await browse(t, this.url)
     await prepare(page)

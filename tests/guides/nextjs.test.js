@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
-import {untilEqual, WAIT_TIMEOUT_MS} from '../browser/support/until.js'
+import {untilEqual} from '../browser/support/until.js'
 import {testInOwnNetwork} from './support/network.js'
 import {withCopiedPackages} from './support/packages.js'
 import {Provider} from './support/provider.js'
@@ -14,6 +14,8 @@ const skip = noBrowser || process.env.NO_PACKAGES || process.env.NO_POSTGRES
 const ABOUT_BROKER = /\brepl\b|REPL_|Repl|broker|outbox|policies|token-life|Topic\b|Token\b|useRows|usePresence/
 const NOT_COUNTED = /^cat >|^import .* from '\./
 const BROKER_LINES_MAX = 40
+
+const SITE = 'http://localhost:3000'
 
 const guide = Document.of('docs/frameworks/nextjs.md')
 const blocks = {
@@ -53,24 +55,22 @@ testInOwnNetwork('the guide for Next.js makes an application that outlasts its b
     broker = workspace.runInTerminal(inProject + blocks.broker)
   }
 
-  const browser = (await browse(t, 'about:blank')).context().browser()
   for (const mode of ['development', 'production']) {
     const next = workspace.runInTerminal(inProject + blocks[mode])
     await next.waitForOutput('Ready in')
-    await checkApplication(browser, `${mode}: *`, provider, withoutBroker).catch((error) => {
+    await checkApplication(t, `${mode}: *`, provider, withoutBroker).catch((error) => {
       assert.fail([error.stack, next.output, broker.output].join('\n'))
     })
     await next.close()
   }
 })
 
-async function checkApplication(browser, team, provider, withoutBroker) {
+async function checkApplication(t, team, provider, withoutBroker) {
   const uncaught = []
   const signIn = async (Name, Team) => {
-    const context = await browser.newContext()
-    context.setDefaultTimeout(WAIT_TIMEOUT_MS)
-    context.on('weberror', (event) => uncaught.push(event.error().message))
-    const page = await openTab(context)
+    const page = await browse(t, 'about:blank')
+    page.context().on('weberror', (event) => uncaught.push(event.error().message))
+    await page.goto(SITE)
     await submit(page, 'Sign in', {Name, Team})
     return page
   }
@@ -90,7 +90,8 @@ async function checkApplication(browser, team, provider, withoutBroker) {
 
   await checkAnswer(ada, provider)
 
-  const otherTab = await openTab(bob.context())
+  const otherTab = await bob.context().newPage()
+  await otherTab.goto(SITE)
   await otherTab.getByText(/Online: .*Bob/).waitFor()
   await submit(bob, 'Sign out')
   await otherTab.getByText('You have no access').waitFor()
@@ -123,12 +124,6 @@ async function checkAnswer(page, provider) {
   answer.say(5)
   await waitForAnswer()
   answer.finish()
-}
-
-async function openTab(context) {
-  const page = await context.newPage()
-  await page.goto('http://localhost:3000')
-  return page
 }
 
 async function submit(page, name, fields = {}) {

@@ -4,7 +4,6 @@ import {test} from 'node:test'
 
 import {Balancer} from '../browser/support/balancer.js'
 import {leaderOf} from '../browser/support/broker.js'
-import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {until} from '../browser/support/until.js'
 import {startApplication} from './support/application.js'
 import {PROTOCOL_VERSIONS, HUB_PATH, startHub} from './support/hub.js'
@@ -47,7 +46,6 @@ for (const protocol of PROTOCOL_VERSIONS) {
  */
 async function check(t, protocol, {killsLeader, hasOwnIds = false}) {
   const origin = await startApplication(t)
-  const browser = noBrowser ? undefined : (await browse(t, origin)).context().browser()
   const nodes = await startHub(t, origin)
   const leader = await until('a leader', () => leaderOf(nodes))
   const [serving, survivor] = nodes.filter((node) => node !== leader)
@@ -55,7 +53,7 @@ async function check(t, protocol, {killsLeader, hasOwnIds = false}) {
   const balancer = await Balancer.start(t, [...Array(CONNECTIONS_MAX).fill(serving), survivor, leader])
 
   const hub = balancer.url + HUB_PATH
-  const context = {t, protocol, hub, origin, browser, token: protocol.token(hub, 'subscribe', protocol.itemsOf(ADA))}
+  const context = {t, protocol, hub, origin, token: protocol.token(hub, 'subscribe', protocol.itemsOf(ADA))}
   const readers = await startAll(SUBSCRIBERS, ({start}) => start(context))
   const url = survivor.url + HUB_PATH
   const token = protocol.token(url, 'publish', '*')

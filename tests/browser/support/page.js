@@ -1,6 +1,7 @@
 import {once} from 'node:events'
 import {createReadStream} from 'node:fs'
 import {createServer} from 'node:http'
+import {after} from 'node:test'
 
 import {WAIT_TIMEOUT_MS} from './until.js'
 
@@ -15,21 +16,27 @@ const CONTROL = ['repl.gap', 'repl.ready', 'repl.cursor', 'repl.topic', 'repl.pr
 const ARGS = [
   '--no-sandbox', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking',
   '--disable-component-update', '--disable-sync',
+  // Pages are too short-lived for optimised code to pay for its compilation.
+  '--js-flags=--no-maglev --no-opt',
   // A host name that is not local, for pages of a foreign origin.
   '--host-resolver-rules=MAP other.example 127.0.0.1',
 ]
 
+/** One for all tests of a file, as a promise. */
+let browser
+after(async () => (await browser)?.close())
+
 /**
- * Opens a page in a new browser.
+ * Opens a page in a new context, which shares no cookies, storage or connections with others.
  *
  * @param {object} [context] Options of Playwright's browser context.
  */
 export async function browse(t, url, context = {}) {
   // Imported here, so that tests can be skipped if it is not installed.
   const {chromium} = await import('playwright-core')
-  const browser = await chromium.launch({executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell', args: ARGS})
-  t.after(() => browser.close())
-  const browserContext = await browser.newContext(context)
+  browser ??= chromium.launch({executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell', args: ARGS})
+  const browserContext = await (await browser).newContext(context)
+  t.after(() => browserContext.close())
   browserContext.setDefaultTimeout(WAIT_TIMEOUT_MS)
   const page = await browserContext.newPage()
   await page.goto(url)

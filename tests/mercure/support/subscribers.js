@@ -1,5 +1,5 @@
-import {skip as noBrowser} from '../../browser/support/page.js'
-import {WAIT_TIMEOUT_MS, until} from '../../browser/support/until.js'
+import {browse, skip as noBrowser} from '../../browser/support/page.js'
+import {until} from '../../browser/support/until.js'
 
 /** Topics below this one have JSON with a `title`. */
 export const BOOKS = 'https://example.com/books'
@@ -16,7 +16,6 @@ const noPackages = process.env.NO_PACKAGES
  * @property {string} hub The Mercure hub's URL.
  * @property {string} token
  * @property {string} origin The origin of the application.
- * @property {object} [browser] Playwright's, if there is one.
  *
  * @typedef {object} Subscriber
  * @property {string} name
@@ -101,10 +100,8 @@ export const SUBSCRIBERS = [
  * @returns {Subscriber['start']}
  */
 function inPage({hasCookie = false, collection = BOOKS}, script) {
-  return async ({protocol, hub, token, origin, browser}) => {
-    const page = await browser.newPage()
-    page.setDefaultTimeout(WAIT_TIMEOUT_MS)
-    await page.goto(hasCookie ? `${origin}/?cookie=${protocol.cookie}=${token}` : origin)
+  return async ({t, protocol, hub, token, origin}) => {
+    const page = await browse(t, hasCookie ? `${origin}/?cookie=${protocol.cookie}=${token}` : origin)
     const [response] = await Promise.all([
       page.waitForResponse((response) => response.url().startsWith(hub) && response.request().method() === 'GET'),
       page.evaluate(script, {url: streamUrl(hub, protocol, collection), hub, token, collection}),

@@ -2,8 +2,8 @@ import {once} from 'node:events'
 import {createServer} from 'node:http'
 import type {AddressInfo} from 'node:net'
 
-import {chromium, type BrowserContext, type Page} from 'playwright-core'
-import {onTestFinished} from 'vitest'
+import {chromium, type Browser, type BrowserContext, type Page} from 'playwright-core'
+import {afterAll, onTestFinished} from 'vitest'
 
 import {bundle} from './bundle.js'
 import {WAIT_TIMEOUT_MS} from './cluster.js'
@@ -13,7 +13,11 @@ export const noBrowser = Boolean(process.env['NO_BROWSER'])
 /** Files of a web server, by path. Text that doesn't start with `<` is a script. */
 export type Files = Record<string, string>
 
-/** A browser and a web server, whose origin differs from that of every node. */
+/** One for all tests of a file. */
+let browser: Promise<Browser> | undefined
+afterAll(async () => (await browser)?.close())
+
+/** A new context of the browser, and a web server, whose origin differs from that of every node. */
 export class Chromium {
   readonly #context: BrowserContext
   readonly url: string
@@ -33,16 +37,16 @@ export class Chromium {
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     const args = ['--no-sandbox', '--disable-gpu', '--disable-background-networking', '--disable-component-update']
-    const browser = await chromium.launch({
+    browser ??= chromium.launch({
       executablePath: process.env['CHROMIUM'] ?? '/usr/bin/chromium-headless-shell',
       args,
     })
+    const context = await (await browser).newContext()
     onTestFinished(async () => {
-      await browser.close()
+      await context.close()
       server.closeAllConnections()
       server.close()
     })
-    const context = await browser.newContext()
     context.setDefaultTimeout(WAIT_TIMEOUT_MS)
     return new Chromium(context, `http://localhost:${(server.address() as AddressInfo).port}`)
   }
