@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
 import {once} from 'node:events'
-import {readFileSync} from 'node:fs'
-import {createRequire} from 'node:module'
 import test from 'node:test'
 
 import {Answers} from '../../examples/answers/server/answers.js'
 import {createApp} from '../../examples/answers/server/app.js'
 import {answer} from '../../examples/answers/server/model.js'
+import {assertAccessible} from './support/axe.js'
 import {Broker, startCluster} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, hold, skip} from './support/page.js'
@@ -90,16 +89,9 @@ test('an answer that fails says so, on a phone too, and markup in it stays text'
   await ask(page, QUESTION)
   assert.equal(await read(page, 'The model failed.'), text)
 
-  const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-  await page.evaluate(axe)
   for (const colorScheme of ['light', 'dark']) {
     await page.emulateMedia({colorScheme})
-    const {violations} = await page.evaluate(() => window.axe.run())
-    assert.deepEqual(
-      violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`),
-      [],
-      colorScheme,
-    )
+    await assertAccessible(page, colorScheme)
   }
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth))
 

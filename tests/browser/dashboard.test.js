@@ -1,24 +1,23 @@
 import assert from 'node:assert/strict'
 import {once} from 'node:events'
-import {readFileSync} from 'node:fs'
-import {createRequire} from 'node:module'
 import test from 'node:test'
 
 import {createApp} from '../../examples/dashboard/app.js'
 import {Database} from '../../examples/dashboard/database.js'
 import {OrderPublisher} from '../../examples/dashboard/publisher.js'
-import {startCluster} from './support/broker.js'
+import {assertAccessible} from './support/axe.js'
+import {Broker, startCluster} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
 import {until} from './support/until.js'
 
-/** The shop's server, with a cluster of three nodes. Its database changes when a test says so. */
+/** The shop's server, with these nodes. Its database changes when a test says so. */
 class Shop {
   #publishes = []
 
-  static async start(t) {
+  static async start(t, nodes) {
     const shop = new Shop()
-    shop.nodes = await startCluster(t)
+    shop.nodes = nodes
     const brokers = shop.nodes.map(({url}) => url)
     shop.publisher = new OrderPublisher(brokers)
     await shop.publisher.prepare()
@@ -77,7 +76,7 @@ async function nodeOf(page) {
 }
 
 test('the dashboard shows what the database has, whatever happens meanwhile', {skip}, async (t) => {
-  const shop = await Shop.start(t)
+  const shop = await Shop.start(t, await startCluster(t))
   await shop.simulateChanges(60)
   const page = await browse(t, 'about:blank', {viewport: {width: 920, height: 560}})
   // The database changes before it is read, and again before the page receives the snapshot.
@@ -105,7 +104,7 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
 })
 
 test('the dashboard says when it is offline, loads without a broker, and catches up', {skip}, async (t) => {
-  const shop = await Shop.start(t)
+  const shop = await Shop.start(t, await startCluster(t))
   const page = await browse(t, shop.url)
   await nodeOf(page)
   for (const node of shop.nodes) await node.kill()
@@ -121,18 +120,16 @@ test('the dashboard says when it is offline, loads without a broker, and catches
 })
 
 test('the dashboard is accessible in light and dark, and fits a phone', {skip}, async (t) => {
-  const shop = await Shop.start(t)
+  const shop = await Shop.start(t, [await Broker.start(t)])
   await shop.simulateChanges(60)
   const page = await browse(t, shop.url)
   await shop.waitUntilShown(page)
   await nodeOf(page)
-  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   for (const [width, height] of [[1280, 800], [360, 740]]) {
     await page.setViewportSize({width, height})
     for (const colorScheme of ['light', 'dark']) {
       await page.emulateMedia({colorScheme})
-      const {violations} = await page.evaluate(() => window.axe.run())
-      assert.deepEqual(violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`), [], `${width} ${colorScheme}`)
+      await assertAccessible(page, `${width} ${colorScheme}`)
     }
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} is too narrow`)
   }

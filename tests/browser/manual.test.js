@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict'
 import {readFileSync} from 'node:fs'
-import {createRequire} from 'node:module'
 import test from 'node:test'
 
+import {assertAccessible} from './support/axe.js'
 import {Broker} from './support/broker.js'
+import {useScheme} from './support/console.js'
 import {browse, skip} from './support/page.js'
 
 const DESKTOP = {colorScheme: 'light', viewport: {width: 1280, height: 800}}
@@ -12,34 +13,35 @@ const PHONE = {colorScheme: 'dark', viewport: {width: 390, height: 844}}
 /** This share of the queries needs a right section among this many results. Rewording a page may cost a few. */
 const [FOUND_SHARE_MIN, RANK_MAX] = [0.9, 3]
 
-/** @param {import('playwright-core').Page} page */
-async function assertAccessible(page) {
-  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
-  const {violations} = await page.evaluate(() => window.axe.run({resultTypes: ['violations']}))
-  assert.deepEqual(violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`), [], page.url())
-  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
-  assert.ok(overflow <= 0, `${page.url()} is ${overflow} too wide`)
-}
-
-for (const [name, device] of Object.entries({'light on a desktop': DESKTOP, 'dark on a phone': PHONE})) {
-  test(`the manual is accessible: ${name}`, {skip}, async (t) => {
-    const node = await Broker.start(t)
-    const page = await browse(t, `${node.url}/docs`, device)
-    const faults = []
-    page.on('request', (request) => request.url().startsWith(node.url) || faults.push(request.url()))
-    page.on('pageerror', (error) => faults.push(error.message))
-    await page.getByRole('searchbox').fill('private channel')
-    await page.locator('mark').first().waitFor()
-    await assertAccessible(page)
-    const pages = await page.locator('#menu a').evaluateAll((links) => links.map(({href}) => href))
-    assert.ok(pages.length > 10)
-    for (const url of pages) {
-      await page.goto(url)
-      await assertAccessible(page)
+test('the manual is accessible: light on a desktop, and dark on a phone', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`, DESKTOP)
+  const faults = []
+  page.on('request', (request) => request.url().startsWith(node.url) || faults.push(request.url()))
+  page.on('pageerror', (error) => faults.push(error.message))
+  const devices = [DESKTOP, PHONE]
+  const check = async () => {
+    for (const {colorScheme, viewport} of devices) {
+      await page.setViewportSize(viewport)
+      await useScheme(page, colorScheme)
+      await assertAccessible(page, `${page.url()}, ${colorScheme}`)
+      const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
+      assert.ok(overflow <= 0, `${page.url()} is ${overflow} too wide`)
     }
-    assert.deepEqual(faults, [])
-  })
-}
+    // The next page loads on the device that this one has ended on.
+    devices.reverse()
+  }
+  await page.getByRole('searchbox').fill('private channel')
+  await page.locator('mark').first().waitFor()
+  await check()
+  const pages = await page.locator('#menu a').evaluateAll((links) => links.map(({href}) => href))
+  assert.ok(pages.length > 10)
+  for (const url of pages) {
+    await page.goto(url)
+    await check()
+  }
+  assert.deepEqual(faults, [])
+})
 
 test('the search has a right section among its first results for most queries', {skip}, async (t) => {
   const lines = readFileSync(new URL('manual-queries.txt', import.meta.url), 'utf8').split('\n')

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import {once} from 'node:events'
-import {mkdtempSync, readFileSync, rmSync} from 'node:fs'
-import {createRequire} from 'node:module'
+import {mkdtempSync, rmSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import test from 'node:test'
@@ -11,6 +10,7 @@ import {Demo} from '../../examples/sharding/demo.js'
 import {Operator} from '../../examples/sharding/operator.js'
 import {CHANNELS, sampleMessages} from '../../examples/sharding/people.js'
 import {MultiClusterClient, newId} from '../../examples/sharding/sharding.js'
+import {assertAccessible} from './support/axe.js'
 import {freePorts, REPL_BINARY} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, hold, skip} from './support/page.js'
@@ -191,13 +191,11 @@ test('the page shows where each channel is, is accessible in light and dark, and
   await channel.locator('li', {hasText: 'You<b>Is</b> there any left?'}).waitFor()
   await channel.locator('h2 .badge').getByText(demo.client.clustersFor(topic)[0], {exact: true}).waitFor()
 
-  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   for (const [width, height] of [[1280, 800], [360, 740]]) {
     await page.setViewportSize({width, height})
     for (const colorScheme of ['light', 'dark']) {
       await page.emulateMedia({colorScheme})
-      const {violations} = await page.evaluate(() => window.axe.run())
-      assert.deepEqual(violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`), [], `${width} ${colorScheme}`)
+      await assertAccessible(page, `${width} ${colorScheme}`)
     }
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} is too narrow`)
   }

@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
 import {randomUUID} from 'node:crypto'
-import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
-import {createRequire} from 'node:module'
+import {mkdtempSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 
+import {assertAccessible} from './axe.js'
 import {REPL_BINARY} from './broker.js'
 import {browse} from './page.js'
 import {until} from './until.js'
@@ -23,7 +23,8 @@ const SCREENSHOT_BYTES_MAX = 200_000
 
 /** Opens a console, and waits until it has data or asks for a token. Errors on the page fail the test. */
 export async function open(t, node, hash = '', prepare = () => {}) {
-  const page = await browse(t, 'about:blank', {timezoneId: TIME_ZONE})
+  // Without a GPU, the animation of the topology keeps a core busy.
+  const page = await browse(t, 'about:blank', {timezoneId: TIME_ZONE, reducedMotion: 'reduce'})
   await page.setViewportSize({width: 1280, height: 800})
   const errors = []
   page.on('pageerror', (error) => errors.push(error.message))
@@ -64,16 +65,11 @@ export function issuer(t) {
 
 /** Checks a page with axe, and that nothing is too wide for it: on a phone and on a desktop, in light and dark. */
 export async function checkAccessibility(page, what) {
-  if (await page.evaluate(() => !window.axe)) {
-    await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
-  }
   for (const width of [360, 1280]) {
     await page.setViewportSize({width, height: 800})
     for (const scheme of ['dark', 'light']) {
       await useScheme(page, scheme)
-      const {violations} = await page.evaluate(() => window.axe.run({resultTypes: ['violations']}))
-      const faults = violations.flatMap(({id, nodes}) => nodes.map(({html, failureSummary}) => `${id}: ${html} ${failureSummary}`))
-      assert.deepEqual(faults, [], `${what}, ${width} wide, ${scheme}: ${faults.join('\n')}`)
+      await assertAccessible(page, `${what}, ${width} wide, ${scheme}`)
     }
     const tooWide = await page.locator('html, .panel, .table, .tail, dialog').evaluateAll((all) =>
       all.filter((each) => each.scrollWidth > each.clientWidth).map((each) => each.outerHTML.slice(0, 80)))
