@@ -10,7 +10,7 @@ import {until, untilEqual} from './support/until.js'
 const SUBSCRIBERS = 1_000
 const BOTH = '/sse?topic=news&topic=bulk'
 const BULK = {messages: 512, valueBytes: 60 * 1024}
-const NEWS = {messages: 40, valueBytes: 16 * 1024}
+const NEWS = {messages: 40, valueBytes: 1024}
 
 /** No checkpoints, whose temporary memory would distort the measurement. */
 const NO_CHECKPOINT = ['--checkpoint-bytes', '1GiB', '--checkpoint-interval', '1h']
