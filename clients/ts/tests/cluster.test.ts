@@ -25,6 +25,21 @@ function startClient(url: string | string[], options: Partial<SchemalessOptions>
   return client
 }
 
+/** A client that is given one node, and has learned the others from it. */
+async function discover(seed: Broker): Promise<Client> {
+  let isLearned = false
+  const client = startClient(seed.url, {
+    async fetch(url, init) {
+      const response = await fetch(url, init)
+      if (`${url}`.endsWith('/cluster')) isLearned = Boolean(await response.clone().text())
+      return response
+    },
+  })
+  await client.subscribe('news', () => {}).ready
+  await until('the nodes to be learned', () => isLearned)
+  return client
+}
+
 /** Waits until the stream is live, which may be after its messages have arrived, and returns the URL of its node. */
 const liveAt = (client: Client): Promise<string> =>
   until('a live stream', () => (client.state.kind === 'live' ? client.state.url : undefined))
@@ -66,7 +81,7 @@ describe('a cluster of three', () => {
     `delivers 20 topics to a Chromium page in order and exactly once, across ${KILLS} kills`,
     async ({annotate}) => {
       const nodes = await startNodes()
-      const writer = startClient(urls(nodes))
+      const writer = await discover(nodes[0] as Broker)
       for (const topic of TOPICS) await createTopic(writer, topic, {maxMessages: 1_000_000})
       const page = await openScript('tests/portable/page.ts')
       const learned = page.waitForEvent('requestfinished', (request) => request.url().endsWith('/cluster'))
@@ -129,61 +144,27 @@ describe('a cluster of three', () => {
     300_000 + KILLS * 20_000,
   )
 
-  test('is discovered from one seed node, and stays reachable without it', async () => {
-    const nodes = await startNodes('--auto-create')
-    let isLearned = false
-    const client = startClient(nodes[0]?.url ?? '', {
-      async fetch(url, init) {
-        const response = await fetch(url, init)
-        if (`${url}`.endsWith('/cluster')) isLearned = Boolean(await response.clone().text())
-        return response
-      },
-    })
-    const seen: Message[] = []
-    await client.subscribe('news', (message) => seen.push(message)).ready
-    const stored = [await client.publish('news', 'before')]
-    await until('the nodes to be learned', () => isLearned)
-    await nodes[0]?.kill()
-    stored.push(await client.publish('news', 'after'))
-    await until('the second message', () => seen.length === 2)
-    expect(seen.map(({id}) => id)).toEqual(stored.map(({id}) => id))
-    expect(urls(nodes.slice(1))).toContain(await liveAt(client))
-  })
-
-  test('that is restarted node by node, as for an upgrade, loses no message', async () => {
-    const nodes = await startNodes('--auto-create')
-    const client = startClient(urls(nodes))
-    const seen: Message[] = []
-    await client.subscribe({match: 'orders:*'}, (message) => seen.push(message)).ready
-    const publisher = new Publisher(client, TOPICS, 0)
-    for (const node of nodes) {
-      const count = publisher.stored.length
-      await node.stop()
-      await node.run()
-      await until('the publisher to go on', () => publisher.stored.length > count + 10)
-    }
-    await publisher.stop()
-    await until('the last message', () => seen.at(-1)?.id === publisher.stored.at(-1)?.id)
-    expect(seen.map(summarize)).toEqual(publisher.stored)
-  })
-
-  test('moves streams from node to node without interruption as each one drains', async () => {
+  test('that is restarted node by node, as for an upgrade, moves streams without interruption', async () => {
     const nodes = await startNodes('--auto-create', '--drain-window', '1m')
     // It moves at the start of the window, and has all the rest to do so.
     const client = startClient(urls(nodes), {clock: {...systemClock, random: () => 0.01}})
     const [seen, states]: [Message[], ConnectionState['kind'][]] = [[], []]
     client.onState(({kind}) => states.push(kind))
     await client.subscribe({match: 'orders:*'}, (message) => seen.push(message)).ready
-    const publisher = new Publisher(startClient(urls(nodes)), TOPICS, 0)
-    for (let hop = 0; hop < 4; hop++) {
+    const publisher = new Publisher(client, TOPICS, 0)
+    const waiting = new Set(nodes)
+    // The serving node four times, and then those that it has never been.
+    for (let hop = 0; hop < 4 || waiting.size > 0; hop++) {
       const at = await liveAt(client)
-      const [node, count] = [nodes.find(({url}) => url === at) as Broker, publisher.stored.length]
+      const node = (hop < 4 ? nodes.find(({url}) => url === at) : [...waiting][0]) as Broker
+      const count = publisher.stored.length
+      waiting.delete(node)
       await until('the node to see that the others are up', async () => {
         const cluster = (await (await fetch(`${node.url}/cluster`)).json()) as {nodes: {state: string}[]}
         return cluster.nodes.every(({state}) => state === 'up')
       })
       await node.stop()
-      await until('a stream elsewhere', async () => (await liveAt(client)) !== at)
+      await until('a stream elsewhere', async () => (await liveAt(client)) !== node.url)
       await node.run()
       await until('the publisher to go on', () => publisher.stored.length > count + 10)
     }
