@@ -37,11 +37,12 @@ needs_node() { needs "Node.js $NODE_MIN or newer" has_node; }
 wants_browser() { wants BROWSER "Chromium at $CHROMIUM (set CHROMIUM), and the packages of tests/browser" has_browser; }
 
 # node_test ARGUMENT… runs `node --test`, and reports its skips, failures and durations.
+# Two files run at a time, since tests wait about half of the time. More would starve their nodes on two cores.
 # Without a file among the arguments, it runs the folder's tests, except for those that match GLOBIGNORE.
 node_test() {
   local argument files=(*.test.js)
   for argument; do [ ! -f "$argument" ] || files=(); done
-  exec node --test --test-concurrency=1 --test-reporter=spec --test-reporter-destination=stdout \
+  exec node --test --test-concurrency=2 --test-reporter=spec --test-reporter-destination=stdout \
     --test-reporter="$ROOT/tests/verify/reporters/node.js" --test-reporter-destination=stdout "$@" "${files[@]}"
 }
 

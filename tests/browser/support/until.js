@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import {setTimeout as pause} from 'node:timers/promises'
 import {isDeepStrictEqual} from 'node:util'
 
-/** Polling interval. */
-const POLL_INTERVAL_MS = 20
+/** The polling interval grows by a tenth each time, so that a long wait leaves the cores to what it waits for. */
+const POLL_INTERVAL_MS = {first: 20, growth: 1.1, max: 150}
 
 /** Longest wait for a condition. Generous: only a failure takes that long. */
 export const WAIT_TIMEOUT_MS = 120_000
@@ -20,7 +20,7 @@ export const WAIT_TIMEOUT_MS = 120_000
  */
 export async function until(what, condition, timeoutMs = WAIT_TIMEOUT_MS) {
   const deadline = performance.now() + timeoutMs
-  for (;;) {
+  for (let intervalMs = POLL_INTERVAL_MS.first; ; intervalMs *= POLL_INTERVAL_MS.growth) {
     let cause
     try {
       const result = await condition()
@@ -30,7 +30,7 @@ export async function until(what, condition, timeoutMs = WAIT_TIMEOUT_MS) {
       cause = error
     }
     if (performance.now() > deadline) throw new Error(`timed out after ${timeoutMs} ms waiting for ${what}`, {cause})
-    await pause(POLL_INTERVAL_MS)
+    await pause(Math.min(intervalMs, POLL_INTERVAL_MS.max))
   }
 }
 
