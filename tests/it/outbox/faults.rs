@@ -50,14 +50,14 @@ async fn check_under_faults(mut database: Database) {
     subscriber.wait_for_event("repl.ready").await;
     let received = async || subscriber.wait_until("a count", |seen| Some(messages(seen).count())).await;
 
-    let load = |database: &Database| database.postgres.pgbench(SCRIPT, &["--client", "4", "--rate", &rate]);
+    let load = |database: &Database| database.postgres.pgbench(SCRIPT, &["--client", "8", "--rate", &rate]);
     let mut pgbench = load(&database);
-    for round in 0..=rounds {
+    let wait_for_more = async || {
         let enough = received().await + transactions.div_ceil(rounds + 1);
         wait_until("more rows arrive", async || (received().await >= enough).then_some(())).await;
-        if round == rounds {
-            break;
-        }
+    };
+    wait_for_more().await;
+    for round in 0..rounds {
         let leader = cluster.leader().await;
         let (kills_leader, kills_database) = (round % ROUNDS_PER_CYCLE != 1, round % ROUNDS_PER_CYCLE != 0);
         if kills_leader {
@@ -68,6 +68,7 @@ async fn check_under_faults(mut database: Database) {
             database.postgres.start().await;
             pgbench = load(&database);
         }
+        wait_for_more().await;
         if kills_leader {
             cluster.nodes[leader].start().await;
         }
@@ -81,6 +82,7 @@ async fn check_under_faults(mut database: Database) {
     let last = cluster.client.publish(cluster.url(0), "counters:last", 1.into()).await;
     let is_last = |seen: &[Observation]| messages(seen).next_back().is_some_and(|event| event.id == last.id);
     subscriber.wait_until("the last message", |seen| is_last(seen).then_some(())).await;
+    assert!(subscriber.events().iter().all(|event| event.kind != "repl.gap"));
     let mut counters = BTreeMap::<String, u64>::new();
     for event in messages(&subscriber.seen()).filter(|event| event.id != last.id) {
         let Message { topic, value, .. } = serde_json::from_str(&event.data).expect("a message");
