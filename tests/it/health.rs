@@ -86,8 +86,8 @@ fn name(cluster: &Cluster, node: usize) -> String {
 }
 
 /// Three nodes with a topic, of which the first leads and the last has an fsync that can be made to fail.
-async fn with_fsync() -> Option<(Cluster, FsyncFaults)> {
-    let mut cluster = Cluster::with(2, &STABLE_LEADER).await;
+async fn with_fsync(args: &[&str]) -> Option<(Cluster, FsyncFaults)> {
+    let mut cluster = Cluster::with(2, &[&STABLE_LEADER, args].concat()).await;
     let fsync = FsyncFaults::new(&cluster.path(""))?;
     cluster.prepare_next();
     cluster.nodes[2].set_fsync_faults(fsync.clone());
@@ -189,7 +189,7 @@ async fn other_nodes_report_a_full_disk() {
 
 #[tokio::test]
 async fn other_nodes_report_a_failed_disk_after_its_node_has_exited() {
-    let Some((mut cluster, fsync)) = with_fsync().await else { return };
+    let Some((mut cluster, fsync)) = with_fsync(&[]).await else { return };
     fsync.fail();
     cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
     cluster.nodes[2].wait_for_exit().await;
@@ -200,7 +200,7 @@ async fn other_nodes_report_a_failed_disk_after_its_node_has_exited() {
 
 #[tokio::test]
 async fn a_leader_whose_disk_hangs_is_reported_and_hands_over() {
-    let Some((cluster, fsync)) = with_fsync().await else { return };
+    let Some((cluster, fsync)) = with_fsync(&[]).await else { return };
     let id = cluster.id(2);
     cluster.nodes[0].admin(&["transfer-leader", &id.to_string()]).await;
     cluster.client.publish(cluster.url(0), "orders", json!(0)).await;
@@ -219,12 +219,11 @@ async fn a_leader_whose_disk_hangs_is_reported_and_hands_over() {
 
 #[tokio::test]
 async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
-    let Some((cluster, fsync)) = with_fsync().await else { return };
+    // The node applies entries that it hasn't flushed, until it needs a checkpoint.
+    let Some((cluster, fsync)) = with_fsync(&["--checkpoint-bytes", "4KiB"]).await else { return };
     fsync.hang();
-    cluster.client.publish_all(cluster.url(0), "orders", 0..200).await;
-    // The node accepts some requests without flushing. If it is slow, they hold all of these entries.
     let publish = poll_until(async || {
-        cluster.client.publish(cluster.url(0), "orders", json!("more")).await;
+        cluster.client.publish(cluster.url(0), "orders", json!("x".repeat(1_000))).await;
         None
     });
     let observer = at(&cluster, 0);
