@@ -29,7 +29,7 @@ run: ## Start a broker on this machine (ARGS="…" are its arguments)
 SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: limits:: rollout:: slow_disk:: soak:: under_load
 
 check: ## Check format, lints and text, without running the program: for use before each commit
-	@tests/verify/all setup $(CRATE_CHECKS) $(QUICK_CHECKS)
+	@tests/verify/all setup client $(CRATE_CHECKS) $(QUICK_CHECKS)
 
 test: QUICK = 1
 test: ## Run the unit tests and most integration tests. Needs only Rust

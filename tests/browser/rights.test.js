@@ -17,8 +17,9 @@ const STEPS = {
   ...GUIDE.codeBlocks('Remove a member', 'sh', 'remove'),
 }
 
+assert.deepEqual(GUIDE.unusedBlocks(), [])
+
 test('the page of the guide follows a member who is added and removed, a sign-out, and the next user', {skip}, async (t) => {
-  assert.deepEqual(GUIDE.unusedBlocks(), [])
   const ports = {7375: await freePorts(), 8000: await freePorts()}
   const [node, site] = [7375, 8000].map((port) => `http://127.0.0.1:${ports[port]}`)
   const PATH = dirname(REPL_BINARY) + delimiter + process.env.PATH

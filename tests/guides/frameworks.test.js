@@ -16,8 +16,9 @@ const FRONTENDS = {React: 'build', Vue: 'build', Svelte: 'check'}
 const PHP = {Laravel: NO_LARAVEL, Symfony: NO_SYMFONY}
 
 for (const [name, check] of Object.entries(FRONTENDS)) {
+  const {start, create, write, serve, publish} = commandsOf(name, 'serve', 'publish')
+
   test(`the guide for ${name} makes a live page, whose types are right`, {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
-    const {start, create, write, serve, publish} = commandsOf(name, 'serve', 'publish')
     const workspace = await Workspace.create(t)
     const broker = await workspace.startBroker(start)
     const url = await workspace.serve(`${create}${write}${serve.trim()} -- --port 8000 --strictPort`, 'localhost')
@@ -34,10 +35,11 @@ for (const [name, check] of Object.entries(FRONTENDS)) {
   })
 }
 
+const [readme, section] = [Document.of('clients/ts/README.md'), 'Five minutes to a live page']
+const TUTORIAL = {...readme.codeBlocks(section, 'sh', 'start', 'create', 'publish'), ...readme.codeBlocks(section, 'ts', 'main')}
+
 test("the client's five-minute tutorial makes a live page", {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
-  const [readme, section] = [Document.of('clients/ts/README.md'), 'Five minutes to a live page']
-  const {start, create, publish} = readme.codeBlocks(section, 'sh', 'start', 'create', 'publish')
-  const {main} = readme.codeBlocks(section, 'ts', 'main')
+  const {start, create, main, publish} = TUTORIAL
   const workspace = await Workspace.create(t)
   workspace.rename({'path/to': '..'})
   await workspace.startBroker(start)
@@ -51,8 +53,9 @@ test("the client's five-minute tutorial makes a live page", {skip: skip || NO_TE
 })
 
 for (const name of WITH_OUTBOX) {
+  const {database, start, create, write, serve, rollBack} = commandsOf(name, 'serve')
+
   test(`the guide for ${name} makes a live page, which shows only what is committed`, {skip: skip || NO_SDKS || NO_POSTGRES, timeout}, async (t) => {
-    const {database, start, create, write, serve, rollBack} = commandsOf(name, 'serve')
     const workspace = await Workspace.create(t)
     await workspace.createDatabase(t, database)
     const broker = await workspace.startBroker(start)
@@ -72,8 +75,9 @@ for (const name of WITH_OUTBOX) {
 }
 
 for (const [name, missing] of Object.entries(PHP)) {
+  const {start, create, write, serve} = commandsOf(name, 'serve')
+
   test(`the guide for ${name} makes a live page, with Debian's packages in place of Composer's`, {skip: skip || missing, timeout}, async (t) => {
-    const {start, create, write, serve} = commandsOf(name, 'serve')
     const workspace = await Workspace.create(t)
     const broker = await workspace.startBroker(start)
     const page = await browse(t, await workspace.serve(withoutComposer(name, create) + write + serve))

@@ -20,8 +20,9 @@ const LIBRARIES = ['htmx 2', 'htmx 4', 'Turbo', 'Datastar'].map((name) => ({
   ...GUIDE.codeBlocks(name, 'sh', 'write', 'publish'),
 }))
 
+assert.deepEqual(GUIDE.unusedBlocks(), [])
+
 test('htmx, Turbo and Datastar show each fragment once, while a node is killed and one shuts down', {skip, timeout}, async (t) => {
-  assert.deepEqual(GUIDE.unusedBlocks(), [])
   const workspace = await Workspace.create(t)
   const [first, second, third] = await startCluster(t)
   const balancer = await Balancer.start(t, [first, second])

@@ -30,12 +30,12 @@ const blocks = {
   ...guide.codeBlocks('In production', 'sh', 'production'),
 }
 
+assert.deepEqual(guide.unusedBlocks(), [])
+const lines = Object.values(blocks).join('').split('\n').filter((line) => ABOUT_BROKER.test(line) && !NOT_COUNTED.test(line))
+assert.ok(lines.length <= BROKER_LINES_MAX, lines.join('\n'))
+
 // In a network of its own, the guide's ports are free, and Next.js can't look for updates.
 testInOwnNetwork('the guide for Next.js makes an application that outlasts its broker', {addresses: [], skip}, async (t) => {
-  assert.deepEqual(guide.unusedBlocks(), [])
-  const lines = Object.values(blocks).join('').split('\n').filter((line) => ABOUT_BROKER.test(line) && !NOT_COUNTED.test(line))
-  assert.ok(lines.length <= BROKER_LINES_MAX, lines.join('\n'))
-
   let broker
   t.after(() => broker?.interrupt())
   const workspace = await Workspace.create(t)

@@ -6,17 +6,18 @@ import {Document} from '../browser/support/document.js'
 import {untilEqual} from '../browser/support/until.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
+const guide = Document.of('docs/outbox.md')
+const {start, publish, trigger, policy, refused, takeOver} = {
+  ...guide.codeBlocks('Set it up', 'sh', 'start'),
+  ...guide.codeBlocks('Set it up', 'sql', 'publish'),
+  ...guide.codeBlocks('A live list', 'sql', 'trigger'),
+  ...guide.codeBlocks('A live list', 'sh', 'policy'),
+  ...guide.codeBlocks('Refused rows', 'sql', 'refused'),
+  ...guide.codeBlocks('Failures', 'sql', 'takeOver'),
+}
+assert.deepEqual(guide.unusedBlocks(), [])
+
 test('the commands for the outbox do what its page says', {skip: process.env.NO_POSTGRES, timeout}, async (t) => {
-  const guide = Document.of('docs/outbox.md')
-  const {start, publish, trigger, policy, refused, takeOver} = {
-    ...guide.codeBlocks('Set it up', 'sh', 'start'),
-    ...guide.codeBlocks('Set it up', 'sql', 'publish'),
-    ...guide.codeBlocks('A live list', 'sql', 'trigger'),
-    ...guide.codeBlocks('A live list', 'sh', 'policy'),
-    ...guide.codeBlocks('Refused rows', 'sql', 'refused'),
-    ...guide.codeBlocks('Failures', 'sql', 'takeOver'),
-  }
-  assert.deepEqual(guide.unusedBlocks(), [])
   const workspace = await Workspace.create(t)
   const psql = (sql) => `psql --set ON_ERROR_STOP=1 <<'END'\n${sql}\nEND\n`
   const postgres = await workspace.createDatabase(t, psql('create table orders (id int, state text)'))

@@ -32,10 +32,11 @@ import ("encoding/json"; "os")
 func main() { var body any; if error := json.NewDecoder(os.Stdin).Decode(&body); error != nil { panic(error) } }
 `
 
+const guide = Document.of('docs/webhook.md')
+const {start, program} = {...guide.codeBlocks('', 'sh', 'start'), ...guide.codeBlocks('A receiver', 'js', 'program')}
+assert.deepEqual(guide.unusedBlocks(), [])
+
 test("the guide's receiver prints what is published, while there are two secrets", {skip: NO_PACKAGES, timeout}, async (t) => {
-  const guide = Document.of('docs/webhook.md')
-  const {start, program} = {...guide.codeBlocks('', 'sh', 'start'), ...guide.codeBlocks('A receiver', 'js', 'program')}
-  assert.deepEqual(guide.unusedBlocks(), [])
   const workspace = await Workspace.create(t)
   await workspace.startBroker(start)
   await workspace.runInTerminal(`echo ${newSecret()} >>webhook.secret`).waitForSuccess()

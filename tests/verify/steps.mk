@@ -1,7 +1,7 @@
 # The steps of `make verify`, and what each needs first. Each is also a target of its own, and the tests take ARGS.
 
 # Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
-QUICK_CHECKS := check-format check-text check-scripts check-client check-python
+QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python
 CRATE_CHECKS := check-lints check-docs
 CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
 TESTS := test-it test-browser test-durability test-unit test-bench test-doc test-client old-build test-guides test-openapi \
@@ -36,6 +36,9 @@ check-format:
 
 check-text:
 	$(STEP) $(TIMED_TEST) --test text -- $(ARGS)
+
+check-pages: client
+	$(STEP) tests/verify/pages
 
 check-scripts: setup
 	$(STEP) tests/lint/run
