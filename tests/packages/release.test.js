@@ -126,7 +126,7 @@ test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => 
  */
 function makePackages(checkout) {
   const folder = newFolder()
-  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0'})
+  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0', GZIP: '-1'})
   return folder
 }
 

@@ -18,7 +18,7 @@ process.on('exit', () => rmSync(SCRATCH, {recursive: true}))
 const VERSIONS = join(SCRATCH, 'versions.txt')
 const tested = readFileSync(join(ROOT, 'clients/python/requirements.txt'), 'utf8').match(/^\w\S*==\S+/gm)
 writeFileSync(VERSIONS, process.env.NEWEST ? '' : [...tested, 'flit_core==4.2.0'].join('\n'))
-const PIP = {PIP_CONSTRAINT: VERSIONS, PIP_BUILD_CONSTRAINT: VERSIONS, PIP_COMPILE: 'false'}
+const PIP_SETTINGS = {PIP_CONSTRAINT: VERSIONS, PIP_BUILD_CONSTRAINT: VERSIONS, PIP_COMPILE: 'false'}
 
 /** Variables with which a test broker finds the program. */
 const WITH_PROGRAM = {...process.env, PATH: `${dirname(REPL_BINARY)}:${process.env.PATH}`}
@@ -37,7 +37,7 @@ export const read = (...path) => readFileSync(join(...path), 'utf8')
  * @param {Record<string, string>} [env]
  */
 export function sh(cwd, commands, env) {
-  const options = {cwd, env: {...process.env, ...PIP, ...env}, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe']}
+  const options = {cwd, env: {...process.env, ...PIP_SETTINGS, ...env}, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe']}
   return execFileSync('bash', ['-eo', 'pipefail', '-c', commands], options)
 }
 
@@ -111,11 +111,11 @@ export function checkClient(project) {
 /**
  * Asserts that a command installs a Python client that is complete, starts a broker, publishes a message, and receives it.
  *
- * @param {string} install It runs in a new virtual environment.
+ * @param {string} install Its `pip` installs into a new virtual environment.
  */
 export function checkPythonClient(install) {
   const project = newFolder()
-  sh(project, `python3 -m venv venv; . venv/bin/activate; ${install}`)
+  sh(project, `python3 -m venv --without-pip venv; pip() { "$PIP" --python venv "$@"; }; ${install}`)
   const licence = sh(project, 'cd venv/lib/*/site-packages; cat repl_broker/py.typed repl_broker-*/licenses/LICENSE')
   assert.equal(licence, read(ROOT, 'LICENSE'))
 

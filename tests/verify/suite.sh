@@ -8,6 +8,7 @@ NODE_MIN=20
 PYTHON_MIN=3.11
 DOTNET_PREFIX=$TARGET/dotnet
 PYTHON_313_PREFIX=$TARGET/python
+PIP=$TARGET/venv/pip/bin/pip
 H2SPEC=$TARGET/h2spec/h2spec
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
@@ -67,6 +68,8 @@ has_dotnet() {
 has_python_313() {
   PYTHON_313=$(PATH=$PYTHON_313_PREFIX/bin:$PATH command -v python3.13) && export PYTHON_313 && "$PYTHON_313" --version &>/dev/null
 }
+
+has_pip() { [ -x "$PIP" ]; }
 
 has_h2spec() { cmp -s "$ROOT/tests/h2spec/go.mod" "$H2SPEC.installed-from"; }
 
