@@ -13,6 +13,8 @@ pub(super) enum Breach {
     NotReadable { node: String, key: String },
     /// A key was sent again with another message, and not refused.
     KeyReused { key: String, status: u16 },
+    /// A repeat was stored anew, although its topic had to keep the key.
+    KeyForgotten { key: String, seqs: [u64; 2] },
     /// `createdAt` is earlier than that of the message before.
     TimeWentBack { id: String },
     /// A topic keeps more or less than its retention says.
@@ -29,6 +31,10 @@ pub(super) enum Breach {
     BadBackup(String),
     /// A node exited without being told to, or didn't start.
     NodeEnded { node: usize, last_line: String },
+    /// Any thread of a node did, or a debug assertion failed.
+    Panicked { node: usize, line: String },
+    /// A node found damage in a store that no fault has touched.
+    DamagedItself { node: usize, line: String },
     /// A single node doesn't start at all because one message is damaged.
     DamageSpread { last_line: String },
 

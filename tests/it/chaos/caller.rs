@@ -83,6 +83,10 @@ impl Call {
         Self { method: Method::PUT, ..Self::post(path, body) }
     }
 
+    pub(super) fn patch(path: &str, body: &Value) -> Self {
+        Self { method: Method::PATCH, ..Self::post(path, body) }
+    }
+
     pub(super) fn post_as(path: &str, media_type: &str, body: String) -> Self {
         Self { method: Method::POST, body: body.into(), ..Self::get(path) }.header("content-type", media_type)
     }

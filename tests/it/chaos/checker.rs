@@ -327,10 +327,10 @@ fn check_stops(history: &History) -> Vec<Violation> {
 }
 
 /// What subscribers should receive, by topic and position: stored messages, and those that were evicted. If the outcome of
-/// such a one was unknown, only subscribers can tell of it.
+/// such a one was unknown, or its key was forgotten, only subscribers can tell of it.
 fn deliverable<'a>(history: &'a History, state: &'a StoredState) -> BTreeMap<&'a str, BTreeMap<u64, &'a Message>> {
     let unknown = history.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Unknown);
-    let unknown: BTreeSet<&String> = unknown.map(|attempt| &attempt.key).collect();
+    let unknown: BTreeSet<&String> = unknown.map(|attempt| &attempt.key).chain(&history.forgettable).collect();
     let seen = history.subscribers.iter().flat_map(|subscriber| &subscriber.seen).filter_map(|seen| match seen {
         Seen::Message(message) => unknown.contains(&message.key).then_some(message),
         Seen::Gap { .. } => None,

@@ -231,6 +231,7 @@ impl<'a> Injector<'a> {
         }
         let damaged = self.damaged.take();
         if let Some(damaged) = &damaged {
+            self.testbed.damaged.insert(damaged.node);
             self.start_damaged(damaged).await;
         }
         for node in &mut self.cluster().nodes {

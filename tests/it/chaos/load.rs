@@ -125,7 +125,7 @@ impl Steady {
             self.acknowledged.send_modify(|count| *count += 1);
             scene.flows.moved(Flow::Publishes);
             scene.journal.count_acknowledged(publish.lines.len());
-            let keeps_key = self.is_keyed && publish.form == Form::Single && !scene.world.has(Feature::ShortKeys);
+            let keeps_key = self.is_keyed && publish.form == Form::Single && !scene.world.forgets_keys();
             stored.extend(self.is_keyed.then_some(publish));
             match number % CYCLE {
                 1 if self.is_keyed => {

@@ -26,7 +26,10 @@ mod hub;
 mod injected_bugs;
 mod injector;
 mod journal;
+mod keys;
 mod load;
+mod logs;
+mod multitude;
 mod outbox;
 mod presence;
 mod publisher;
@@ -40,6 +43,7 @@ mod swarm;
 mod testbed;
 mod topics;
 mod upgrade;
+mod visit;
 mod webhook;
 mod world;
 
@@ -49,7 +53,7 @@ use std::path::PathBuf;
 
 use self::swarm::{Plan, swarm};
 
-/// The worlds of `make verify`.
+/// The worlds of `make verify`. The first and the last have a multitude, and all but the third a limit on keys.
 const FIXED_WORLDS: [u64; 4] = [2, 3, 4, 1006];
 
 #[test]

@@ -135,7 +135,7 @@ impl Publisher {
                     unknown.push((attempt, status == Err(Failure::Cut)));
                 }
                 Outcome::Refused => match response {
-                    Ok(Response { status: 410, .. }) if self.caller.scene.world.has(Feature::ShortKeys) => {
+                    Ok(Response { status: 410, .. }) if self.caller.scene.world.forgets_keys() => {
                         journal.count(Situation::KeyExpired);
                         return None;
                     }

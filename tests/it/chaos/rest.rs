@@ -24,6 +24,9 @@ const DESCRIPTORS_SLACK: u64 = 24;
 /// Caches fill, and the allocator keeps pages.
 const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 
+/// For each topic of a multitude. A checkpoint takes 4 KiB for a row, and a deletion changes two.
+const MEMORY_SLACK_PER_TOPIC_KIB: u64 = 10;
+
 /// The log keeps two files of up to 16 MiB here, and sled compacts only when it has grown by 24 MiB.
 const DISK_SLACK_KIB: u64 = 48 * KIB;
 
@@ -82,7 +85,8 @@ pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) 
     with_timeout("a hoard", hoard(&mut caller, 2 * SEGMENTS_BYTES_MAX)).await;
     testbed.wait_until_level().await;
     let mut stalled_backup = world.has(Feature::StalledBackup).then(|| StalledBackup::start(&nodes[0]));
-    with_timeout("all topics are deleted", caller.insist(&Call::delete("/topics?match=**"), &[200])).await;
+    let delete_all = Call::delete("/topics?match=**");
+    while with_timeout("all topics are deleted", caller.insist(&delete_all, &[200])).await.json()["more"] == true {}
 
     // Only a checkpoint frees space.
     let checkpoint_due = Instant::now() + world.checkpoint_interval;
@@ -121,9 +125,10 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
     let now = node.usage();
     // Segments, and what is set aside, have rules of their own.
     let other_disk_kib = now.disk_kib.saturating_sub((segments_bytes(node) + set_aside_bytes(node)) / KIB);
+    let memory_slack_kib = MEMORY_SLACK_KIB + MEMORY_SLACK_PER_TOPIC_KIB * testbed.world.multitude as u64;
     let limits = [
         ("descriptors", now.descriptors, before.descriptors + DESCRIPTORS_SLACK),
-        ("KiB of memory", now.memory_kib, before.memory_kib + MEMORY_SLACK_KIB),
+        ("KiB of memory", now.memory_kib, before.memory_kib + memory_slack_kib),
         ("KiB of disk", other_disk_kib, before.disk_kib + DISK_SLACK_KIB),
         ("bytes of segments", segments_bytes(node), segments_bytes_max(testbed)),
     ];

@@ -1,9 +1,10 @@
-//! The life of a world: its clients start, disturbances come one after the other, and then the rules judge it.
+//! The life of a world: its clients start, disturbances come one after the other, all nodes restart, and then the rules judge it.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use fastrand::Rng;
+use futures_util::future::OptionFuture;
 
 use super::breach::Breach;
 use super::caller::Caller;
@@ -14,14 +15,16 @@ use super::history::{History, Outcome};
 use super::honesty::{self, Flow};
 use super::hub::Hub;
 use super::injector::Injector;
+use super::keys::{self, Keys, QuietKeys};
 use super::load::Load;
+use super::multitude::{Multitude, QuietMultitude};
 use super::outbox::Application;
 use super::presence::Users;
 use super::scene::{Actor, Scene};
 use super::situation::Situation;
 use super::subscribers::Subscribers;
 use super::testbed::Testbed;
-use super::topics::Topics;
+use super::topics::{self, Topics};
 use super::world::Feature;
 use super::{answers, backup, rest, revocations};
 use crate::cluster::{Usage, with_timeout};
@@ -46,10 +49,22 @@ pub(super) struct Run {
 /// From the first node to the last rule. Breaches are in the journal of the testbed.
 pub(super) async fn live(testbed: &mut Testbed) {
     testbed.start_nodes().await;
-    let mut run = Run::start(testbed, &testbed.scene()).await;
-    for disturbance in &testbed.world.clone().disturbances {
+    let (world, mut run) = (testbed.world.clone(), Run::start(testbed, &testbed.scene()).await);
+    let keys = world.key_limit.map(|limit| Keys::start(run.caller.fork(), limit));
+    let multitude = OptionFuture::from((world.multitude > 0).then(|| Multitude::start(run.caller.fork()))).await;
+    for disturbance in &world.disturbances {
         run.disturb(testbed, disturbance).await;
     }
+
+    // Only a start shows what the stores hold. What is checked after it must not change before, or the log would supply it.
+    if multitude.is_some() {
+        with_timeout("a long topic is shortened", topics::evict_in_blocks(&mut run.caller)).await;
+    }
+    let multitude = OptionFuture::from(multitude.map(|multitude| multitude.stop(testbed))).await;
+    let keys = OptionFuture::from(keys.map(|keys| keys.stop(testbed))).await;
+    run.disturb(testbed, &Disturbance { rush: false, ..Disturbance::brief(Fault::KillAll) }).await;
+    OptionFuture::from(keys.map(QuietKeys::check)).await;
+    OptionFuture::from(multitude.map(QuietMultitude::check)).await;
     Box::pin(run.judge(testbed)).await;
 }
 
@@ -120,6 +135,9 @@ impl Run {
         }
         history.nodes = testbed.stored_states(&topics).await;
         with_timeout("the topics are read", topics.check_retention(&mut caller)).await;
+        if testbed.world.key_limit.is_some() {
+            history.forgettable = keys::displaced(&history);
+        }
         check_history(testbed, &history);
         if testbed.world.has(Feature::Backups) {
             backup::restore(testbed, &topics, history.nodes.values().next().expect("a node")).await;

@@ -17,6 +17,12 @@ pub(super) enum Situation {
     /// A publish with an unknown outcome was sent again, and had been stored.
     RetryOfStored,
     KeyExpired,
+    /// By a limit on their number.
+    KeyEvicted,
+    /// One more message would have evicted it.
+    OldestKeyRepeated,
+    /// All nodes started from rows that had lost their evicted keys.
+    RestartAfterSweep,
     NoRoom,
     /// A subscriber that had received messages opened another stream.
     Resume,
@@ -28,6 +34,14 @@ pub(super) enum Situation {
     /// On one connection, with messages between them.
     GapAfterGap,
     GapOfPattern,
+    /// A pattern that matches thousands of topics resumed after few messages.
+    GapAmongQuietTopics,
+    /// It could name only some of them.
+    GapOfTooManyTopics,
+    /// Their tombstones were merged, so it named none.
+    GapOfForgottenTopics,
+    /// Thousands of messages of one topic were evicted at once.
+    EvictionInBlocks,
     /// Before `repl.ready`, a gap came right before a message that was older than two checkpoints.
     StoreReadDuringEviction,
     RawStreamResumed,
@@ -39,6 +53,7 @@ pub(super) enum Situation {
     WebhookRepeat,
     /// A node started without its data, or without its checkpoint.
     NodeRebuilt,
+    SnapshotInstalled,
 }
 
 impl Situation {
@@ -52,6 +67,9 @@ impl Situation {
             Self::UnknownOutcome,
             Self::RetryOfStored,
             Self::KeyExpired,
+            Self::KeyEvicted,
+            Self::OldestKeyRepeated,
+            Self::RestartAfterSweep,
             Self::NoRoom,
             Self::Resume,
             Self::SilentStream,
@@ -60,6 +78,10 @@ impl Situation {
             Self::GapByAge,
             Self::GapAfterGap,
             Self::GapOfPattern,
+            Self::GapAmongQuietTopics,
+            Self::GapOfTooManyTopics,
+            Self::GapOfForgottenTopics,
+            Self::EvictionInBlocks,
             Self::StoreReadDuringEviction,
             Self::RawStreamResumed,
             Self::RevokedWhileReading,
@@ -67,6 +89,7 @@ impl Situation {
             Self::WebhookGap,
             Self::WebhookRepeat,
             Self::NodeRebuilt,
+            Self::SnapshotInstalled,
         ];
         let faults = Fault::ALL.into_iter().map(Self::Fault);
         faults.chain(Feature::ALL.map(Self::Feature)).chain(Protocol::ALL.map(Self::Stream)).chain(others)

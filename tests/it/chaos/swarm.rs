@@ -17,7 +17,7 @@ use super::journal::Entries;
 use super::situation::Situation;
 use super::testbed::Testbed;
 use super::world::World;
-use super::{print_progress, run};
+use super::{logs, print_progress, run};
 
 /// A world waits for most of its time.
 const WORLDS_PER_CORE: usize = 3;
@@ -88,6 +88,7 @@ async fn visit(world: World, program: &Path) -> (Entries, Option<String>) {
         }
         Err(_) => testbed.journal.breach(Breach::Stuck(format!("no end within {WORLD_TIME_MAX:?}"))),
     }
+    logs::check(&testbed);
     let (entries, failure) = (testbed.journal.entries(), failure(&mut testbed));
     let result = failure.as_ref().map_or(format!("world {} passed", testbed.world.seed), String::clone);
     print_progress(&format!("{:>4} s  {result}", begun.elapsed().as_secs()));

@@ -1,6 +1,6 @@
 //! The machines of a world: its nodes, with disks and a network of their own, the webhook's receiver and the database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,6 +37,8 @@ pub(super) struct Testbed {
     pub(super) disks: Vec<Ext4>,
     /// The same.
     pub(super) fsyncs: Vec<FsyncFaults>,
+    /// The nodes that have met damage in their files, which a fault has made.
+    pub(super) damaged: BTreeSet<usize>,
     pub(super) receiver: Option<Receiver>,
     pub(super) postgres: Option<Postgres>,
     pub(super) journal: Journal,
@@ -86,9 +88,9 @@ impl Testbed {
         let pem = authority.map(|authority| authority.pem);
         cluster.client = Client::with(pem.as_deref(), backend_token(&world).as_deref());
         cluster.configure(arguments, network);
-        let (world, program, fsyncs, roots) =
-            (Arc::new(world), program.to_owned(), Vec::new(), pem.as_deref().map(roots));
-        Self { cluster, world, program, disks, fsyncs, receiver, postgres, journal, flows, roots, _hub_key: hub_key }
+        let (world, program, roots) = (Arc::new(world), program.to_owned(), pem.as_deref().map(roots));
+        let (fsyncs, damaged, _hub_key) = (Vec::new(), BTreeSet::new(), hub_key);
+        Self { cluster, world, program, disks, fsyncs, damaged, receiver, postgres, journal, flows, roots, _hub_key }
     }
 
     pub(super) async fn start_nodes(&mut self) {

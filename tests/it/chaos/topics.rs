@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::breach::Breach;
 use super::caller::{Call, Caller};
 use super::history::Message;
+use super::situation::Situation;
 use super::world::{Retention, World};
 use crate::cluster;
 
@@ -76,6 +77,24 @@ pub(super) async fn create(caller: &mut Caller, name: &str, retention: Option<Re
         None => {}
     }
     caller.insist(&Call::post("/topics", &json!({ "name": name, "retention": limits })), &[200, 201]).await;
+}
+
+/// Lowers the limit of a topic by thousands of messages, which nodes then evict by the sums of whole blocks.
+pub(super) async fn evict_in_blocks(caller: &mut Caller) {
+    // With its empty headers.
+    const MESSAGE_BYTES: usize = "1{}".len();
+    create(caller, "long", None).await;
+    let lines = vec![r#"{"value":1}"#; 1000].join("\n");
+    for _ in 0..7 {
+        caller.insist(&Call::post_as("/topics/long", "application/x-ndjson", lines.clone()), &[201]).await;
+    }
+    let kept = caller.rng.usize(..2500);
+    let change = Call::patch("/topics/long", &json!({ "retention": { "maxBytes": (kept + 1) * MESSAGE_BYTES - 1 } }));
+    let topic = caller.insist(&change, &[200]).await.json();
+    if topic["messages"] != kept || topic["bytes"] != kept * MESSAGE_BYTES {
+        caller.scene.journal.breach(Breach::WrongRetention { topic: topic.to_string() });
+    }
+    caller.scene.journal.count(Situation::EvictionInBlocks);
 }
 
 /// Converts a message for the checker.

@@ -10,12 +10,19 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::fault::{Disturbance, Fault};
+use super::keys;
 
 pub(super) const KIB: u64 = 1024;
 pub(super) const MIB: u64 = 1024 * KIB;
 
 /// The key window of [`Feature::ShortKeys`].
 const SHORT_KEYS: [&str; 4] = ["--key-max-age", "2s", "--key-max-count", "2000"];
+
+/// Patterns go by activity beyond 2,048 topics, and expiry is paced from 20,000 on.
+const MULTITUDES: [usize; 6] = [0, 0, 0, 5000, 5000, 24_000];
+
+/// A multitude needs no more of a disk than this.
+const MULTITUDE_DISK_BYTES: u64 = 256 * MIB;
 
 const DISTURBANCES: usize = 4;
 
@@ -30,6 +37,10 @@ pub(super) struct World {
     pub(super) checkpoint_interval: Duration,
     /// `None`: the default, which no world outlasts.
     pub(super) erase_within: Option<Duration>,
+    /// `None`: the defaults, which no world reaches.
+    pub(super) key_limit: Option<KeyLimit>,
+    /// The number of topics in the [multitude](super::multitude). Zero: it has none.
+    pub(super) multitude: usize,
     pub(super) grace: Duration,
     /// The size of each node's own disk. `None`: they use that of the machine.
     pub(super) disk_bytes: Option<u64>,
@@ -47,6 +58,13 @@ pub(super) enum Retention {
     Messages(u64),
     Bytes(u64),
     Seconds(u64),
+}
+
+/// What the number of [idempotency keys](keys) is limited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyLimit {
+    EachTopic,
+    AllTopics,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,6 +151,7 @@ impl Protocol {
 }
 
 impl World {
+    /// Draw what is new last, so that a seed keeps the rest of its world.
     pub(super) fn draw(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let mut features: BTreeSet<Feature> = about_half(rng, &Feature::ALL).into_iter().collect();
@@ -155,6 +174,8 @@ impl World {
             checkpoint_bytes: one_of(rng, &[16 * KIB, 256 * KIB, 2 * MIB, 16 * MIB]),
             checkpoint_interval: Duration::from_millis(one_of(rng, &[200, 200, 1000, 1000, 5000, 60_000])),
             erase_within: None,
+            key_limit: None,
+            multitude: 0,
             grace: Duration::from_millis(one_of(rng, &[100, 2000, 10_000])),
             disk_bytes: one_of(rng, &[Some(64 * MIB), Some(64 * MIB), Some(128 * MIB), None]),
             features,
@@ -167,6 +188,13 @@ impl World {
         let kinds = about_half(rng, &fitting);
         world.disturbances = (0..DISTURBANCES).map(|_| Disturbance::draw(rng, &kinds, world.nodes)).collect();
         world.erase_within = rng.bool().then(|| Duration::from_secs(one_of(rng, &[2, 8])));
+        let key_limit = one_of(rng, &[None, None, Some(KeyLimit::EachTopic), Some(KeyLimit::AllTopics)]);
+        world.key_limit = key_limit.filter(|_| !world.has(Feature::ShortKeys));
+        let multitude = one_of(rng, &MULTITUDES);
+        // A hoard takes too long to fill such a disk.
+        if multitude > 0 && world.faults().all(|fault| fault != Fault::Hoard) {
+            (world.multitude, world.disk_bytes) = (multitude, world.disk_bytes.and(Some(MULTITUDE_DISK_BYTES)));
+        }
         world
     }
 
@@ -179,6 +207,8 @@ impl World {
             checkpoint_bytes: 64 * KIB,
             checkpoint_interval: Duration::from_millis(500),
             erase_within: None,
+            key_limit: None,
+            multitude: 0,
             grace: Duration::from_millis(100),
             disk_bytes: None,
             features: BTreeSet::new(),
@@ -191,6 +221,11 @@ impl World {
 
     pub(super) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// Whether a topic may forget a key while the world lasts.
+    pub(super) fn forgets_keys(&self) -> bool {
+        self.has(Feature::ShortKeys) || self.key_limit.is_some()
     }
 
     pub(super) fn faults(&self) -> impl Iterator<Item = Fault> {
@@ -210,7 +245,12 @@ impl World {
         ];
         let keys = SHORT_KEYS.into_iter().filter(|_| self.has(Feature::ShortKeys)).map(str::to_owned);
         let erasing = self.erase_within.map(|time| ("--erase-within", milliseconds(time)));
-        drawn.into_iter().chain(erasing).flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).collect()
+        let key_limit = self.key_limit.map(|limit| match limit {
+            KeyLimit::EachTopic => ("--key-max-count", keys::KEPT.to_string()),
+            KeyLimit::AllTopics => ("--key-max-total", keys::TOTAL.to_string()),
+        });
+        let settings = drawn.into_iter().chain(erasing).chain(key_limit);
+        settings.flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).collect()
     }
 }
 
@@ -225,6 +265,7 @@ impl fmt::Display for World {
             self.checkpoint_bytes / KIB,
             self.erase_within
         )?;
+        writeln!(f, "  scale:    {} more topics, keys limited for {:?}", self.multitude, self.key_limit)?;
         writeln!(f, "  features: {features:?}")?;
         writeln!(f, "  clients:  {protocols:?}, subscribers {paces:?}, receiver {receiver:?}")?;
         let faults: Vec<String> = self.disturbances.iter().map(Disturbance::to_string).collect();

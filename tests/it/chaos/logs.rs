@@ -1,0 +1,20 @@
+//! What only the logs of the nodes tell. A cluster heals a node that has ruined its own store, and then no client can see it.
+
+use super::breach::Breach;
+use super::situation::Situation;
+use super::testbed::Testbed;
+
+const DAMAGE: [&str; 3] = ["the checkpoint is lost", "the checkpoint is damaged", "repaired the store"];
+
+pub(super) fn check(Testbed { cluster, damaged, journal, .. }: &Testbed) {
+    for (node, log) in cluster.nodes.iter().map(|node| node.log()).enumerate() {
+        let line_with = |text: &str| log.lines().find(|line| line.contains(text)).map(str::to_owned);
+        if let Some(line) = line_with("panicked") {
+            journal.breach(Breach::Panicked { node, line });
+        }
+        if let Some(line) = DAMAGE.into_iter().find_map(line_with).filter(|_| !damaged.contains(&node)) {
+            journal.breach(Breach::DamagedItself { node, line });
+        }
+        journal.count_if(log.contains("installed a snapshot"), Situation::SnapshotInstalled);
+    }
+}

@@ -1,0 +1,156 @@
+//! A visit to the [multitude](super::multitude): a reader resumes by a pattern, and must get each message or a gap for it.
+
+use std::collections::{HashMap, HashSet};
+
+use super::breach::Breach;
+use super::caller::Caller;
+use super::checker::Violation;
+use super::event_source::EventSource;
+use super::topics::{position, texts};
+use crate::cluster::Message;
+
+/// Every visit reads this topic too. The value of each message is the number of the round that it ends.
+pub(super) const ROUNDS: &str = "many:rounds:kept";
+
+/// From docs/protocol.md.
+pub(super) const GAP_TOPICS_MAX: usize = 100;
+
+/// The position of a message, and its topic.
+pub(super) type Published = (u64, String);
+
+pub(super) struct Visit {
+    /// The last level of the names that it reads, or `*`.
+    kind: &'static str,
+    cursor: String,
+    seen: Vec<Seen>,
+}
+
+enum Seen {
+    Message(Published),
+    Gap(Vec<String>),
+}
+
+impl Visit {
+    /// Reads from a cursor to the end of a round, through as many streams as that takes.
+    pub(super) async fn read(caller: Caller, kind: &'static str, cursor: String, round: u64) -> Self {
+        let mut visit = Self { kind, cursor, seen: Vec::new() };
+        let mut source = EventSource::new(caller, &visit.path());
+        loop {
+            let event = match source.next().await {
+                Ok(event) => event,
+                Err(status) => {
+                    source.caller.scene.journal.breach(Breach::Unexpected(format!("{}: {status}", visit.path())));
+                    return visit;
+                }
+            };
+            if event.kind == "repl.gap" {
+                visit.seen.push(Seen::Gap(texts(&event.json()["topics"])));
+            } else if event.kind == "message" {
+                let Message { id, topic, value, .. } = serde_json::from_str(&event.data).expect("a message");
+                let is_last = topic == ROUNDS && value.as_u64() >= Some(round);
+                visit.seen.push(Seen::Message((position(&id), topic)));
+                if is_last {
+                    return visit;
+                }
+            }
+        }
+    }
+
+    /// The topics that each gap has named.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = &[String]> {
+        self.seen.iter().filter_map(|seen| if let Seen::Gap(topics) = seen { Some(&topics[..]) } else { None })
+    }
+
+    /// `published`: the acknowledged messages, in order. `is_complete`: no others can have been stored.
+    ///
+    /// A hole needs a gap after the last message of its topic, and before any later message. No gap excuses a kept topic.
+    pub(super) fn check(&self, published: &[Published], is_complete: bool) -> Vec<Violation> {
+        let (subscriber, mut last) = (|| self.path(), position(&self.cursor));
+        let later = &published[published.partition_point(|(position, _)| *position <= last)..];
+        let mut expected = later.iter().filter(|(_, topic)| self.selects(topic)).peekable();
+        let (mut violations, mut missing, mut excused) = (Vec::new(), Vec::new(), Excused::default());
+        for seen in &self.seen {
+            let (position, topic) = match seen {
+                Seen::Message(message) => message,
+                Seen::Gap(topics) => {
+                    let wrong = topics.iter().filter(|topic| is_kept(topic) || !self.selects(topic)).cloned();
+                    violations.extend(wrong.map(|topic| Violation::FalseGap { subscriber: subscriber(), topic }));
+                    excused.add_gap(topics);
+                    continue;
+                }
+            };
+            while let Some((hole, topic)) = expected.next_if(|(next, _)| next < position) {
+                missing.extend((is_kept(topic) || !excused.contains(topic)).then(|| format!("{hole} of {topic}")));
+            }
+            let is_expected = expected.next_if(|(next, of)| next == position && of == topic).is_some();
+            let id = || format!("{position} of {topic}");
+            if *position <= last {
+                violations.push(Violation::Reordered { subscriber: subscriber(), id: id() });
+            } else if !is_expected && (is_complete || !self.selects(topic)) {
+                violations.push(Violation::Unknown { subscriber: subscriber(), id: id() });
+            }
+            last = last.max(*position);
+            excused.add_message(topic);
+        }
+        violations.extend((!missing.is_empty()).then(|| Violation::SilentGap { subscriber: subscriber(), missing }));
+        violations
+    }
+
+    fn path(&self) -> String {
+        format!("/sse?match=many:*:{}&topic={ROUNDS}&after={}", self.kind, self.cursor)
+    }
+
+    fn selects(&self, topic: &str) -> bool {
+        topic == ROUNDS || topic.starts_with("many:") && (self.kind == "*" || topic.ends_with(self.kind))
+    }
+}
+
+/// The topics that have had a gap since their last message.
+#[derive(Default)]
+struct Excused<'a> {
+    named: HashSet<&'a str>,
+    /// The number of gaps that may concern any topic.
+    unnamed: usize,
+    /// That number at the last message of each topic.
+    unnamed_before: HashMap<&'a str, usize>,
+}
+
+impl<'a> Excused<'a> {
+    fn add_gap(&mut self, topics: &'a [String]) {
+        self.named.extend(topics.iter().map(String::as_str));
+        self.unnamed += usize::from(matches!(topics.len(), 0 | GAP_TOPICS_MAX));
+    }
+
+    fn add_message(&mut self, topic: &'a str) {
+        self.named.remove(topic);
+        self.unnamed_before.insert(topic, self.unnamed);
+    }
+
+    fn contains(&self, topic: &str) -> bool {
+        self.named.contains(topic) || self.unnamed > self.unnamed_before.get(topic).copied().unwrap_or(0)
+    }
+}
+
+fn is_kept(topic: &str) -> bool {
+    topic.ends_with(":kept")
+}
+
+#[test]
+fn a_visit_needs_each_message_once_or_a_gap_that_covers_it() {
+    let published = [(1, "many:1:last"), (2, "many:1:last"), (3, "many:1:last"), (4, "many:2:kept"), (5, ROUNDS)];
+    let published = published.map(|(position, topic)| (position, topic.to_owned()));
+    // A digit is a message. `n` is a gap that names the first topic, `k` the second, and `u` none.
+    let breaches = |events: &str| {
+        let seen = events.chars().map(|event| match event {
+            'n' => Seen::Gap(vec![published[0].1.clone()]),
+            'k' => Seen::Gap(vec![published[3].1.clone()]),
+            'u' => Seen::Gap(Vec::new()),
+            digit => Seen::Message(published[digit as usize - '1' as usize].clone()),
+        });
+        let violations = Visit { kind: "*", cursor: "e-0".to_owned(), seen: seen.collect() }.check(&published, true);
+        violations.into_iter().map(|violation| Breach::Guarantee(violation).name()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(["12345", "n345", "u45", "1n345", "n2u45"].map(breaches), [""; 5]);
+    assert_eq!(["2345", "n1345", "u1345", "4n5", "u5"].map(breaches), ["SilentGap"; 5]);
+    assert_eq!(["122345", "k12345"].map(breaches), ["Reordered", "FalseGap"]);
+}
