@@ -64,7 +64,7 @@ client: setup
 
 # All programs and tests at once: the suites run the program that is built for tests/it.
 build:
-	$(STEP) $(CARGO) test --workspace --locked --no-run
+	$(STEP) $(CARGO_TEST) --no-run
 
 old-build: build
 	$(STEP) env $(BUILD) RUSTC_WORKSPACE_WRAPPER= tests/verify/build-revision $(FROM) $(TARGET)/upgrade
