@@ -8,7 +8,8 @@ use futures_util::{StreamExt, pin_mut};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::warn;
 
@@ -34,7 +35,12 @@ impl Consensus {
         let own_vote = || raft.server_metrics().borrow_watched().vote;
         Some(match RaftCall::decode(kind, body)? {
             RaftCall::Append(Append { request, .. }, respond) => {
-                let reply = append(raft, request).await?;
+                let heartbeat = request.entries.is_empty().then_some(request.vote);
+                let reply = tokio::select! {
+                    biased;
+                    reply = append(raft, request) => reply?,
+                    Some(reply) = self.answer_while_busy(heartbeat) => reply,
+                };
                 // The leader must not count on a node that can flush nothing, although it gets no more than heartbeats.
                 if self.is_log_blocked() {
                     return None;
@@ -64,6 +70,18 @@ impl Consensus {
     /// Receives the appends of one connection.
     pub(crate) fn appends(&self) -> AppendPipeline {
         AppendPipeline { consensus: self.clone(), session: None }
+    }
+
+    /// openraft answers no heartbeat while it installs a snapshot, so the leader would take this node for gone.
+    /// This reply confirms the `leader`, and no entry. `None` if this node can't store.
+    async fn answer_while_busy(&self, leader: Option<Vote>) -> Option<AppendReply> {
+        let leader = leader?;
+        // Time for openraft's own reply, which may be a refusal.
+        sleep(self.inner.timing.heartbeat / 6).await;
+        // Not `with_raft_state`, which logs an error if it is cancelled.
+        let (sender, vote) = oneshot::channel();
+        self.inner.raft.external_request(|state| sender.send(*state.vote_ref()).unwrap_or_default()).await.ok()?;
+        (vote.await.ok()? == leader && self.can_store()).then_some(Ok(None))
     }
 
     /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
@@ -170,10 +188,10 @@ mod tests {
 
     use super::super::wire::SnapshotOffer;
     use super::*;
-    use crate::consensus::Timing;
     use crate::consensus::leadership::MAJORITY_TIMEOUT;
     use crate::consensus::testing::{TEST_TIMEOUT, start_first_node, start_first_node_on};
-    use crate::consensus::types::{LogId, Membership, RaftEntry};
+    use crate::consensus::types::{LogId, Membership, RaftEntry, SnapshotMeta, StoredMembership};
+    use crate::consensus::{Inner, Timing};
     use crate::domain::NodeId;
     use crate::state::log::Command;
     use crate::storage::{Log, LogOptions};
@@ -193,7 +211,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         let applied: Option<LogId> = consensus.inner.replica.read_state(|state| state.applied);
-        let meta = crate::consensus::types::SnapshotMeta { last_log_id: applied, ..Default::default() };
+        let meta = SnapshotMeta { last_log_id: applied, ..Default::default() };
         let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
         // No node listens there.
         let request = InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned() };
@@ -248,7 +266,7 @@ mod tests {
         assert!(poll!(&mut appended).is_pending());
         consensus.wait(|now| now.last == Some(id(2).index)).await;
         let heartbeat = tokio::time::timeout(TEST_TIMEOUT, append(id(1), Vec::new())).await;
-        assert_eq!(heartbeat, Ok(Ok(Some(id(1)))), "it confirms what was flushed before");
+        assert!(matches!(heartbeat, Ok(Ok(confirmed)) if confirmed <= Some(id(1))), "{heartbeat:?}");
         assert!(poll!(&mut appended).is_pending(), "an entry is confirmed only when it is flushed");
 
         let request =
@@ -262,6 +280,29 @@ mod tests {
         tokio::time::timeout(TEST_TIMEOUT, until_unanswered).await.expect("the disk counts as stalled");
         drop(disk);
         assert_eq!(appended.await, Ok(Some(id(2))));
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_is_answered_while_a_snapshot_is_installed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let Inner { raft, replica, .. } = &*consensus.inner;
+        // The installation waits behind this.
+        raft.external_state_machine_request(|_| Box::pin(std::future::pending())).await.expect("it runs");
+        let last_log_id = Some(LogId { leader_id: 9.into(), index: 100 });
+        let voters = Membership::new_with_defaults(vec![[1, 2].map(NodeId::new).into()], []);
+        let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, voters) };
+        let snapshot = Snapshot { meta, snapshot: SnapshotData::Store(replica.store()) };
+        let heartbeat = async {
+            consensus.wait(|now| now.term == 9).await;
+            let request =
+                AppendEntriesRequest { vote: vote(9), prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            handle(&consensus, Append { session: 1, request }).await
+        };
+        tokio::select! {
+            installed = Box::pin(raft.install_full_snapshot(vote(9), snapshot)) => panic!("{installed:?}"),
+            reply = tokio::time::timeout(TEST_TIMEOUT, Box::pin(heartbeat)) => assert_eq!(reply, Ok(Ok(None))),
+        }
     }
 
     #[tokio::test]
