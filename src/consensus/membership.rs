@@ -10,12 +10,14 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use openraft::type_config::TypeConfigExt;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use super::leadership::MAJORITY_TIMEOUT;
 use super::transport::wire::{Announce, AnnounceReply, Expelled, Identify, JoinReply};
-use super::types::{ClusterNode, Membership, Metrics, Raft};
+use super::types::{ClusterNode, Membership, Metrics, Raft, TypeConfig};
 use super::{Consensus, Peers, ProposeError};
 use crate::domain::NodeId;
 use crate::rpc::Channel;
@@ -148,6 +150,15 @@ impl Consensus {
     pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, ClusterNode>) -> Change {
         // openraft would refuse a second change and log an error, but it is normal that several nodes join at once.
         let Ok(_guard) = self.inner.changing.try_lock() else { return Change::Retry };
+        // It does the same until a new leader has committed an entry.
+        let may_change = |metrics: &Metrics| {
+            let has_committed =
+                metrics.cluster_committed.is_some_and(|last| last.leader_id.term == metrics.current_term);
+            (has_committed || metrics.current_leader != Some(metrics.id)).then_some(())
+        };
+        let Ok(Some(())) = TypeConfig::timeout(MAJORITY_TIMEOUT, self.wait_for_metrics(may_change)).await else {
+            return Change::Retry;
+        };
         match self.inner.raft.change_membership(change, false).await {
             Ok(_) => Change::Done,
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Change::NotLeader,
