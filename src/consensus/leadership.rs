@@ -1,18 +1,19 @@
 //! The leader, as far as this node knows, and the transfer of leadership.
 
+use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
-use tokio::sync::OwnedRwLockWriteGuard;
+use tokio::sync::{OwnedRwLockWriteGuard, watch};
 use tokio::time::timeout;
 use tracing::info;
 
 use super::Consensus;
 use super::timing::runtime::RaftInstant;
-use super::types::{ClusterNode, Metrics, TypeConfig};
+use super::types::{ClusterNode, Metrics, Raft, TypeConfig};
 use crate::domain::NodeId;
 
 /// Timeout for one round trip to a majority and the flush of a vote, [scaled up on a slow network](super::timing::runtime). If
@@ -122,18 +123,10 @@ impl Consensus {
     /// Waits until the leader or the term is not the `known` one, or consensus has ended. Unlike [`Self::wait`], it isn't woken
     /// by each entry.
     pub(crate) async fn leadership_changed(&self, known: &Leadership) -> bool {
-        let mut server = self.inner.raft.server_metrics();
         let differs = |leader, term| (leader, term) != (known.leader, known.term);
-        loop {
-            let has_changed = {
-                let now = server.borrow_and_update();
-                differs(now.current_leader, now.vote.leader_id.term)
-            };
-            if has_changed || server.changed().await.is_err() {
-                // The full metrics follow in a moment.
-                return self.wait(|now| now.stopped || differs(now.leader, now.term)).await;
-            }
-        }
+        let _ = self.inner.leader_and_term.clone().wait_for(|(leader, term)| differs(*leader, *term)).await;
+        // The full metrics follow in a moment.
+        self.wait(|now| now.stopped || differs(now.leader, now.term)).await
     }
 
     /// Waits until `find` finds something. `None` if consensus has ended first.
@@ -239,6 +232,21 @@ impl Consensus {
             .filter_map(|voter| Some(((*replication.get(&voter)?)?, voter)))
             .max()
             .map(|(_, voter)| voter)
+    }
+}
+
+/// Publishes the leader and the term whenever they change. On a follower, openraft's metrics change with each append.
+pub(super) async fn publish_leaders(raft: Raft, published: watch::Sender<(Option<NodeId>, u64)>) {
+    let mut server = raft.server_metrics();
+    loop {
+        let now = {
+            let metrics = server.borrow_and_update();
+            (metrics.current_leader, metrics.vote.leader_id.term)
+        };
+        published.send_if_modified(|last| mem::replace(last, now) != now);
+        if server.changed().await.is_err() {
+            return;
+        }
     }
 }
 

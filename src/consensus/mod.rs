@@ -132,6 +132,7 @@ struct Inner {
     node: NodeId,
     member: ClusterNode,
     raft: Raft,
+    leader_and_term: watch::Receiver<(Option<NodeId>, u64)>,
     replica: Replica,
     clock: LogClock,
     proposer: Proposer,
@@ -230,6 +231,8 @@ impl Consensus {
             return Err(StartError::Expelled(duplicate));
         }
         raft.runtime_config().elect(true);
+        let (leaders, leader_and_term) = watch::channel((None, 0));
+        task::spawn_until(tasks, &stop, leadership::publish_leaders(raft.clone(), leaders));
         let now = clock.clone();
         let (proposer, proposing) = Proposer::new(raft.clone(), move || now.now(), dedup_window, quotas);
         task::spawn_until(tasks, &stop, proposing);
@@ -239,6 +242,7 @@ impl Consensus {
             node,
             member,
             raft: raft.clone(),
+            leader_and_term,
             replica,
             clock,
             proposer,
