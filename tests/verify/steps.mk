@@ -18,7 +18,6 @@ check-lints: $(if $(filter build,$(MAKECMDGOALS)),$(QUICK_CHECKS),check-text)
 check-docs: check-lints
 build: check-docs
 $(TESTS): $(CHECKS)
-test-packages: old-build
 test-balance: $(TESTS)
 endif
 
