@@ -55,6 +55,7 @@ fix: ## Format, and mend what clippy can mend
 # Tests in tests/it of what has a fallback: kills, disk space, stalled streams.
 WITH_FALLBACKS := a_killed_node_restarts killing_all_nodes_at_once the_files_of_deleted_messages stalled_streams_are_closed
 
+macos: QUICK = 1
 macos: client ## On Linux: check that the program compiles for macOS, and test the fallbacks that it has there
 	tests/macos/check
 	$(CARGO_TEST) --features fallbacks --test it -- $(WITH_FALLBACKS)
@@ -74,8 +75,7 @@ packages: ## Write a release to target/packages: program, Debian package, client
 WORLDS_MIN ?= 36
 
 chaos: ## Search random worlds of settings, features, clients and faults for a broken promise (needs root; at most 30 minutes)
-	$(if $(PROGRAM),,$(CARGO) build --release --locked)
-	tests/verify/own-network env REPL_CHAOS_PROGRAM=$(abspath $(or $(PROGRAM),$(TARGET)/release/repl)) REPL_CHAOS_SEED=$(SEED) \
+	tests/verify/own-network env $(if $(PROGRAM),REPL_CHAOS_PROGRAM=$(abspath $(PROGRAM))) REPL_CHAOS_SEED=$(SEED) \
 		REPL_CHAOS_SEARCH=$(WORLDS_MIN) REPL_CHAOS_WORLDS="$(WORLDS)" $(CARGO_TEST) --test it guarantees_under_faults
 
 upgrade: test-upgrade ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
