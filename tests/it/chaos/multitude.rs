@@ -38,6 +38,11 @@ const BUSY_ROUND: u64 = 3;
 const WAVE_ROUND: u64 = 7;
 const WAVE: &str = "many:wave-*";
 
+/// After brief faults, all rounds up to the wave may still be to come.
+const ROUNDS_TIME_MAX: Duration = Duration::from_secs(5 * 60);
+
+const LAST_TO_EXPIRE: &str = "many:final:aging";
+
 /// What a recent cursor has missed is little, and old enough to expire.
 const RECENT_ROUNDS: usize = 6;
 
@@ -79,10 +84,9 @@ impl Multitude {
         Self { rounds: Actor::start(|stop| all.run(stop)), follower }
     }
 
+    /// Ends with a round that no fault and no flood disturbs, so that each world has losses of every kind among quiet topics.
     pub(super) async fn stop(self, testbed: &Testbed) -> QuietMultitude {
-        let mut quiet = self.rounds.stop("the last round").await;
-        with_timeout("a last message", quiet.end_round(u64::MAX)).await;
-        quiet.judge(&self.follower.stop("the follower of the multitude catches up").await);
+        let mut quiet = self.rounds.stop_within(ROUNDS_TIME_MAX, "the rounds end").await;
         for url in testbed.cluster.urls() {
             let has_expired = async || {
                 pass(PAUSE / 5).await;
@@ -90,15 +94,17 @@ impl Multitude {
             };
             wait_until("the wave of topics expires", has_expired).await;
         }
+        with_timeout("the last round", quiet.last_round()).await;
+        quiet.judge(&self.follower.stop("the follower of the multitude catches up").await);
         quiet
     }
 }
 
 impl QuietMultitude {
-    /// Visits each selection from the first round, and from a recent one.
+    /// Visits each selection from before the last round, while little has happened since, and then from the first.
     pub(super) async fn check(mut self) {
-        for kind in SELECTIONS {
-            for round in [0, self.cursors.len() - RECENT_ROUNDS] {
+        for round in [self.cursors.len() - 2, 0] {
+            for kind in SELECTIONS {
                 with_timeout("a visit", self.visit(kind, round, u64::MAX)).await;
             }
         }
@@ -126,6 +132,19 @@ impl QuietMultitude {
             self.visit(kind, from, round).await;
         }
         self
+    }
+
+    async fn last_round(&mut self) {
+        self.end_round(0).await;
+        let count = self.caller.scene.world.multitude;
+        let stirred: Vec<String> = (0..4 * STIRRED).map(|_| name(self.caller.rng.usize(..count))).collect();
+        self.stir(&[&stirred[..], &stirred[..STIRRED], &[LAST_TO_EXPIRE.to_owned()]].concat()).await;
+        self.end_round(u64::MAX).await;
+        let topic = Call::get(&format!("/topics/{LAST_TO_EXPIRE}"));
+        while self.caller.insist(&topic, &[200, 404]).await.json()["messages"] != 0 {
+            pass(PAUSE / 5).await;
+        }
+        self.visit("*", self.cursors.len() - 2, u64::MAX).await;
     }
 
     /// Publishes to each topic. Then deletes some of the doomed ones, and creates some of those again without a message.

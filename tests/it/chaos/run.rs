@@ -60,8 +60,8 @@ pub(super) async fn live(testbed: &mut Testbed) {
     if multitude.is_some() {
         with_timeout("a long topic is shortened", topics::evict_in_blocks(&mut run.caller)).await;
     }
-    let multitude = OptionFuture::from(multitude.map(|multitude| multitude.stop(testbed))).await;
     let keys = OptionFuture::from(keys.map(|keys| keys.stop(testbed))).await;
+    let multitude = OptionFuture::from(multitude.map(|multitude| multitude.stop(testbed))).await;
     run.disturb(testbed, &Disturbance { rush: false, ..Disturbance::brief(Fault::KillAll) }).await;
     OptionFuture::from(keys.map(QuietKeys::check)).await;
     OptionFuture::from(multitude.map(QuietMultitude::check)).await;

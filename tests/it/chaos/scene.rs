@@ -14,7 +14,7 @@ use super::history::Clock;
 use super::honesty::Flows;
 use super::journal::Journal;
 use super::world::{Feature, World};
-use crate::cluster::with_timeout;
+use crate::cluster::{DEADLINE, within};
 
 pub(super) const TOKEN_SECRET: &str = "the-secret-of-tokens-that-only-tests-use";
 
@@ -53,8 +53,12 @@ impl<T: Send + 'static> Actor<T> {
     }
 
     pub(super) async fn stop(self, what: &str) -> T {
+        self.stop_within(DEADLINE, what).await
+    }
+
+    pub(super) async fn stop_within(self, time: Duration, what: &str) -> T {
         self.tell_to_stop();
-        with_timeout(what, self.task).await.expect("no panic")
+        within(time, what, self.task).await.expect("no panic")
     }
 }
 

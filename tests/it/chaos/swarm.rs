@@ -22,9 +22,9 @@ use super::{logs, print_progress, run};
 /// A world waits for most of its time.
 const WORLDS_PER_CORE: usize = 3;
 
-/// With both, and two builds, a search ends within 30 minutes.
+/// With both, a search ends within 22 minutes. A large multitude takes six on a small share of a core.
 const SEARCH_TIME: Duration = Duration::from_secs(12 * 60);
-const WORLD_TIME_MAX: Duration = Duration::from_secs(7 * 60);
+const WORLD_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The worlds of a search have the seeds from its own times this.
 const WORLDS_PER_SEARCH: u64 = 1000;
@@ -80,7 +80,7 @@ pub(super) fn swarm(plan: &Plan, program: &Path) -> Verdict {
 async fn visit(world: World, program: &Path) -> (Entries, Option<String>) {
     let (begun, mut testbed) = (Instant::now(), Testbed::new(world, program).await);
     // The helpers of the tests panic when they have waited in vain.
-    match timeout(WORLD_TIME_MAX, AssertUnwindSafe(run::live(&mut testbed)).catch_unwind()).await {
+    match timeout(WORLD_TIME_MAX, AssertUnwindSafe(Box::pin(run::live(&mut testbed))).catch_unwind()).await {
         Ok(Ok(())) => {}
         Ok(Err(panic)) => {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
