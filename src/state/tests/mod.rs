@@ -6,6 +6,7 @@ mod fuzz;
 mod properties;
 mod replica;
 mod restore;
+mod resumes;
 mod salvage;
 mod scale;
 mod scripts;
