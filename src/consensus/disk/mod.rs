@@ -12,6 +12,8 @@ pub(super) mod new_cluster;
 pub(super) mod recovery;
 pub(super) mod repair;
 pub(super) mod replica;
+#[cfg(test)]
+mod scale_tests;
 pub(super) mod snapshot;
 pub(super) mod state_machine;
 mod throttle;
