@@ -15,8 +15,9 @@ use crate::domain::{Position, Selection, TopicName};
 use crate::mercure::{Envelope, FilterIndex, StreamFilter};
 use crate::state::Event;
 
-/// Logs that a subscription leaves at a time. A pattern may have matched all topics, and applying waits for the lock.
-const REMOVED_AT_ONCE: usize = 1_024;
+/// Logs that a subscription leaves at a time. A pattern may have matched all topics, and applying waits for the lock. Few
+/// in tests, so that their subscriptions take several turns.
+const REMOVED_AT_ONCE: usize = if cfg!(test) { 2 } else { 1_024 };
 
 /// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
 /// before or after a subscription. Encoded events are appended later, without the lock; a subscription skips those with

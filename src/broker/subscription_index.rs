@@ -60,8 +60,9 @@ struct Patterns {
 }
 
 impl SubscriptionIndex {
-    /// Topics remembered as matching no pattern, so that their next message isn't matched again. About 6 MiB.
-    const UNMATCHED_MAX: usize = 65_536;
+    /// Topics remembered as matching no pattern, so that their next message isn't matched again. About 6 MiB. Few in
+    /// tests, so that they meet the limit.
+    const UNMATCHED_MAX: usize = if cfg!(test) { 2 } else { 65_536 };
 
     pub(super) fn new(format: Encoding, shared: Arc<BrokerShared>) -> Self {
         Self {

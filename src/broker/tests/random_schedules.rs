@@ -7,7 +7,8 @@ use super::*;
 
 #[derive(Clone, Copy, Debug)]
 enum EventKind {
-    Message,
+    /// With a value of so many bytes.
+    Message(usize),
     Creation,
     Deletion,
 }
@@ -33,8 +34,9 @@ const TOPICS: [&str; 5] = ["a", "b", "c:1", "c:2", "d"];
 fn step() -> impl Strategy<Value = Step> {
     let selection = prop::sample::select(vec!["a", "b", "a b", "a c:1 d", "c:*", "*", "**", "a c:*", "c:1"]);
     let format = prop_oneof![3 => Just(PayloadFormat::Full), 1 => Just(PayloadFormat::Value)];
-    let kind =
-        prop_oneof![8 => Just(EventKind::Message), 1 => Just(EventKind::Creation), 1 => Just(EventKind::Deletion)];
+    // Large ones fill the buffer of a merge, and the batches of a log.
+    let message = prop_oneof![4 => Just(10), 1 => 0..20_000_usize].prop_map(EventKind::Message);
+    let kind = prop_oneof![8 => message, 1 => Just(EventKind::Creation), 1 => Just(EventKind::Deletion)];
     let event = (0..TOPICS.len(), kind);
     prop_oneof![
         2 => (selection, format).prop_map(|(selection, format)| Step::Subscribe(selection, format)),
@@ -77,7 +79,8 @@ async fn pause() {
 }
 
 async fn run(steps: Vec<Step>) {
-    let mut fixture = Fixture::with(BrokerOptions::default());
+    // So that no reader falls behind.
+    let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 16 << 20, ..BrokerOptions::default() });
     fixture.run_timer();
     let mut readers: Vec<Reader> = Vec::new();
     for step in steps {
@@ -94,7 +97,7 @@ async fn run(steps: Vec<Step>) {
                     let topic = TOPICS[topic];
                     // `mark` is the suffix that `event_ids` gives the event; `None` if it is not delivered.
                     let (event, mark) = match kind {
-                        EventKind::Message => (fixture.message(topic, 10), Some("")),
+                        EventKind::Message(bytes) => (fixture.message(topic, bytes), Some("")),
                         EventKind::Creation => (fixture.created(topic), None),
                         EventKind::Deletion => (fixture.deleted(topic), Some("!")),
                     };
