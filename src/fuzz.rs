@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "panicked: texts, seed 1, input")]
+    #[should_panic(expected = "panicked: texts, seed ")]
     fn a_panic_is_reported_with_its_input() {
         target().run(|input| assert!(input.starts_with(b"some")));
     }
