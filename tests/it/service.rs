@@ -58,11 +58,15 @@ async fn a_service_manager_is_told_when_the_node_serves_and_when_it_stops() {
 
         node.spawn();
         assert_eq!(manager.wait_for_line("STATUS=starting").await, ["WATCHDOG=1", "STATUS=starting"]);
-        manager.wait_for_line("READY=1").await;
+        let before = manager.wait_for_line("READY=1").await;
         // The ready file (`--ready-file`) has the addresses and ids of a node that serves.
         assert!(node.is_ready(), "the ready file is written before");
         node.wait_until_serving().await;
-        manager.wait_for_line("STATUS=node 1, leader, ready").await;
+        // A status is sent once, and a node that starts quickly may send this one first.
+        let status = "STATUS=node 1, leader, ready";
+        if !before.iter().any(|line| line == status) {
+            manager.wait_for_line(status).await;
+        }
         manager.wait_for_line("WATCHDOG=1").await;
 
         node.signal(Signal::TERM);
