@@ -96,7 +96,8 @@ test('a full disk is amber until there is space', WITH_COMPILER, async (t) => {
 })
 
 test('a node that lags is amber', WITH_COMPILER, async (t) => {
-  const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE')
+  // It applies entries that it hasn't flushed, until it needs a checkpoint.
+  const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE', {REPL_CHECKPOINT_BYTES: '4KiB'})
   writeFileSync(control, 'hang')
   await expectBanner(page, AMBER, `Node ${faulty.id} is`, 'messages behind.', 'check its disk, CPU and network')
 })
@@ -205,7 +206,7 @@ async function startLeaderFirst(t) {
  * The console of a healthy cluster that is being written to. One follower has a library preloaded, which causes a fault
  * as set in the file `control`.
  */
-async function withFault(t, source, variable) {
+async function withFault(t, source, variable, settings = {}) {
   const [leader, faulty] = await startLeaderFirst(t)
   const dir = tempDir(t)
   const [library, control] = [join(dir, 'fault.so'), join(dir, 'control')]
@@ -213,13 +214,13 @@ async function withFault(t, source, variable) {
   await leader.create('news')
   await faulty.kill()
   const {env} = process
-  process.env = {...env, LD_PRELOAD: library, [variable]: control}
+  process.env = {...env, ...settings, LD_PRELOAD: library, [variable]: control}
   faulty.spawn()
   process.env = env
   await until('it to be back', () => faulty.isReady())
   const page = await open(t, leader)
   await expectBanner(page, GREEN, HEALTHY)
-  repeat(t, () => leader.publish('news', {value: 1}).catch(() => {}))
+  repeat(t, () => leader.publish('news', {value: 'x'.repeat(1000)}).catch(() => {}))
   return {page, faulty, control}
 }
 
