@@ -53,8 +53,8 @@ use std::path::PathBuf;
 
 use self::swarm::{Plan, swarm};
 
-/// The worlds of `make verify`. The first and the last have a multitude, and all but the third a limit on keys.
-const FIXED_WORLDS: [u64; 4] = [2, 3, 4, 1006];
+/// The worlds of `make verify`. 2 and 1006 have a multitude. Only 14 forgets no keys, which some rules need.
+const FIXED_WORLDS: [u64; 5] = [2, 3, 4, 14, 1006];
 
 #[test]
 fn a_cluster_keeps_its_guarantees_under_faults() {

@@ -88,15 +88,15 @@ async fn visit(world: World, program: &Path) -> (Entries, Option<String>) {
         }
         Err(_) => testbed.journal.breach(Breach::Stuck(format!("no end within {WORLD_TIME_MAX:?}"))),
     }
-    logs::check(&testbed);
-    let (entries, failure) = (testbed.journal.entries(), failure(&mut testbed));
+    let (failure, entries) = (failure(&mut testbed), testbed.journal.entries());
     let result = failure.as_ref().map_or(format!("world {} passed", testbed.world.seed), String::clone);
     print_progress(&format!("{:>4} s  {result}", begun.elapsed().as_secs()));
     (entries, failure)
 }
 
-/// If the world has a breach, keeps its files and describes it.
+/// Reads the logs. If the world then has a breach, keeps its files and describes it.
 pub(super) fn failure(testbed: &mut Testbed) -> Option<String> {
+    logs::check(testbed);
     let (Entries { mut breaches, timeline, .. }, world) = (testbed.journal.entries(), &testbed.world);
     if breaches.is_empty() {
         return None;
