@@ -91,6 +91,11 @@ impl Node {
         });
     }
 
+    fn reclaim(&self) {
+        let store = self.replica.store();
+        assert!((0..100).any(|_| !store.reclaim(PLENTY, 0).expect("reclaimed")), "reclaiming ends");
+    }
+
     /// Afterwards, the rows hold no message but the retained ones.
     fn sweep(&self) {
         let store = self.replica.store();
@@ -167,7 +172,7 @@ async fn what_happens_to_the_store_of_many_topics_changes_nothing_that_they_hold
         leader.catch_up(&model).await;
         checkpoint::take(&leader.replica).await.expect("a checkpoint");
         match round % 4 {
-            1 => while leader.replica.store().reclaim(PLENTY, 0).expect("reclaimed") {},
+            1 => leader.reclaim(),
             2 => follower.install_snapshot_of(&mut leader).await,
             3 => leader.sweep(),
             _ => {}
