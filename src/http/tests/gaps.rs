@@ -9,6 +9,9 @@ use serde_json::json;
 use tokio::runtime::Builder;
 
 use super::*;
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{Headers, JsonText, NewMessage, TopicName};
+use crate::state::log::Command;
 
 /// Lets `read` come as far as the store, where it waits until `meanwhile` is done.
 async fn interrupt<T>(read: impl Future<Output = T>, meanwhile: impl Future<Output = ()>) -> T {
@@ -108,6 +111,28 @@ async fn a_deletion_during_a_replay_is_a_gap_in_its_topic_alone() {
     text += &read_until(&mut body, "repl.ready").await;
     let runs = runs(&text);
     assert_eq!([&runs["a"], &runs["b"]], ["1-4 gap 6-9 gap", "1-100"]);
+}
+
+#[tokio::test]
+async fn a_deletion_that_is_no_longer_known_by_name_has_its_gap_beside_a_named_one() {
+    let api = Api::with_topics(&["first"]).await;
+    let cursor = api.post("/topics/first", r#"{"value":1}"#).await.at("/id");
+    let come_and_go = |name: String| {
+        let topic = TopicName::parse(&name).expect("a name");
+        let messages = vec![NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None)];
+        let publish = Command::Publish { topic: topic.clone(), messages, create: Some(DefaultSettings::default()) };
+        [publish.encode(), Command::DeleteTopic { name: topic }.encode()]
+    };
+    // More than have a tombstone.
+    let others = (0..11_000).map(|number| format!("b:{number}"));
+    let names = ["a:old".to_owned()].into_iter().chain(others).chain(["a:new".to_owned()]);
+    api.app().node.consensus().replicate(names.flat_map(come_and_go).collect()).await.expect("applied");
+
+    let path = format!("/sse?match=a:*&after={}", cursor.as_str().expect("a cursor"));
+    let text = read_until(&mut api.get_raw(&path, None).await.into_body(), "repl.ready").await;
+    let data = text.lines().filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
+    let gaps: Vec<Value> = data.filter_map(|data| data.get("reason").and(data.get("topics")).cloned()).collect();
+    assert_eq!(gaps, [json!(["a:new"]), json!([])], "{text}");
 }
 
 #[tokio::test]
