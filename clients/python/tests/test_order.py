@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import logging
+import random
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +12,7 @@ import httpx
 import pytest
 from adapters import PATIENT, Blocking
 from nodes import forward
-from repl_broker import AsyncClient, Client, RefusedError, ReplError, UnavailableError
+from repl_broker import AsyncClient, Client, NewMessage, RefusedError, ReplError, UnavailableError
 
 
 def together(node, publishes, through=forward):
@@ -57,6 +58,94 @@ def test_a_failure_spares_later_publishes_but_not_the_end_behind_them(node, topi
     results = together(node, lambda client: [client.publish(topic, each, end=each == "end") for each in values])
     assert [isinstance(each, kind) for each in results] == [False, False, True, False, True]
     assert node.values(topic) == [0, 1, 3]
+
+
+SHARED = {
+    "one for all": lambda n: [f"order-{n}", "dashboard"],
+    "none": lambda n: [f"order-{n}"],
+    "a chain": lambda n: [n, n + 1],
+    "any two": lambda n: random.Random(n).sample(range(12), 2),
+}
+
+
+@pytest.mark.parametrize("shared", SHARED)
+def test_40_calls_at_once_take_two_round_trips_as_a_program_of_0_2_0_needs(node, topic, shared):
+    """A request that begins after a response to round trip n is of round trip n + 1."""
+    answered, trips = 0, []
+
+    async def proxy(request):
+        nonlocal answered
+        trips.append(trip := answered + 1)
+        # Responses come one by one, and the client reacts to each before the next.
+        async with link:
+            for _ in range(20):
+                await asyncio.sleep(0)
+            answered = max(answered, trip)
+            return forward(request)
+
+    async def call(client, n):
+        names = [f"{topic}:{name}" for name in SHARED[shared](n)]
+        if n % 5 == 4:
+            return names[-1:], [await client.publish(names[-1], n)]
+        return names, await client.publish_all((name, NewMessage(n, end="order" in name)) for name in names)
+
+    async def main():
+        async with AsyncClient(
+            node.url, http=httpx.AsyncClient(transport=httpx.MockTransport(proxy)), **PATIENT
+        ) as client:
+            return await asyncio.gather(*(call(client, n) for n in range(40)))
+
+    link, expected = asyncio.Lock(), {}
+    for n, (names, acknowledgements) in enumerate(asyncio.run(main())):
+        for name, acknowledgement in zip(names, acknowledgements, strict=True):
+            expected.setdefault(name, []).append(n)
+            assert (acknowledgement.seq, acknowledgement.repeated) == (len(expected[name]), False)
+    assert {name: node.values(name) for name in expected} == expected
+    assert max(trips) == (1 if shared == "none" else 2)
+
+
+def test_threads_that_share_topics_keep_their_order_through_retries(node, topic):
+    def lose_some(_):
+        if next(responses) % 7 == 0:
+            raise httpx.ReadError("lost")
+
+    def work(thread):
+        calls = [random.Random(100 * thread + n).sample(names, 2) for n in range(15)]
+        for n, pair in enumerate(calls):
+            client.publish_all((name, [thread, n]) for name in pair)
+        return calls
+
+    responses, names = itertools.count(), [f"{topic}:{n}" for n in range(8)]
+    with Blocking(node.url, lose_some) as client, ThreadPoolExecutor(8) as threads:
+        calls = list(threads.map(work, range(8)))
+    for name in names:
+        expected = [[thread, n] for thread in range(8) for n, pair in enumerate(calls[thread]) if name in pair]
+        assert sorted(node.values(name), key=lambda value: value[0]) == expected
+
+
+def test_a_refused_call_stores_nothing_and_fails_no_other_of_its_batch(node, topic):
+    def calls(client):
+        for n in range(9):
+            order = NewMessage("x" * 70_000 if n == 5 else n, end=True)
+            yield client.publish_all([(topic, n), (f"{topic}:{n}", order)])
+
+    results = together(node, calls)
+    assert [n for n, result in enumerate(results) if isinstance(result, Exception)] == [5]
+    assert (results[5].problem["line"], results[5].problem["topic"]) == (2, f"{topic}:5")
+    assert node.values(topic) == [0, 1, 2, 3, 4, 6, 7, 8]
+
+
+def test_a_call_that_may_not_create_its_topic_yet_fails_no_other_of_its_batch(node, topic):
+    def limit(request):
+        if b":new" not in request.content:
+            return forward(request)
+        return httpx.Response(429, headers={"Retry-After": "86400"}, json={"code": "creation-rate", "topic": "new"})
+
+    names = ["old", "old", "old", "new", "old"]
+    calls = [[(topic, n), (f"{topic}:{name}", n)] for n, name in enumerate(names)]
+    results = together(node, lambda client: [client.publish_all(call, patience=3_600) for call in calls], limit)
+    assert results[3].code == "creation-rate"
+    assert node.values(topic) == [0, 1, 2, 4]
 
 
 def test_publishes_that_pass_a_proxy_alone_pass_it_together(node, topic):

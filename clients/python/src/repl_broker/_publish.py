@@ -20,6 +20,8 @@ PATIENCE: float = DefaultPatience(30)
 # The broker's limits for a batch.
 BATCH_LINES_MAX, BATCH_BYTES_MAX = 1_000, 4 * 1024 * 1024
 
+MANY_TOPICS = "/messages"
+
 T = TypeVar("T")
 
 
@@ -30,8 +32,14 @@ class Line:
     json: bytes
     key: str
     end: bool
+    topic: str | None
     sent: Stopwatch | None = None
     """Runs since the first attempt that may have stored it."""
+
+    def json_for(self, path: str) -> bytes:
+        if path != MANY_TOPICS:
+            return self.json
+        return b'{"topic":' + compact(self.topic).encode() + b"," + self.json.removeprefix(b"{")
 
 
 def message_of(message: object) -> NewMessage:
@@ -41,7 +49,6 @@ def message_of(message: object) -> NewMessage:
 def line_of(codec: Codec, message: NewMessage, topic: str | None = None) -> Line:
     key = secrets.token_urlsafe(16) if message.key is None else message.key
     members = {
-        "topic": topic,
         "value": message.value,
         "key": key,
         "type": message.type,
@@ -49,7 +56,7 @@ def line_of(codec: Codec, message: NewMessage, topic: str | None = None) -> Line
         "end": message.end or None,
     }
     present = {name: member for name, member in members.items() if member is not None or name == "value"}
-    return Line(compact(codec.plain(present)).encode() + b"\n", key, message.end)
+    return Line(compact(codec.plain(present)).encode() + b"\n", key, message.end, topic)
 
 
 def path_of(topic: str) -> str:
@@ -99,7 +106,7 @@ async def post_once(attempts: Attempts, path: str, lines: Sequence[Line], patien
     for line in unsent:
         line.sent = now
     try:
-        content = b"".join(line.json for line in lines)
+        content = b"".join(line.json_for(path) for line in lines)
         body = await attempts.request("POST", path, query, {"Content-Type": "application/x-ndjson"}, content, patience)
     except ReplError as error:
         if isinstance(error, RefusedError) or error.code == "publish-rate":

@@ -1,31 +1,42 @@
 """Stores a client's publishes to each topic in the order of the calls, from whichever thread or event loop.
 
-Nothing runs in the background, since any event loop may be the next to close. The first call of a queue sends the
-request, with the lines of those that wait behind it. When it leaves, for whatever reason, the next one takes over.
+Calls that share a topic wait in one queue, so a call for many topics merges their queues. Nothing runs in the
+background, since any event loop may be the next to close. The first call of a queue sends the request, with the lines
+of those that wait behind it. When it leaves, for whatever reason, the next one takes over.
 """
 
+import bisect
 import itertools
 import os
 import threading
-from collections import OrderedDict
+from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from ._errors import RefusedError, ReplError
+from ._errors import RefusedError, ReplError, UnavailableError
 from ._io import Signal
 from ._json import iterates_over_fields
 from ._messages import Acknowledgement, NewMessage
 from ._patience import Patience
-from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Batcher, Line, line_of, message_of, path_of, post, post_once
+from ._publish import (
+    BATCH_BYTES_MAX,
+    BATCH_LINES_MAX,
+    MANY_TOPICS,
+    Batcher,
+    Line,
+    line_of,
+    message_of,
+    path_of,
+    post,
+    post_once,
+)
 from ._session import Attempts, Session
 
 # How often a waiting call checks that the first one can still go on, in seconds.
 WATCH_INTERVAL = 1.0
-
-MANY_TOPICS = "/messages"
 
 Outcome: TypeAlias = list[Acknowledgement] | Exception
 
@@ -37,36 +48,32 @@ _sending: ContextVar["Call | None"] = ContextVar("sending", default=None)
 class Call:
     path: str
     lines: list[Line]
+    topics: Mapping[str, bool]
+    """Says of each whether the lines end it."""
     patience: Patience
     signal: Signal
-    number: int = 0
-    """Increases in the order of the queues."""
-    queues: list["Queue"] = field(default_factory=list)
+    turn: tuple[int, int] = (0, 0)
+    """Orders a queue: by the earliest round trip that a call can take, and then in the order of the calls."""
+    queue: "Queue | None" = None
+    is_sending: bool = False
     outcome: Outcome | None = None
-
-    @property
-    def is_alone(self) -> bool:
-        """An end waits for the outcome of all before it."""
-        return self.path == MANY_TOPICS or any(line.end for line in self.lines)
 
 
 @dataclass(eq=False)
 class Queue:
-    topic: str
     attempts: Attempts
     batcher: Batcher = field(default_factory=Batcher)
-    calls: OrderedDict[Call, None] = field(default_factory=OrderedDict)
+    calls: list[Call] = field(default_factory=list)
+    topics: Counter[str] = field(default_factory=Counter)
+    """How many of the calls have each topic."""
     ends: set[Call] = field(default_factory=set)
-
-    @property
-    def first(self) -> Call:
-        return next(iter(self.calls))
 
 
 class Queues:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._numbers = itertools.count()
+        self._round = 0
         self._unencodable: dict[str, Exception] = {}
         self._reset()
 
@@ -74,7 +81,7 @@ class Queues:
         async with self._encoding([topic]):
             if isinstance(messages, str | bytes | Mapping) or iterates_over_fields(messages):
                 raise TypeError(f"a batch is a list of values, not one {type(messages).__name__}")
-            lines = [line_of(self._session.codec, message_of(message)) for message in messages]
+            lines = [line_of(self._session.codec, message_of(message), topic) for message in messages]
         return await self._store(path_of(topic), lines, {topic: any(line.end for line in lines)}, Patience(patience))
 
     async def publish_all(self, pairs: Iterable[tuple[str, object]], patience: float) -> list[Acknowledgement]:
@@ -116,7 +123,6 @@ class Queues:
     async def _store(
         self, path: str, lines: list[Line], topics: Mapping[str, bool], patience: Patience
     ) -> list[Acknowledgement]:
-        """`topics` says of each whether the lines end it."""
         if not lines:
             return []
         # A task inherits the variable, and may outlive that call.
@@ -125,9 +131,9 @@ class Queues:
         for topic, is_end in topics.items():
             if is_end and (failure := self._unencodable.get(topic)):
                 raise failure
-        call = Call(path, lines, patience, self._session.io.signal())
+        call = Call(path, lines, topics, patience, self._session.io.signal())
         try:
-            self._enter(call, topics)
+            self._enter(call)
             while call.outcome is None:
                 await self._advance(call)
         except Exception as error:  # noqa: BLE001 (raised below)
@@ -140,51 +146,63 @@ class Queues:
         assert call.outcome is not None
         return call.outcome
 
-    def _enter(self, call: Call, topics: Mapping[str, bool]) -> None:
+    def _enter(self, call: Call) -> None:
         # The calls of the parent process are not this one's to send.
         if self._process != os.getpid():
             self._reset()
         with self._lock:
-            call.number = next(self._numbers)
-            for topic, is_end in topics.items():
-                if (queue := self._queues.get(topic)) is None:
-                    queue = self._queues[topic] = Queue(topic, Attempts(self._session))
-                call.queues.append(queue)
-                queue.calls[call] = None
-                if is_end:
-                    queue.ends.add(call)
+            queues = {self._queues[topic] for topic in call.topics.keys() & self._queues.keys()}
+            # Requests that are in flight come first in a merged queue, so that all who wait for them form one batch.
+            call.turn = self._round + bool(queues), next(self._numbers)
+            queue, *others = sorted(queues, key=lambda each: each.calls[0].turn) or [Queue(Attempts(self._session))]
+            for other in others:
+                while other.calls:
+                    self._add(other.calls.pop(), queue)
+            self._add(call, queue)
+
+    def _add(self, call: Call, queue: Queue) -> None:
+        queue.topics.update(call.topics.keys())
+        self._queues.update(dict.fromkeys(call.topics, queue))
+        call.queue = queue
+        bisect.insort(queue.calls, call, key=lambda each: each.turn)
+        if any(call.topics.values()):
+            queue.ends.add(call)
 
     async def _advance(self, call: Call) -> None:
         """Makes one attempt if it is this call's turn, and otherwise waits."""
         with self._lock:
-            if call.outcome is not None:
+            if (queue := call.queue) is None:
                 return
-            ahead = next((queue for queue in call.queues if queue.first is not call), None)
+            first = queue.calls[0]
+            call.is_sending = first is call
             # Its event loop is closed, or stands still.
-            if ahead and (ahead.first.signal.is_orphaned or ahead.first.patience.left < -WATCH_INTERVAL):
-                self._leave(ahead.first, ahead.attempts.failure)
+            if first is not call and (first.signal.is_orphaned or first.patience.left < -WATCH_INTERVAL):
+                self._leave(first, queue.attempts.failure)
                 return
-        if ahead:
-            ahead.attempts.check(call.patience)
+        if first is not call:
+            queue.attempts.check(call.patience)
             await call.signal.wait(min(call.patience.left, WATCH_INTERVAL))
             return
         _sending.set(call)
         try:
-            await self._send(call, call.queues[0])
+            await self._send(call, queue)
         finally:
             _sending.set(None)
+            call.is_sending = False
 
     async def _send(self, first: Call, queue: Queue) -> None:
         await queue.attempts.wait(first.patience)
         with self._lock:
-            if first.outcome is not None:
+            if first.queue is not queue:
                 return
-            waiting = list(itertools.islice(queue.calls, BATCH_LINES_MAX))
-        batch = queue.batcher.take((call, call.lines, call.is_alone) for call in waiting)
+            # The first call of a queue that was merged into this one may still have a request in flight.
+            waiting = [first, *itertools.takewhile(lambda call: not call.is_sending, queue.calls[1:BATCH_LINES_MAX])]
+        batch = queue.batcher.take((call, call.lines, False) for call in waiting)
+        path = first.path if all(call.path == first.path for call in batch) else MANY_TOPICS
         try:
             with queue.attempts:
                 lines = [line for call in batch for line in call.lines]
-                acknowledgements = iter(await post_once(queue.attempts, first.path, lines, first.patience))
+                acknowledgements = iter(await post_once(queue.attempts, path, lines, first.patience))
                 queue.attempts.made_progress()
                 queue.batcher.stored()
                 with self._lock:
@@ -195,26 +213,43 @@ class Queues:
             if len(batch) == 1:
                 raise
             queue.batcher.refused(len(batch))
+        if len(batch) > 1 and _is_about_one_topic(queue.attempts.failure):
+            queue.attempts = Attempts(self._session)
+            queue.batcher.refused(len(batch))
 
     def _leave(self, call: Call, outcome: Outcome) -> None:
         """Settles a call. A failure is also that of the ends behind it, whose callers could not know of the hole."""
         with self._lock:
+            self._round += 1
             leaving = [call]
             while leaving:
                 call = leaving.pop()
                 if call.outcome is not None:
                     continue
-                call.outcome = outcome
+                call.outcome, queue, call.queue = outcome, call.queue, None
                 call.signal.set()
-                for queue in call.queues:
-                    queue.calls.pop(call, None)
-                    queue.ends.discard(call)
-                    if isinstance(outcome, Exception):
-                        leaving += [end for end in queue.ends if end.number > call.number]
-                    if queue.calls:
-                        queue.first.signal.set()
-                    else:
-                        self._queues.pop(queue.topic, None)
+                # Ctrl-C may come before it has entered.
+                if queue is None or call not in queue.calls:
+                    continue
+                if call is queue.calls[0] and _is_about_one_topic(queue.attempts.failure):
+                    queue.attempts = Attempts(self._session)
+                queue.calls.remove(call)
+                queue.ends.discard(call)
+                for topic in call.topics:
+                    queue.topics[topic] -= 1
+                    if not queue.topics[topic]:
+                        del queue.topics[topic], self._queues[topic]
+                if isinstance(outcome, Exception):
+                    leaving += [
+                        end for end in queue.ends if end.turn > call.turn and any(map(end.topics.get, call.topics))
+                    ]
+                if queue.calls:
+                    queue.calls[0].signal.set()
+
+
+def _is_about_one_topic(failure: UnavailableError) -> bool:
+    """Such as `creation-rate`. Calls without that topic need not wait."""
+    return "topic" in failure.problem
 
 
 def _pair_of(pair: object) -> tuple[str, NewMessage]:
@@ -227,7 +262,7 @@ def _pair_of(pair: object) -> tuple[str, NewMessage]:
 
 
 def _check_size(lines: list[Line]) -> None:
-    size = sum(len(line.json) for line in lines)
+    size = sum(len(line.json_for(MANY_TOPICS)) for line in lines)
     for count, limit, unit in (len(lines), BATCH_LINES_MAX, "messages"), (size, BATCH_BYTES_MAX, "bytes"):
         if count > limit:
             raise ValueError(f"publish_all takes at most {limit} {unit}, not {count}")
