@@ -63,3 +63,18 @@ impl Position {
     /// Before the first message.
     pub const ZERO: Self = Self(0);
 }
+
+/// The number of a message among those of its writer, from 1. Unlike a [`Seq`], it doesn't count what others publish.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct WriterSeq(u64);
+
+impl WriterSeq {
+    pub(crate) const fn new(value: u64) -> Self {
+        Self(value)
+    }
+
+    pub(crate) const fn plus(self, messages: usize) -> Self {
+        Self(self.0.saturating_add(messages as u64))
+    }
+}

@@ -51,6 +51,7 @@ mod user_id;
 pub(crate) use self::sorted_set::SortedSet;
 pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
+pub(crate) use ids::WriterSeq;
 pub use ids::{LogIndex, NodeId, Position, Seq};
 pub use json::{JsonError, JsonText, json_error};
 pub(crate) use lookup_hash::lookup_hash;

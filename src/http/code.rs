@@ -260,11 +260,21 @@ impl ProblemType {
         nearest: Code::TopicExists,
     };
 
+    pub(crate) const WRITER_SEQ_REUSED: Self = Self {
+        code: "writer-seq-reused",
+        status: StatusCode::CONFLICT,
+        title: "Another writer has come this far",
+        condition: "The topic already has a message with this `writerSeq` or a higher one, and doesn't know the idempotency key.",
+        advice: "Stop writing. To add to what the topic has, publish without `writerSeq`.",
+        nearest: Code::TopicEnded,
+    };
+
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         Code::ALL.iter().copied().map(Self::from).chain([
             Self::STORAGE_FULL,
             Self::REVOCATION_NOT_FOUND,
             Self::POLICY_DECLARED,
+            Self::WRITER_SEQ_REUSED,
         ])
     }
 }

@@ -387,6 +387,11 @@ impl From<Refusal> for Problem {
                 Code::TopicEnded,
                 "Nothing was stored: a final message closed the topic. Publish to another topic, or delete this one first.",
             ),
+            Refusal::WriterSeqReused { .. } => Self::of(
+                ProblemType::WRITER_SEQ_REUSED,
+                "Nothing was stored: the topic already has a message with this `writerSeq`, or a higher one."
+                    .to_owned(),
+            ),
             Refusal::PolicyNotFound => Self::policy_not_found(),
             Refusal::PoliciesFull => Self::new(
                 Code::PoliciesFull,

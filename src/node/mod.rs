@@ -66,7 +66,7 @@ use self::cluster::readiness::Rollout;
 pub use self::cluster::seeds::Seed;
 use self::cluster::status::PeerHealth;
 pub use self::cluster::status::{ClusterView, NodeState, NodeView};
-use self::cluster::upgrade::UpgradeTime;
+use self::cluster::upgrade::UpgradeTimes;
 pub use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
 use self::declared::Declarations;
@@ -127,7 +127,7 @@ struct Inner {
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
     peer_health: PeerHealth,
-    upgraded_at: std::sync::Mutex<UpgradeTime>,
+    upgraded_at: std::sync::Mutex<UpgradeTimes>,
     monitor: Monitor,
     rollout: Rollout,
     declarations: Declarations,

@@ -20,7 +20,7 @@ use super::cluster::monitor::Monitor;
 use super::cluster::readiness::Rollout;
 use super::cluster::seeds::resolve;
 use super::cluster::status::PeerHealth;
-use super::cluster::upgrade::UpgradeTime;
+use super::cluster::upgrade::UpgradeTimes;
 use super::declared::Declarations;
 use super::migration::StreamMigrations;
 use super::presence::LocalPresence;
@@ -184,7 +184,7 @@ impl Startup {
             self.unless_stopped(self.bootstrap_or_join(bootstrap, peers)).await??
         };
         self.dir.write_identity(&identity)?;
-        UpgradeTime::never().save(&self.dir)?;
+        UpgradeTimes::never().save(&self.dir)?;
         bootstrap.joined(identity.cluster);
         Ok(identity)
     }
@@ -264,7 +264,7 @@ impl Startup {
             declarations: Declarations::new(&settings.policies),
             settings,
             epoch,
-            upgraded_at: UpgradeTime::load(&dir, consensus.clock().now()).into(),
+            upgraded_at: UpgradeTimes::load(&dir, consensus.clock().now()).into(),
             consensus,
             forwarder,
             broker,

@@ -8,7 +8,7 @@ use super::topics::topic::{Topic, TopicId};
 use super::topics::topic_map::Due;
 use super::{DedupWindow, FormatVersion, Machine};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicSettings};
-use crate::domain::{Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, TopicName};
+use crate::domain::{Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, TopicName, WriterSeq};
 
 /// What to do with one message of a batch. Decided for all of them before anything changes.
 enum Decision {
@@ -17,6 +17,12 @@ enum Decision {
     Duplicate(Published),
     /// It has the key of an earlier message of the batch, with this index.
     SameAs(usize),
+}
+
+impl Decision {
+    fn stores(&self) -> bool {
+        matches!(self, Self::Store)
+    }
 }
 
 /// The topic that a batch is published to.
@@ -73,7 +79,10 @@ impl Machine {
             Command::ChangeTopic { name, .. } => (!self.has_topic(name)).then_some(Refusal::TopicNotFound),
             Command::SetPolicy { pattern, .. } => self.check_policy_quota(pattern).err(),
             Command::Publish { topic, messages, create } => {
-                self.plan_publish(topic, messages, *create, self.window).err()
+                self.plan_publish(topic, messages, *create, None, self.window).err()
+            }
+            Command::PublishNumbered { topic, messages, create, first } => {
+                self.plan_publish(topic, messages, *create, Some(*first), self.window).err()
             }
             Command::PublishLines(lines) => self.first_refused(lines).map(|refused| Refusal::Lines(Some(refused))),
             // These are never refused, or never begin a format.
@@ -102,7 +111,12 @@ impl Machine {
             Command::DeleteTopic { name } => self.delete_topic(name, false, window, events),
             Command::SetPolicy { pattern, policy } => self.set_policy(PolicyRow { pattern, policy }),
             Command::DeletePolicy { pattern } => self.delete_policy(&pattern),
-            Command::Publish { topic, messages, create } => self.publish(&topic, messages, create, window, events),
+            Command::Publish { topic, messages, create } => {
+                self.publish(&topic, messages, create, None, window, events)
+            }
+            Command::PublishNumbered { topic, messages, create, first } => {
+                self.publish(&topic, messages, create, Some(first), window, events)
+            }
             Command::PublishLines(lines) => self.publish_lines(lines, window, events),
             Command::Feed { after_batch, rows } => {
                 self.feed(after_batch, rows, window, events);
@@ -252,10 +266,12 @@ impl Machine {
         name: &TopicName,
         messages: Vec<NewMessage>,
         create: Option<DefaultSettings>,
+        first: Option<WriterSeq>,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let (target, decisions) = self.plan_publish(name, &messages, create, window)?;
+        let (target, decisions) = self.plan_publish(name, &messages, create, first, window)?;
+        let highest = first.and_then(|first| Some(first.plus(decisions.iter().rposition(Decision::stores)?)));
         let id = match target {
             Target::Existing(id) => id,
             Target::New(new) => self.create(name, new, events).id,
@@ -280,6 +296,9 @@ impl Machine {
                 });
             }
             topic.keys.prune_excess(window);
+            if let Some(highest) = highest {
+                topic.change_rare(|rare| rare.writer_seq = highest);
+            }
             published
         });
         Ok(Reply::Published(published.expect("the topic was there, or was created")))
@@ -290,6 +309,7 @@ impl Machine {
         name: &TopicName,
         messages: &[NewMessage],
         create: Option<DefaultSettings>,
+        first: Option<WriterSeq>,
         window: DedupWindow,
     ) -> Result<(Target, Vec<Decision>), Refusal> {
         let Some(topic) = self.topics.get(name) else {
@@ -301,9 +321,14 @@ impl Machine {
             return Ok((Target::New(self.new_topic(name, default)), plan(messages, |_| None)?));
         };
         let decisions = plan(messages, |key| topic.keys.get(key, window, self.time))?;
-        // A final message has closed the topic; only duplicates still succeed.
-        if topic.closed && decisions.iter().any(|one| matches!(one, Decision::Store)) {
-            return Err(Refusal::TopicEnded);
+        // A batch of duplicates always succeeds.
+        if let Some(line) = decisions.iter().position(Decision::stores) {
+            if first.is_some_and(|first| first.plus(line) <= topic.writer_seq()) {
+                return Err(Refusal::WriterSeqReused { line });
+            }
+            if topic.closed {
+                return Err(Refusal::TopicEnded);
+            }
         }
         Ok((Target::Existing(topic.id), decisions))
     }

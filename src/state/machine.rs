@@ -174,6 +174,11 @@ impl Machine {
         self.topics.get(topic).and_then(|topic| topic.keys.find(key)).is_some_and(|first| first.fingerprint == content)
     }
 
+    /// The number of idempotency keys of all topics.
+    pub(crate) fn key_count(&self) -> u64 {
+        self.topics.key_counts().total()
+    }
+
     /// The command that the state needs next to stay within its limits, if any.
     pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<Command> {
         // One entry can delete thousands of topics.

@@ -6,7 +6,7 @@
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! peers       the last known addresses of the other nodes
 //! formats     the newest format version that each of them can read
-//! upgraded    when an older release last ran in the cluster
+//! upgraded    for each of the newer formats, when a release that can't read it last ran in the cluster
 //! log/        the Raft log
 //! state/      the checkpoint store (and state-damaged-<n>/, damaged ones that were moved away)
 //! ballast     holds disk space for when the disk is full
@@ -226,18 +226,22 @@ impl DataDir {
             .map_err(io_error("cannot write", &file))
     }
 
-    /// When an older release last ran in the cluster. `None` if the file is missing or damaged, or if a release with
-    /// another newest format has written it.
-    pub(crate) fn upgraded_at(&self) -> Option<Timestamp> {
-        let text = fs::read_to_string(self.path.join(UPGRADED)).ok()?;
-        let at = Timestamp::from_millis(text.lines().next()?.rsplit_once(' ')?.1.parse().ok()?);
-        (encode_upgraded(at) == text).then_some(at)
+    /// By format, when a release that can't read it last ran in the cluster. Each release writes the file anew, with the
+    /// formats that it knows. Empty if it is missing or damaged.
+    pub(crate) fn upgraded_at(&self) -> BTreeMap<FormatVersion, Timestamp> {
+        let text = fs::read_to_string(self.path.join(UPGRADED)).unwrap_or_default();
+        let entry = |line: &str| {
+            let (format, at) = line.strip_prefix("format ")?.split_once(" since ")?;
+            Some((FormatVersion::new(format.parse().ok()?)?, Timestamp::from_millis(at.parse().ok()?)))
+        };
+        let times = text.lines().filter_map(entry).collect();
+        if encode_upgraded(&times) == text { times } else { BTreeMap::new() }
     }
 
-    /// Saves it, durably.
-    pub(crate) fn save_upgraded_at(&self, at: Timestamp) -> Result<(), DataDirError> {
+    /// Saves them, durably.
+    pub(crate) fn save_upgraded_at(&self, times: &BTreeMap<FormatVersion, Timestamp>) -> Result<(), DataDirError> {
         let file = self.path.join(UPGRADED);
-        write_atomically(&file, |out| out.write_all(encode_upgraded(at).as_bytes()))
+        write_atomically(&file, |out| out.write_all(encode_upgraded(times).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
 }
@@ -247,8 +251,10 @@ fn encode_formats(formats: &BTreeMap<NodeId, u8>) -> String {
     with_checksum(&lines)
 }
 
-fn encode_upgraded(at: Timestamp) -> String {
-    with_checksum(&format!("format {} since {}\n", FormatVersion::NEWEST.get(), at.as_millis()))
+fn encode_upgraded(times: &BTreeMap<FormatVersion, Timestamp>) -> String {
+    let line =
+        |(format, at): (&FormatVersion, &Timestamp)| format!("format {} since {}\n", format.get(), at.as_millis());
+    with_checksum(&times.iter().map(line).collect::<String>())
 }
 
 fn with_checksum(lines: &str) -> String {

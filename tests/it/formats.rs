@@ -77,8 +77,40 @@ async fn after_an_upgrade_a_format_waits_for_the_operator() {
     assert!(status.contains(held), "{status}");
     node.wait_for_log("; no newer one begins by itself before ").await;
 
-    assert_eq!(node.admin(&["upgrade-format"]).await, "data format 10, which repl 0.3.0 and later can read\n");
-    node.wait_for_log("Data format 10 has begun. Only repl 0.3.0 and later can read it.").await;
+    assert_eq!(node.admin(&["upgrade-format"]).await, "data format 11, which repl 0.4.0 and later can read\n");
+    node.wait_for_log("Data format 11 has begun. Only repl 0.4.0 and later can read it.").await;
+}
+
+#[tokio::test]
+async fn an_upgrade_holds_back_only_what_the_older_release_cannot_read() {
+    let mut cluster = Cluster::with(1, &["--auto-create", "--key-max-total", "2", "--presence", "room"]).await;
+    cluster.nodes[0].kill();
+    // As 0.3.0 leaves it.
+    let line = "format 10 since 0\n";
+    let saved = format!("{line}crc32c {:08x}\n", crc32c::crc32c(line.as_bytes()));
+    fs::write(cluster.nodes[0].data_dir().join("upgraded"), saved).expect("written");
+    cluster.nodes[0].start().await;
+    let _reader = Subscriber::live(&cluster.client, cluster.url(0), "/sse?topic=room&as=ada").await;
+    wait_for_format(&cluster, 10).await;
+    wait_until_held_for(&cluster, 0, 7).await;
+    for piece in 1..=3 {
+        write_piece(&cluster, piece).await;
+    }
+    assert_eq!(format(&cluster, 0).await["version"], 10);
+}
+
+#[tokio::test]
+async fn an_answer_begins_a_format_only_when_keys_become_scarce() {
+    let cluster = Cluster::with(1, &["--auto-create", "--key-max-total", "4"]).await;
+    for (piece, version) in [(1, 6), (2, 6), (3, 6), (4, 11)] {
+        write_piece(&cluster, piece).await;
+        assert_eq!(format(&cluster, 0).await["version"], version);
+    }
+}
+
+async fn write_piece(cluster: &Cluster, number: u64) {
+    let piece = json!({ "value": 1, "key": format!("piece-{number}") });
+    cluster.client.post(cluster.url(0), &format!("/topics/answer?writerSeq={number}"), &piece).await.expect(201);
 }
 
 #[tokio::test]
@@ -180,7 +212,7 @@ async fn an_older_node_joins_only_while_it_can_read_the_format() {
     node.admin(&["remove", "2"]).await;
     node.admin(&["upgrade-format"]).await;
     let reason =
-        "is too old to join: it reads data formats up to 8, and the cluster uses format 10. Upgrade it to repl 0.3.0";
+        "is too old to join: it reads data formats up to 8, and the cluster uses format 11. Upgrade it to repl 0.4.0";
     let reply = announce_old_node(&cluster, 3).await;
     assert!(String::from_utf8_lossy(&reply).contains(reason), "{reply:?}");
     node.wait_for_log(reason).await;

@@ -8,8 +8,8 @@ use crate::sources::{Violations, check_all, check_sample, root, tests_at, tracke
 /// Longer files have more than one subject.
 const LINES_MAX: usize = 600;
 
-/// Larger files are probably build products.
-const TRACKED_BYTES_MAX: u64 = 200_000;
+/// Larger files are probably build products. The reference's openapi.json has 200 kB.
+const TRACKED_BYTES_MAX: u64 = 250_000;
 
 /// Tags for unfinished work, which belongs in issues. (Split up, so that this file passes.)
 const TAGS: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX", "X")];

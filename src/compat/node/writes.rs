@@ -158,7 +158,7 @@ impl Node {
         messages: Vec<NewMessage>,
         deadline: Instant,
     ) -> Result<Vec<Stored>, WriteError> {
-        Ok(self.publish_messages(topic, messages, deadline).await?)
+        Ok(self.publish_messages(topic, messages, None, deadline).await?)
     }
 
     /// The index of the first message that exceeds its topic's retention limit, and that limit in bytes.

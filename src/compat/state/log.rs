@@ -275,7 +275,9 @@ pub(in crate::compat) fn released_outcome(outcome: log::Outcome) -> Outcome {
         Ok(log::Reply::PolicyDeleted) => Ok(Reply::PolicyDeleted),
         Err(log::Refusal::TopicNotFound) => Err(Refusal::TopicNotFound),
         Err(log::Refusal::TopicExists { existing }) => Err(Refusal::TopicExists { existing: (&existing).into() }),
-        Err(log::Refusal::KeyReused { line }) => Err(Refusal::KeyReused { line }),
+        Err(log::Refusal::KeyReused { line } | log::Refusal::WriterSeqReused { line }) => {
+            Err(Refusal::KeyReused { line })
+        }
         Err(log::Refusal::TicketsFull) => Err(Refusal::TicketsFull),
         Err(log::Refusal::RevocationsFull) => Err(Refusal::RevocationsFull),
         Err(log::Refusal::Revoked) => Err(Refusal::Revoked),

@@ -102,8 +102,8 @@ pub(super) fn all_commands() -> BTreeSet<String> {
         }};
     }
     names! {
-        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishLines Feed Advance CreateTicket Revoke Lift
-        UpdatePresence JoinMissing ClearPresence AllotNode Tick Mark Upgrade ForgetKeys
+        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishNumbered PublishLines Feed Advance CreateTicket
+        Revoke Lift UpdatePresence JoinMissing ClearPresence AllotNode Tick Mark Upgrade ForgetKeys
     }
 }
 

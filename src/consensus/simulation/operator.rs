@@ -11,7 +11,7 @@ use super::world::epoch;
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
     EndingChange, Expiry, Headers, JsonText, LogIndex, NewMessage, NodeId, Pattern, Position, RetentionChange,
-    RevocationTarget, TicketId, TokenIdentity, TopicName,
+    RevocationTarget, TicketId, TokenIdentity, TopicName, WriterSeq,
 };
 use crate::state::log::{Command, Refusal, Reply};
 use crate::state::{FormatVersion, Machine, Ticket};
@@ -48,7 +48,12 @@ pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
             create(one.clone(), expiring),
             Command::ChangeTopic { name: one.clone(), change: SettingsChange { retention, ..expiring_after(2) } },
             publish(&one, vec![message.clone(); 3]),
-            publish(&other, vec![message.clone()]),
+            Command::PublishNumbered {
+                topic: other.clone(),
+                messages: vec![message.clone()],
+                create: Some(DefaultSettings::default()),
+                first: WriterSeq::new(rng.u64(1..5)),
+            },
             Command::ChangeTopic {
                 name: other.clone(),
                 change: ending_after(end, SettingsChange { retention, ..SettingsChange::default() }),

@@ -171,10 +171,11 @@ pub(crate) fn describe() -> OpenApi {
             _ => [ACCESS, &[Code::NotReady]].concat(),
         };
         let newer = match id {
-            "publish" | "publishAll" => Some(ProblemType::STORAGE_FULL),
-            "liftRevocation" => Some(ProblemType::REVOCATION_NOT_FOUND),
-            "setPolicy" | "deletePolicy" => Some(ProblemType::POLICY_DECLARED),
-            _ => None,
+            "publish" => vec![ProblemType::STORAGE_FULL, ProblemType::WRITER_SEQ_REUSED],
+            "publishAll" => vec![ProblemType::STORAGE_FULL],
+            "liftRevocation" => vec![ProblemType::REVOCATION_NOT_FOUND],
+            "setPolicy" | "deletePolicy" => vec![ProblemType::POLICY_DECLARED],
+            _ => vec![],
         };
         let types: Vec<_> = [COMMON, &access, &own].concat().into_iter().map(ProblemType::from).chain(newer).collect();
         describe_problems(operation, &types);

@@ -1,6 +1,8 @@
 //! Publishing: one message as JSON, or a batch as NDJSON.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +22,9 @@ use super::history::Message;
 use super::unknown_parameters::is_similar;
 use crate::api::Object;
 use crate::api::messages::{BatchBody, BatchMessage};
-use crate::domain::{Cursor, EndPermission, EventType, Headers, IdempotencyKey, JsonText, NewMessage, Seq, TopicName};
+use crate::domain::{
+    Cursor, EndPermission, EventType, Headers, IdempotencyKey, JsonText, NewMessage, Seq, TopicName, WriterSeq,
+};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::body::{self, JSON, Json};
 use crate::http::path::{HadUnescapedSlashes, TopicPath};
@@ -88,7 +92,10 @@ enum Published {
         ("Idempotency-Key" = Option<String>, Header, description = "However often the message is sent with this key, it \
             is stored once. Not for batches: their lines have a `key`", min_length = 1, max_length = 255),
         ("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
-            were first sent. They are rejected if that exceeds the deduplication window")),
+            were first sent. They are rejected if that exceeds the deduplication window"),
+        ("writerSeq" = Option<u64>, Query, description = "The writer's own number for the message, or for the first line: \
+            the others count up. A message with an unknown key is refused unless its number is the highest that the topic \
+            has had. Ignored before data format 11, and by topics that name senders", minimum = 1)),
     request_body(content(
         (MessageBody<'static> = "application/json"),
         (MessageBody<'static> = "application/x-ndjson"))),
@@ -102,6 +109,7 @@ pub(crate) async fn publish(
     requester: Requester,
     unescaped_slashes: Option<Extension<HadUnescapedSlashes>>,
     Age(age): Age,
+    Numbered(first): Numbered,
     publication: Publication,
 ) -> Result<Response, Problem> {
     let batch = matches!(publication, Publication::Batch(_));
@@ -114,7 +122,7 @@ pub(crate) async fn publish(
     }
     let count = messages.len();
     app.check_publish_rate(&requester, count)?;
-    let stored = store(&app, &requester, topic.name, messages, &lines, age).await;
+    let stored = store(&app, &requester, topic.name, messages, &lines, age, first).await;
     app.settle_publish_rate(&requester, count, stored.as_deref());
     let mut stored = stored?;
     let status = app.conclude_publish(&requester.caller, &mut stored);
@@ -135,6 +143,7 @@ async fn store(
     mut messages: Vec<NewMessage>,
     lines: &[usize],
     age: Option<(Duration, Instant)>,
+    first: Option<WriterSeq>,
 ) -> Result<Vec<Stored>, Problem> {
     let at_line = |problem: Problem, at: usize| match lines.get(at) {
         Some(line) => problem.at_line(*line),
@@ -153,9 +162,13 @@ async fn store(
         return Err(at_line(exceeds_retention_bytes(bytes_max), line));
     }
     app.node.check_room(&parts)?;
-    let stored = app.node.publish_messages(topic, messages, deadline).await;
+    // Where senders don't share their keys, none may block the others by a number either.
+    let first = first.filter(|_| !app.node.has_sender(&topic));
+    let stored = app.node.publish_messages(topic, messages, first, deadline).await;
     stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
-        WriteError::Refused(Refusal::KeyReused { line }) => at_line(error.into(), line),
+        WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
+            at_line(error.into(), line)
+        }
         _ => error.into(),
     })
 }
@@ -170,11 +183,28 @@ impl<S: Sync> FromRequestParts<S> for Age {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let query = parts.uri.query().unwrap_or_default();
-        let age = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "ageMs");
-        let millis = age.map(|(_, value)| value.parse().map_err(|_| invalid("ageMs", "a number of milliseconds")));
-        Ok(Self(millis.transpose()?.map(|millis| (Duration::from_millis(millis), Instant::now()))))
+        let millis = parameter(parts, "ageMs", "a number of milliseconds")?;
+        Ok(Self(millis.map(|millis| (Duration::from_millis(millis), Instant::now()))))
     }
+}
+
+/// `?writerSeq=`: the writer's number for the first message. A parameter, for the reason that [`Age`] is one.
+#[derive(Debug)]
+pub(crate) struct Numbered(Option<WriterSeq>);
+
+impl<S: Sync> FromRequestParts<S> for Numbered {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let number: Option<NonZeroU64> = parameter(parts, "writerSeq", "a whole number from 1")?;
+        Ok(Self(number.map(|number| WriterSeq::new(number.get()))))
+    }
+}
+
+fn parameter<T: FromStr>(parts: &Parts, name: &str, expected: &str) -> Result<Option<T>, Problem> {
+    let mut pairs = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
+    let value = pairs.find(|(key, _)| key == name).map(|(_, value)| value);
+    value.map(|value| value.parse().map_err(|_| invalid(name, expected))).transpose()
 }
 
 /// The body of a publish.

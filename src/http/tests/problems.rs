@@ -79,6 +79,7 @@ async fn every_code_has_its_golden_response() {
         api.get(&format!("/users/{}/presence", "x".repeat(256))).await,
         // The topic has had its final message.
         traced_response(WriteError::Refused(Refusal::TopicEnded)).await,
+        traced_response(WriteError::Refused(Refusal::WriterSeqReused { line: 0 })).await,
         api.get("/topics/t/presence").await,
         api.get("/sse?topic=t&after=yesterday").await,
         api.post("/topics/t", r#"{"value":1,"key":""}"#).await,

@@ -132,6 +132,11 @@ impl Node {
         }
     }
 
+    /// Whether all nodes are known to read a version.
+    pub(in crate::node) fn is_read_by_all(&self, format: FormatVersion) -> bool {
+        self.other_members().all(|node| self.inner.peer_health.format(node) >= Some(format.get()))
+    }
+
     /// Whether some node is known to be unable to read a version.
     pub(in crate::node) fn has_node_older_than(&self, format: FormatVersion) -> bool {
         let is_older = |node| self.inner.peer_health.format(node).is_some_and(|newest| newest < format.get());

@@ -7,7 +7,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::seeds::{Seed, resolve};
-use super::upgrade::UpgradeTime;
+use super::upgrade::UpgradeTimes;
 use super::wire::Join;
 use crate::consensus::call::Call;
 use crate::consensus::wire::{Announce, AnnounceReply, JoinReply};
@@ -34,7 +34,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         let mut known = Vec::new();
         let mut saved_formats = self.inner.dir.formats();
-        let mut saved_upgrade = UpgradeTime::saved(&self.inner.dir);
+        let mut saved_upgrade = UpgradeTimes::saved(&self.inner.dir);
         let mut throttle = LogThrottle::default();
         let mut applied = None;
         while !self.inner.stop.is_cancelled() {

@@ -12,7 +12,6 @@ use tracing::{error, info, warn};
 
 use super::capacity::Disk;
 use super::removals::Removals;
-use super::upgrade::UpgradeTime;
 use super::wire::Failed;
 use crate::consensus::Peers;
 use crate::domain::{NodeId, Timestamp};
@@ -53,7 +52,9 @@ pub(in crate::node) struct HealthReport {
     counters: Option<Counters>,
     /// The newest format version of each other node, by its id.
     pub(in crate::node) formats: BTreeMap<u64, u8>,
-    pub(super) upgraded_at: Option<UpgradeTime>,
+    /// Its [times of upgrades](super::upgrade::UpgradeTimes): to format 10, and to the newest that it reads.
+    pub(super) upgraded_at: Option<Timestamp>,
+    pub(super) upgraded_to_newest_at: Option<Timestamp>,
     pub(in crate::node) disk: Option<Disk>,
     /// See [`Node::return_times_after_restart`].
     pub(in crate::node) return_times: BTreeMap<u64, Duration>,
@@ -180,7 +181,7 @@ impl Node {
         let disk = self.own_disk();
         let formats = self.reported_formats().into_iter().map(|(node, format)| (node.get(), format)).collect();
         let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
-        let (return_times, upgraded_at) = (self.return_times_after_restart(), Some(self.upgraded_at()));
+        let (return_times, upgraded_at) = (self.return_times_after_restart(), self.upgraded_at());
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
         HealthReport {
@@ -189,7 +190,8 @@ impl Node {
             findings: state.server_findings.iter().chain(returned).cloned().chain(findings).collect(),
             counters: state.counters.clone(),
             formats,
-            upgraded_at,
+            upgraded_at: Some(upgraded_at.to_10),
+            upgraded_to_newest_at: Some(upgraded_at.to_newest),
             disk,
             return_times,
             settings: self.inner.settings.shared.clone(),

@@ -43,7 +43,8 @@ impl Node {
         deadline: Instant,
     ) -> Result<Stored, WriteError> {
         let create = Some(settings.retention.into());
-        let mut stored = self.publish_with_auto_create(TopicName::hub(), vec![message], create, deadline).await?;
+        let command = Command::Publish { topic: TopicName::hub(), messages: vec![message], create };
+        let mut stored = self.write_publish(command, deadline).await?;
         Ok(stored.pop().expect("each message has an outcome"))
     }
 

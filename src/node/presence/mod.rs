@@ -25,7 +25,7 @@ use tracing::warn;
 
 use super::{Node, ticker};
 use crate::domain::{MemberData, Timestamp, TopicName, UserId};
-use crate::state::{Machine, Roster, UserStatus};
+use crate::state::{FormatVersion, Machine, Roster, UserStatus};
 
 /// How often changes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -241,7 +241,7 @@ impl Node {
 
     /// Whether whoever reads this missing topic would be its member.
     pub(crate) fn gives_presence(&self, topic: &TopicName) -> bool {
-        self.format_held_until().is_none()
+        self.held_until(FormatVersion::MISSING_TOPICS).is_none()
             && self
                 .inner
                 .consensus

@@ -14,7 +14,7 @@ use super::{Drain, Node};
 use crate::consensus::ProposeError;
 use crate::consensus::types::Proposed;
 use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::{KeyScope, LogIndex, Message, NewMessage, NodeId, TopicName, TraceContext};
+use crate::domain::{KeyScope, LogIndex, Message, NewMessage, NodeId, TopicName, TraceContext, WriterSeq};
 use crate::state::log::{Command, Outcome, Refusal, Reply};
 use crate::state::{EncodedCommand, FormatVersion, Machine, Part, Published};
 use crate::trace::{self, Kind, Span};
@@ -58,6 +58,7 @@ impl Node {
     /// Publishes messages to a topic: all of them, in this order and in one log entry, or none.
     ///
     /// If all messages have an idempotency key, the publish is retried until the deadline, also when the leader changes.
+    /// `first` is their writer's number for the first one. It is ignored until its format has begun.
     ///
     /// # Errors
     /// Refused if there is no such topic (and topics aren't created automatically), or if a key was used for another
@@ -66,23 +67,37 @@ impl Node {
         &self,
         topic: TopicName,
         messages: Vec<NewMessage>,
+        first: Option<WriterSeq>,
         deadline: Instant,
     ) -> Result<Vec<Stored>, WriteError> {
         let create = self.auto_create_settings(&topic, deadline).await?;
-        self.publish_with_auto_create(topic, messages, create, deadline).await
+        let command = match first {
+            Some(first) if Box::pin(self.takes_writer_seqs(deadline)).await? => {
+                Command::PublishNumbered { topic, messages, create, first }
+            }
+            _ => Command::Publish { topic, messages, create },
+        };
+        self.write_publish(command, deadline).await
     }
 
-    /// As [`Self::publish_messages`]. `create`: the settings to create the topic with if it doesn't exist.
-    pub(super) async fn publish_with_auto_create(
-        &self,
-        topic: TopicName,
-        messages: Vec<NewMessage>,
-        create: Option<DefaultSettings>,
-        deadline: Instant,
-    ) -> Result<Vec<Stored>, WriteError> {
-        let command = Command::Publish { topic, messages, create };
+    /// Whether a publish may have its writer's number. That format begins by itself only once keys may soon fail to tell writers apart.
+    async fn takes_writer_seqs(&self, deadline: Instant) -> Result<bool, WriteError> {
+        let format = FormatVersion::WRITER_SEQ;
+        if self.format() >= format || !self.has_started_serving() && self.has_used(format, deadline).await? {
+            return Ok(true);
+        }
+        let are_keys_scarce =
+            self.inner.consensus.replica().read(Machine::key_count) > self.inner.settings.keys_max / 2;
+        Ok(are_keys_scarce && self.is_read_by_all(format) && self.may_use_unasked(format).await)
+    }
+
+    /// Writes a command that publishes to one topic.
+    pub(super) async fn write_publish(&self, command: Command, deadline: Instant) -> Result<Vec<Stored>, WriteError> {
         match (self.write(&command, deadline).await?, command) {
-            (Reply::Published(published), Command::Publish { topic, messages, .. }) => {
+            (
+                Reply::Published(published),
+                Command::Publish { topic, messages, .. } | Command::PublishNumbered { topic, messages, .. },
+            ) => {
                 let stored = messages.into_iter().zip(published);
                 Ok(stored.map(|(message, published)| stored_message(&topic, message, published)).collect())
             }
@@ -221,7 +236,11 @@ impl Node {
                         return Err(unknown());
                     }
                     let outcome: Outcome = proposed.outcomes.into_iter().next().expect("each command has an outcome");
-                    return outcome.map_err(WriteError::Refused);
+                    return outcome.map_err(|refusal| match refusal {
+                        // The number may be that of the earlier attempt, whose keys were evicted a moment ago.
+                        Refusal::WriterSeqReused { .. } if may_be_written => unknown(),
+                        refusal => WriteError::Refused(refusal),
+                    });
                 }
                 Ok(Err(ProposeError::Unknown)) if command.is_idempotent() => may_be_written = true,
                 Ok(Err(ProposeError::NotLeader)) => {}

@@ -6,7 +6,7 @@ use super::FormatVersion;
 use super::codec::{self, CodecError};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
-    Epoch, NewMessage, NodeId, Pattern, Position, RevocationTarget, TicketId, Timestamp, TopicName, UserId,
+    Epoch, NewMessage, NodeId, Pattern, Position, RevocationTarget, TicketId, Timestamp, TopicName, UserId, WriterSeq,
 };
 use crate::state::{Line, OutboxRow, Part, PresenceEntry, Ticket};
 
@@ -45,6 +45,14 @@ pub(crate) enum Command {
         messages: Vec<NewMessage>,
         /// Settings to create the topic with if it doesn't exist. With `None`, a missing topic is an error.
         create: Option<DefaultSettings>,
+    },
+    /// As `Publish`, for messages that their writer has numbered. A topic stores a number only after lower ones.
+    PublishNumbered {
+        topic: TopicName,
+        messages: Vec<NewMessage>,
+        create: Option<DefaultSettings>,
+        /// The number of the first message.
+        first: WriterSeq,
     },
     /// Publishes messages to any topics, in order, all or none of them.
     PublishLines(Vec<Line>),
@@ -114,7 +122,7 @@ impl Command {
     /// Whether it may be sent again after an unknown outcome.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
-            Self::Publish { .. } | Self::PublishLines(_) => {
+            Self::Publish { .. } | Self::PublishNumbered { .. } | Self::PublishLines(_) => {
                 self.parts().into_iter().flat_map(|(_, messages)| messages).all(|message| message.key.is_some())
             }
             // A retry for a subject would also revoke the tokens issued between the two attempts.
@@ -142,7 +150,7 @@ impl Command {
 
     /// The messages that only their idempotency keys keep from being stored twice.
     pub(crate) fn parts(&self) -> Vec<Part<'_>> {
-        if let Self::Publish { topic, messages, .. } = self {
+        if let Self::Publish { topic, messages, .. } | Self::PublishNumbered { topic, messages, .. } = self {
             vec![(topic, messages)]
         } else if let Self::PublishLines(lines) = self {
             lines.iter().map(Line::part).collect()

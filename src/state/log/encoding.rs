@@ -38,6 +38,8 @@ enum Tag {
     Of9(Tag9),
     UpgradeTo10,
     JoinMissing,
+    UpgradeTo11,
+    PublishNumbered,
 }
 
 /// The tags of format 9.
@@ -89,7 +91,9 @@ impl Command {
             Self::Lift(_) => Some(Cause::Lift),
             Self::JoinMissing { .. } => Some(Cause::MissingTopic),
             Self::Upgrade(FormatVersion::ADDED) => Some(Cause::Deletions),
+            Self::Upgrade(FormatVersion::MISSING_TOPICS) => Some(Cause::ManyTopics),
             Self::Upgrade(_) => Some(Cause::Upgrade),
+            Self::PublishNumbered { .. } => Some(Cause::Numbered),
             Self::ForgetKeys { .. } => Some(Cause::KeyLimit),
         }
     }
@@ -118,6 +122,9 @@ impl Command {
             Self::SetPolicy { pattern, policy } => append(bytes, &(Tag::SetPolicy, pattern, Policy7::of(policy))),
             Self::DeletePolicy { pattern } => append(bytes, &(Tag::DeletePolicy, pattern)),
             Self::Publish { topic, messages, create } => append(bytes, &(Tag::Publish, topic, messages, create)),
+            Self::PublishNumbered { topic, messages, create, first } => {
+                append(bytes, &(Tag::PublishNumbered, topic, messages, create, first))
+            }
             Self::PublishLines(lines) => append(bytes, &(Tag::Of9(Tag9::PublishLines), lines)),
             Self::Feed { after_batch, rows } => append(bytes, &(Tag::Of9(Tag9::Feed), after_batch, rows)),
             Self::Advance { epoch, to } => append(bytes, &(Tag::Of9(Tag9::Advance), epoch, to)),
@@ -133,7 +140,8 @@ impl Command {
             Self::Tick => append(bytes, &Tag::Tick),
             Self::Mark => append(bytes, &Tag::Mark),
             Self::Upgrade(FormatVersion::ADDED) => append(bytes, &Tag::Of9(Tag9::Upgrade)),
-            Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo10),
+            Self::Upgrade(FormatVersion::MISSING_TOPICS) => append(bytes, &Tag::UpgradeTo10),
+            Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo11),
             Self::ForgetKeys { total_max } => append(bytes, &(Tag::Of9(Tag9::ForgetKeys), total_max)),
         }
     }
@@ -190,6 +198,10 @@ impl Fields<'_> {
             Tag::SetPolicy => Command::SetPolicy { pattern: self.next()?, policy: self.next::<Policy7>()?.into() },
             Tag::DeletePolicy => Command::DeletePolicy { pattern: self.next()? },
             Tag::Publish => Command::Publish { topic: self.next()?, messages: self.next()?, create: self.next()? },
+            Tag::PublishNumbered => {
+                let (topic, messages, create) = (self.next()?, self.next()?, self.next()?);
+                Command::PublishNumbered { topic, messages, create, first: self.next()? }
+            }
             Tag::Of9(Tag9::PublishLines) => Command::PublishLines(self.next()?),
             Tag::Of9(Tag9::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
             Tag::Of9(Tag9::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
@@ -208,6 +220,7 @@ impl Fields<'_> {
             Tag::Mark => Command::Mark,
             Tag::Of9(Tag9::Upgrade) => Command::Upgrade(FormatVersion::ADDED),
             Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
+            Tag::UpgradeTo11 => Command::Upgrade(FormatVersion::WRITER_SEQ),
             Tag::Of9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
             Tag::Of9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
         })

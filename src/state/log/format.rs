@@ -27,8 +27,11 @@ impl FormatVersion {
     /// Adds members of topics that don't exist, and paces the expiry of many topics.
     pub(crate) const MISSING_TOPICS: Self = Self(10);
 
+    /// Adds messages that their writer has numbered.
+    pub(crate) const WRITER_SEQ: Self = Self(11);
+
     /// The newest one that this program can read.
-    pub const NEWEST: Self = Self::MISSING_TOPICS;
+    pub const NEWEST: Self = Self::WRITER_SEQ;
 
     /// `None` if this program can't read it.
     #[must_use]
@@ -47,7 +50,8 @@ impl FormatVersion {
             Self::FIRST => "0.1.0",
             Self::POLICIES | Self::HUB => "0.1.0 (64f7c26)",
             Self::ADDED => "0.2.0",
-            Self(_) => "0.3.0",
+            Self::MISSING_TOPICS => "0.3.0",
+            Self(_) => "0.4.0",
         }
     }
 
@@ -101,8 +105,10 @@ causes! {
     Deletions: ADDED, "by itself when a topic that expires has ended, or topics and remembered deletions reach 9,000";
     KeyLimit: ADDED, "by itself when idempotency keys exceed `--key-max-total`";
     HubSubscriptions: ADDED, "by itself with `--mercure-subscriptions`";
-    Upgrade: MISSING_TOPICS, "`repl cluster upgrade-format`, or by itself when there are 20,000 topics";
+    ManyTopics: MISSING_TOPICS, "by itself when there are 20,000 topics";
     MissingTopic: MISSING_TOPICS, "by itself when a user reads a topic that doesn't exist, and will have presence";
+    Upgrade: WRITER_SEQ, "`repl cluster upgrade-format`";
+    Numbered: WRITER_SEQ, "by itself when an answer is written while idempotency keys fill half of `--key-max-total`";
 }
 
 #[cfg(test)]

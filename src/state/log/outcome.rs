@@ -108,6 +108,12 @@ pub(crate) enum Refusal {
     /// No line was stored: the first one that can't be, by its index, and why. `None` in the reply of another node.
     #[error("a line was refused")]
     Lines(Option<(usize, LineRefusal)>),
+    /// Nothing of the batch was stored.
+    #[error("the topic already has a message with the number of message {line}, or a higher one")]
+    WriterSeqReused {
+        /// The index of the message in the batch.
+        line: usize,
+    },
 }
 
 /// An event for subscribers. `position` is the last one assigned before it.

@@ -5,7 +5,7 @@ use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply, cod
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
     EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, NodeId, Pattern, Retention, RevocationTarget,
-    TopicName, UserId,
+    TopicName, UserId, WriterSeq,
 };
 use crate::state::{Line, LineRefusal, OutboxRow, PresenceEntry};
 
@@ -60,6 +60,22 @@ fn the_encoding_of_format_version_10_is_stable() {
     let expected: [(Command, &[u8]); 2] = [
         (Command::Upgrade(FormatVersion::MISSING_TOPICS), &[10, 16]),
         (Command::JoinMissing { node: NodeId::new(2), joined }, &[10, 17, 2, 1, 1, b'a', 1, b'b', 0]),
+    ];
+    for (command, bytes) in expected {
+        assert_eq!(command.encode().as_bytes(), bytes, "{command:?}");
+        assert_eq!(Command::take(&bytes[1..]), Ok((command, &[][..])));
+    }
+}
+
+#[test]
+fn the_encoding_of_format_version_11_is_stable() {
+    let (topic, messages, first) = (name("a"), vec![line().message], WriterSeq::new(7));
+    let expected: [(Command, &[u8]); 2] = [
+        (Command::Upgrade(FormatVersion::WRITER_SEQ), &[11, 18]),
+        (
+            Command::PublishNumbered { topic, messages, create: None, first },
+            &[11, 19, 1, b'a', 1, 1, b'1', 2, b'{', b'}', 0, 0, 0, 7],
+        ),
     ];
     for (command, bytes) in expected {
         assert_eq!(command.encode().as_bytes(), bytes, "{command:?}");

@@ -15,7 +15,7 @@
 //! | policy    | `09` number                   | pattern, `Policy7`, `Settings9`                                |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! Fields are written in the order of the structs and functions below. What format versions 7 and 9 have added at the end of
+//! Fields are written in the order of the structs and functions below. What format versions 7, 9 and 11 have added at the end of
 //! a row is left out as far as it has its default values. Messages and idempotency keys are
 //! [packed](super::packing) several to a row, which may begin with some that are no longer retained.
 
@@ -30,6 +30,7 @@ use super::packing;
 use crate::domain::topic_settings::TopicPolicy;
 use crate::domain::{
     Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Retention, Seq, Timestamp, TopicName,
+    WriterSeq,
 };
 use crate::state::log::codec::{self, CodecError};
 use crate::state::log::encoding::{Policy7, Settings9};
@@ -320,14 +321,20 @@ pub(in crate::state) struct TopicAdditions {
     pub(in crate::state) end_set_at: Timestamp,
     /// When the newest key was published that the limit for all topics made it forget.
     pub(in crate::state) keys_forgotten_up_to: Timestamp,
+    /// Since version 11, so it follows the others unless it is zero.
+    #[serde(skip)]
+    pub(in crate::state) writer_seq: WriterSeq,
 }
 
 pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicAdditions) -> Vec<u8> {
-    codec::extend_twice(codec::encode_unversioned(row), lifetime, added)
+    codec::extend(codec::extend_twice(codec::encode_unversioned(row), lifetime, added), &added.writer_seq)
 }
 
 pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime, TopicAdditions), CodecError> {
-    codec::decode_extended_twice(bytes)
+    let (row, rest) = codec::take(bytes)?;
+    let (lifetime, added, writer_seq): (_, TopicAdditions, _) =
+        if rest.is_empty() { Default::default() } else { codec::decode_extended_twice(rest)? };
+    Ok((row, lifetime, TopicAdditions { writer_seq, ..added }))
 }
 
 impl Serialize for PolicyRow {

@@ -80,6 +80,7 @@ impl TopicsBuilder {
         if end.after_seconds.is_some() {
             topic.change_rare(|rare| rare.end_set_at = added.end_set_at);
         }
+        topic.change_rare(|rare| rare.writer_seq = added.writer_seq);
         topic.row_digest = digest;
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;

@@ -13,7 +13,7 @@ use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy
 use crate::domain::{
     EndPermission, EndingChange, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId,
     Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity,
-    TopicName, UserId,
+    TopicName, UserId, WriterSeq,
 };
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::{
@@ -85,6 +85,9 @@ fn command() -> impl Strategy<Value = Command> {
         2 => prop::collection::vec((name(), message(), prop::option::of(settings())), 0..4).prop_map(|lines| {
             Command::PublishLines(lines.into_iter().map(|(topic, message, create)| Line { topic, message, create }).collect())
         }),
+        2 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()), 1..6_u64).prop_map(
+            |(topic, messages, create, first)| Command::PublishNumbered { topic, messages, create, first: WriterSeq::new(first) }
+        ),
         1 => Just(Command::AllotNode),
         1 => Just(Command::Tick),
         1 => (identity(), 0..20_000_u64).prop_map(|(identity, until)| Command::CreateTicket {

@@ -13,6 +13,7 @@ use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy
 use crate::domain::{
     EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position,
     Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId,
+    WriterSeq,
 };
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;
@@ -39,6 +40,7 @@ scripts! {
     a_repeated_key_gives_the_first_message
     a_selection_is_read_in_one_order
     a_topic_that_ended_and_expired_is_gone
+    a_writers_number_outlasts_its_key
     idempotency_keys_are_evicted_by_age
     idempotency_keys_are_evicted_by_number
     joins_and_leaves_are_logged
@@ -141,6 +143,11 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
                 messages = messages.into_iter().map(NewMessage::closing_topic).collect();
             }
             Command::Publish { topic, messages, create: (name == "publish-or-create").then(DefaultSettings::default) }
+        }
+        "publish-numbered" => {
+            let (topic, first) = (args.topic()?, WriterSeq::new(args.text()?.parse()?));
+            let messages = args.0.iter().map(message).collect::<Fallible<_>>()?;
+            Command::PublishNumbered { topic, messages, create: Some(DefaultSettings::default()), first }
         }
         "publish-lines" => Command::PublishLines(args.lines()?),
         "feed" => {

@@ -21,6 +21,10 @@ impl KeyCounts {
         }
     }
 
+    pub(in crate::state) fn total(&self) -> u64 {
+        self.total
+    }
+
     /// The topic with the most keys, if all together have too many.
     pub(in crate::state) fn next_to_forget(&self, total_max: u64) -> Option<TopicId> {
         self.by_count.last().filter(|_| self.total > total_max).map(|(_, topic)| *topic)

@@ -12,7 +12,9 @@ use super::payloads::Payloads;
 use super::retained::Retained;
 use super::tombstones::LastOffsets;
 use crate::domain::topic_settings::TopicSettings;
-use crate::domain::{Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName};
+use crate::domain::{
+    Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, WriterSeq,
+};
 use crate::state::DedupWindow;
 use crate::state::log::encoding::{Settings9, settings_in_outcome};
 use crate::state::persist::digest::{self, Digest};
@@ -136,7 +138,7 @@ pub(in crate::state) struct Topic {
     pub(in crate::state) row_digest: Digest,
 }
 
-/// What only a topic has that was changed or created again.
+/// What only a topic has that was changed, created again, or given numbered messages.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::state) struct RareFields {
     /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
@@ -144,6 +146,8 @@ pub(in crate::state) struct RareFields {
     /// As `expiry_set_at`, for [`crate::domain::Ending::after_seconds`].
     pub(in crate::state) end_set_at: Timestamp,
     predecessor_deleted_at: Option<Position>,
+    /// See [`Topic::writer_seq`].
+    pub(in crate::state) writer_seq: WriterSeq,
 }
 
 impl Topic {
@@ -188,9 +192,18 @@ impl Topic {
     }
 
     fn rare(&self) -> RareFields {
-        let usual =
-            RareFields { expiry_set_at: self.created_at, end_set_at: self.created_at, predecessor_deleted_at: None };
+        let usual = RareFields {
+            expiry_set_at: self.created_at,
+            end_set_at: self.created_at,
+            predecessor_deleted_at: None,
+            writer_seq: WriterSeq::default(),
+        };
         self.rare.as_deref().copied().unwrap_or(usual)
+    }
+
+    /// The highest number that a writer has given one of its messages, evicted or not. Zero if there was none.
+    pub(in crate::state) fn writer_seq(&self) -> WriterSeq {
+        self.rare().writer_seq
     }
 
     /// See [`TopicInfo::last_position`].
@@ -232,7 +245,12 @@ impl Topic {
     pub(in crate::state) fn additions(&self) -> TopicAdditions {
         let end_set_at = self.settings.end.after_seconds.map(|_| self.rare().end_set_at).unwrap_or_default();
         let settings = Settings9 { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
-        TopicAdditions { settings, end_set_at, keys_forgotten_up_to: self.keys.forgotten_up_to }
+        TopicAdditions {
+            settings,
+            end_set_at,
+            keys_forgotten_up_to: self.keys.forgotten_up_to,
+            writer_seq: self.writer_seq(),
+        }
     }
 
     /// The seq that the next message will get.
