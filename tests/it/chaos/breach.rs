@@ -21,7 +21,7 @@ pub(super) enum Breach {
     WrongRetention { topic: String },
     /// A status that this request must never get, or a stream that is refused for good.
     Unexpected(String),
-    /// A raw stream ended quietly, with other pieces than those of its answer.
+    /// A raw stream ended quietly with other pieces than those of its answer, or of two writers not just one went on.
     WrongAnswer { topic: String, pieces: Vec<String> },
     /// A topic whose writer has died has no end, two, or not the same on all nodes.
     WrongEnd { topic: String },

@@ -35,6 +35,7 @@ mod presence;
 mod publisher;
 mod rest;
 mod revocations;
+mod rivals;
 mod run;
 mod scene;
 mod situation;
@@ -53,8 +54,8 @@ use std::path::PathBuf;
 
 use self::swarm::{Plan, swarm};
 
-/// The worlds of `make verify`. 2 and 1006 have a multitude. Only 14 forgets no keys, which some rules need.
-const FIXED_WORLDS: [u64; 5] = [2, 3, 4, 14, 1006];
+/// The worlds of `make verify`. 2 and 1006 have a multitude, 110 has rivals. Only 14 forgets no keys, which some rules need.
+const FIXED_WORLDS: [u64; 6] = [2, 3, 4, 14, 110, 1006];
 
 #[test]
 fn a_cluster_keeps_its_guarantees_under_faults() {

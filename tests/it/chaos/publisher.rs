@@ -127,7 +127,9 @@ impl Publisher {
                 }
                 Outcome::Unknown => {
                     journal.count(Situation::UnknownOutcome);
-                    let is_early = status == Ok(504) && sent.elapsed() < PUBLISH_TIMEOUT;
+                    // A retry ends early where its keys would be gone by then.
+                    let is_early =
+                        status == Ok(504) && sent.elapsed() < PUBLISH_TIMEOUT && !self.caller.scene.world.rivals;
                     self.history.unanswered.extend(is_early.then(|| attempt.clone()));
                     if publish.gives_up {
                         return None;
@@ -189,7 +191,8 @@ impl Publisher {
                 (None, Ok(_) | Err(Failure::NotSent)) => Outcome::Refused,
             };
             let is_delayed = outcome == Outcome::Unknown || sent.elapsed() > SHORT_KEY_DELAY_MAX;
-            if is_delayed && publish.is_keyed && self.caller.scene.world.has(Feature::ShortKeys) {
+            let world = &self.caller.scene.world;
+            if publish.is_keyed && (is_delayed && world.has(Feature::ShortKeys) || world.rivals) {
                 self.history.forgettable.insert(key.clone());
             }
             self.history.attempts.push(Attempt { key: key.clone(), node: node.clone(), begun, ended, outcome });

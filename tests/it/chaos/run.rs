@@ -26,7 +26,7 @@ use super::subscribers::Subscribers;
 use super::testbed::Testbed;
 use super::topics::{self, Topics};
 use super::world::Feature;
-use super::{answers, backup, rest, revocations};
+use super::{answers, backup, rest, revocations, rivals};
 use crate::cluster::{Usage, with_timeout};
 
 pub(super) struct Run {
@@ -86,6 +86,9 @@ impl Run {
         others.extend(world.has(Feature::Answers).then(|| ("the last answer", answers::start(caller.fork()))));
         others
             .extend(world.has(Feature::Revocations).then(|| ("a user is refused", revocations::start(caller.fork()))));
+        if world.rivals {
+            others.push(("the last rivals", rivals::start(caller.fork()).await));
+        }
         scene.flows.expect(Flow::Webhook, testbed.receiver.is_some());
         Self {
             history: History { bounded: topics.bounded_names(), ..History::default() },

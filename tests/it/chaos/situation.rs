@@ -45,6 +45,8 @@ pub(super) enum Situation {
     /// Before `repl.ready`, a gap came right before a message that was older than two checkpoints.
     StoreReadDuringEviction,
     RawStreamResumed,
+    /// A second writer lost although the topic had forgotten the key of its piece.
+    RivalRefusedWithoutKey,
     RevokedWhileReading,
     /// A user whose page stayed open had no stream for longer than the grace.
     AwayBeyondGrace,
@@ -84,6 +86,7 @@ impl Situation {
             Self::EvictionInBlocks,
             Self::StoreReadDuringEviction,
             Self::RawStreamResumed,
+            Self::RivalRefusedWithoutKey,
             Self::RevokedWhileReading,
             Self::AwayBeyondGrace,
             Self::WebhookGap,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::fault::{Disturbance, Fault};
-use super::keys;
+use super::{keys, rivals};
 
 pub(super) const KIB: u64 = 1024;
 pub(super) const MIB: u64 = 1024 * KIB;
@@ -41,6 +41,8 @@ pub(super) struct World {
     pub(super) key_limit: Option<KeyLimit>,
     /// The number of topics in the [multitude](super::multitude). Zero: it has none.
     pub(super) multitude: usize,
+    /// Whether answers have [two writers](rivals), and nodes keep hardly any keys.
+    pub(super) rivals: bool,
     pub(super) grace: Duration,
     /// The size of each node's own disk. `None`: they use that of the machine.
     pub(super) disk_bytes: Option<u64>,
@@ -176,6 +178,7 @@ impl World {
             erase_within: None,
             key_limit: None,
             multitude: 0,
+            rivals: false,
             grace: Duration::from_millis(one_of(rng, &[100, 2000, 10_000])),
             disk_bytes: one_of(rng, &[Some(64 * MIB), Some(64 * MIB), Some(128 * MIB), None]),
             features,
@@ -195,6 +198,7 @@ impl World {
         if multitude > 0 && world.faults().all(|fault| fault != Fault::Hoard) {
             (world.multitude, world.disk_bytes) = (multitude, world.disk_bytes.and(Some(MULTITUDE_DISK_BYTES)));
         }
+        world.rivals = rng.bool() && world.has(Feature::ShortKeys);
         world
     }
 
@@ -209,6 +213,7 @@ impl World {
             erase_within: None,
             key_limit: None,
             multitude: 0,
+            rivals: false,
             grace: Duration::from_millis(100),
             disk_bytes: None,
             features: BTreeSet::new(),
@@ -249,7 +254,8 @@ impl World {
             KeyLimit::EachTopic => ("--key-max-count", keys::KEPT.to_string()),
             KeyLimit::AllTopics => ("--key-max-total", keys::TOTAL.to_string()),
         });
-        let settings = drawn.into_iter().chain(erasing).chain(key_limit);
+        let rivals = self.rivals.then(|| ("--key-max-total", rivals::KEYS_MAX.to_string()));
+        let settings = drawn.into_iter().chain(erasing).chain(key_limit).chain(rivals);
         settings.flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).collect()
     }
 }
@@ -266,7 +272,7 @@ impl fmt::Display for World {
             self.erase_within
         )?;
         writeln!(f, "  scale:    {} more topics, keys limited for {:?}", self.multitude, self.key_limit)?;
-        writeln!(f, "  features: {features:?}")?;
+        writeln!(f, "  features: {features:?}{}", if self.rivals { ", and rivals" } else { "" })?;
         writeln!(f, "  clients:  {protocols:?}, subscribers {paces:?}, receiver {receiver:?}")?;
         let faults: Vec<String> = self.disturbances.iter().map(Disturbance::to_string).collect();
         write!(f, "  faults:   {}", faults.join("; "))
