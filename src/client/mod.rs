@@ -178,6 +178,17 @@ impl Client {
         self.with_deadline(response).await
     }
 
+    /// The limit for one message on a route that publishes, if the current server names one below this size.
+    pub(crate) async fn message_bytes_max(&self, route: &str, bytes: usize) -> Option<usize> {
+        // This is no message, so nothing is stored.
+        let probe = |request: RequestBuilder| {
+            request.header(header::CONTENT_TYPE, "application/x-ndjson").body("x".repeat(bytes))
+        };
+        let body = async { read_body(&self.server(), self.request(Method::POST, route, probe).await?).await };
+        let problem: Value = serde_json::from_slice(&self.with_deadline(body).await.ok()?).ok()?;
+        problem.get("maxBytes")?.as_u64()?.try_into().ok()
+    }
+
     /// Applies the deadline to a request without retries.
     async fn with_deadline<T>(&self, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
         let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);

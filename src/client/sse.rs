@@ -6,6 +6,9 @@ use std::time::Duration;
 /// Larger than any event that a node sends.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// How much is kept of the lines that belong to no event.
+const UNKNOWN_BYTES_MAX: usize = 1_000;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SseEvent {
     /// Empty if the event has no type.
@@ -24,6 +27,7 @@ pub(crate) struct Parser {
     /// Kept until an event has another id.
     last_id: Option<String>,
     retry: Option<Duration>,
+    unknown: String,
 }
 
 impl Parser {
@@ -50,6 +54,11 @@ impl Parser {
         !self.data.is_empty() || !self.kind.is_empty() || self.line.first().is_some_and(|first| *first != b':')
     }
 
+    /// The beginning of the lines since the last call that are neither comments nor fields of the standard.
+    pub(crate) fn take_unknown(&mut self) -> String {
+        mem::take(&mut self.unknown)
+    }
+
     /// How long to wait before reconnecting, if the stream has set it.
     pub(crate) fn retry(&self) -> Option<Duration> {
         self.retry
@@ -72,7 +81,12 @@ impl Parser {
             "retry" if value.bytes().all(|byte| byte.is_ascii_digit()) => {
                 self.retry = value.parse().ok().map(Duration::from_millis).or(self.retry);
             }
-            _ => {}
+            "" | "id" | "retry" => {}
+            _ if line.trim().is_empty() => {}
+            _ => {
+                self.unknown.extend((!self.unknown.is_empty()).then_some("\n").into_iter().chain([line]));
+                self.unknown.truncate(self.unknown.floor_char_boundary(UNKNOWN_BYTES_MAX));
+            }
         }
         None
     }

@@ -16,6 +16,15 @@ impl Part {
     /// Fits the default `--message-bytes-max` even if JSON takes six bytes for each.
     const BYTES_MAX: usize = 10_000;
 
+    /// Enough for the key, the type and the headers of a part.
+    const OVERHEAD_BYTES: usize = 512;
+
+    /// How much text a part has, for a node with this limit for messages. `None` if that is too low for parts.
+    pub(crate) fn bytes_within(message_bytes_max: usize) -> Option<usize> {
+        let room = message_bytes_max.checked_sub(Self::OVERHEAD_BYTES).filter(|room| *room >= Self::OVERHEAD_BYTES)?;
+        Some(Self::BYTES_MAX.min(room / 6))
+    }
+
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (number, count) = text.split_once('/')?;
         let part = Self { number: number.parse().ok()?, count: count.parse().ok()? };
@@ -27,10 +36,10 @@ impl Part {
     }
 
     /// As the clients do it, so that writers of the same event store the same messages.
-    pub(crate) fn split(mut text: &str) -> impl Iterator<Item = (Self, &str)> {
+    pub(crate) fn split(mut text: &str, bytes_max: usize) -> impl Iterator<Item = (Self, &str)> {
         let mut texts = Vec::new();
         while !text.is_empty() {
-            let (first, rest) = text.split_at(text.floor_char_boundary(Self::BYTES_MAX));
+            let (first, rest) = text.split_at(text.floor_char_boundary(bytes_max));
             texts.push(first);
             text = rest;
         }

@@ -156,34 +156,73 @@ async fn a_retry_after_a_deletion_is_refused() {
     publish("other?ageMs=300000").await.expect(201);
 }
 
+#[tokio::test]
+async fn a_number_keeps_a_second_writer_out_at_any_node_except_in_an_inbox() {
+    let mut cluster = Cluster::with(3, &["--auto-create", "--key-max-count", "1", "--inboxes"]).await;
+    cluster.nodes[0].admin(&["upgrade-format"]).await;
+    let pieces = |text| [1, 2].map(|number| json!({ "value": text, "key": format!("piece-{number}") }));
+    for topic in ["answer", "inbox:ada"] {
+        cluster.publish_lines(&format!("{topic}?writerSeq=1"), &pieces("first")).await.expect(201);
+    }
+    cluster.publish_lines("inbox:ada?writerSeq=1", &pieces("second")[..1]).await.expect(201);
+    for number in ["0", "-1", "one", "18446744073709551616"] {
+        cluster.publish_lines(&format!("answer?writerSeq={number}"), &pieces("second")).await.expect(400);
+    }
+    cluster.kill_and_restart_all().await;
+    for node in 0..3 {
+        let request = cluster.client.publish_request(cluster.url(node), "answer?writerSeq=1", &json!("second"));
+        let refusal = wait_until("it decides", async || {
+            let response = cluster.client.send(request.try_clone().expect("no stream")).await;
+            (response.status < 500).then_some(response)
+        });
+        assert_eq!(refusal.await.code().as_deref(), Some("writer-seq-reused"));
+    }
+}
+
 /// See tests/answers/README.md.
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Case {
     name: String,
+    message_bytes_max: Option<String>,
+    append: bool,
     before: Vec<Value>,
     events: Vec<String>,
     fill: (String, usize),
     rest: String,
     outcome: String,
     read: Option<usize>,
+    raw: Option<String>,
+    warning: Option<String>,
     cause: String,
     messages: Option<usize>,
 }
 
 #[tokio::test]
 async fn a_shell_writes_the_cases_of_all_writers() {
-    let cluster = Cluster::with(1, &["--auto-create"]).await;
+    let usual = Cluster::with(1, &["--auto-create"]).await;
+    let limited = Cluster::with(1, &["--auto-create", "--message-bytes-max", "16KiB"]).await;
+    usual.nodes[0].admin(&["upgrade-format"]).await;
     let cases: Vec<Case> = serde_json::from_str(include_str!("../answers/cases.json")).expect("cases");
     for (number, case) in cases.into_iter().enumerate() {
         let (name, topic, fill) = (&case.name, format!("case:{number}"), case.fill.0.repeat(case.fill.1));
         let events: Vec<_> = case.events.iter().map(|event| event.replace('…', &fill) + "\n\n").collect();
-        if !case.before.is_empty() {
-            cluster.publish_lines(&topic, &case.before).await.expect(201);
+        let cluster = match case.message_bytes_max.as_deref() {
+            None => &usual,
+            Some("16KiB") => &limited,
+            Some(other) => panic!("{name}: no node has the limit {other}"),
+        };
+        for mut message in case.before.iter().cloned() {
+            let number = message.as_object_mut().and_then(|members| members.remove("writerSeq"));
+            let query = number.map(|number| format!("?writerSeq={number}")).unwrap_or_default();
+            cluster.publish_lines(&format!("{topic}{query}"), &[message]).await.expect(201);
         }
         let input = events.concat() + &case.rest;
         let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-        command.env_clear().args(["pub", &topic, "--sse", "--server", cluster.url(0)]);
+        command
+            .env_clear()
+            .args(["pub", &topic, "--sse", "--server", cluster.url(0)])
+            .args(case.append.then_some("--append"));
         let run = move || {
             let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
             child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("written");
@@ -195,15 +234,17 @@ async fn a_shell_writes_the_cases_of_all_writers() {
         let stored = cluster.client.get(cluster.url(0), &format!("/topics/{topic}")).await.json()["messages"].take();
         if let outcome @ ("lost" | "already-ended") = case.outcome.as_str() {
             assert!(error.contains(&outcome.replace('-', " ")) && stored == case.before.len(), "{name}: {error}");
+            assert_eq!(error.contains("--append"), outcome == "lost", "{name}: {error}");
             continue;
         }
         assert!(case.messages.is_none_or(|messages| stored == messages), "{name}: {stored}");
         let text = with_timeout("the stream ends", cluster.open_raw(&topic, "").await.text()).await.expect("a body");
         let text: String = text.split_inclusive('\n').filter(|line| line.starts_with(['d', 'e', '\n'])).collect();
-        let expected = events[..case.read.unwrap_or(events.len())].concat();
+        let expected = case.raw.unwrap_or_else(|| events[..case.read.unwrap_or(events.len())].concat());
         let end = text.strip_prefix(&expected).expect(name);
         if case.outcome == "whole" {
-            assert_eq!(end, "", "{name}");
+            assert_eq!((end, error.lines().count()), ("", case.warning.iter().count()), "{name}: {error}");
+            assert!(error.contains(&case.warning.unwrap_or_default()), "{name}: {error}");
         } else {
             assert!(end.starts_with("event: error") && end.contains(&case.cause), "{name}: {end}");
             assert!(error.contains(&case.cause), "{name}: {error}");

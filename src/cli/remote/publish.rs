@@ -80,6 +80,10 @@ pub(super) fn command() -> Command {
                 .conflicts_with_all(["value", "lines", "jsonl", "text", "key", "type", "header"]),
         )
         .arg(
+            switch("append", "With --sse: add to what the topic has, as a job does that goes on from a checkpoint, instead of writing it from the start")
+                .requires("sse"),
+        )
+        .arg(
             option("key", "KEY", "Idempotency key: the message is stored only once, even if it is published again")
                 .conflicts_with("lines"),
         )
@@ -118,7 +122,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     }
     let input = input::open(matches)?;
     if matches.get_flag("sse") {
-        answer::write(client, &route, input, is_json(matches)).await?;
+        answer::write(client, &route, input, matches.get_flag("append"), is_json(matches)).await?;
     } else {
         publish_all(matches, client, &route, &template, read_lines(input, template.is_text)).await?;
     }

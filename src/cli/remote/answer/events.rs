@@ -1,22 +1,19 @@
 //! Reads Server-Sent Events, such as a model's answer, and tells a whole answer from a part.
 
 use std::io::{self, Read};
+use std::mem;
 
-use super::progress::{Progress, ProviderData};
+use super::progress::Progress;
 use crate::client::sse::{Parser, SseEvent};
 use crate::text;
 
-/// How much of an input that isn't SSE is kept, to say what it was: usually the provider's refusal.
-const QUOTED_BYTES_MAX: usize = 1024;
-
-/// Calls `send` with each event, until it returns false.
+/// Calls `send` with each event to store, until it returns false.
 ///
 /// # Errors
 /// Why the input is no complete answer.
 pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool) -> Result<(), String> {
-    let (mut parser, mut buffer, mut beginning, mut has_events) =
-        (Parser::default(), [0; 16 * 1024], Vec::new(), false);
-    let mut progress = Progress::default();
+    let (mut parser, mut progress, mut buffer) = (Parser::default(), Progress::default(), [0; 16 * 1024]);
+    let (mut has_bytes, mut has_events, mut goes_on) = (false, false, true);
     loop {
         let mut bytes = match input.read(&mut buffer) {
             Ok(0) => break,
@@ -24,36 +21,44 @@ pub(super) fn read(mut input: impl Read, mut send: impl FnMut(SseEvent) -> bool)
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(format!("can't read the input: {error}")),
         };
-        if beginning.is_empty() {
+        if !mem::replace(&mut has_bytes, true) {
             bytes = text::strip_bom(bytes).map_err(|error| format!("can't read the input: {error}"))?;
         }
-        beginning.extend(bytes.iter().take(QUOTED_BYTES_MAX - beginning.len()));
-        let mut events = Vec::new();
-        let fits = parser.feed(bytes, |event, _| events.push(event));
-        for event in events {
-            has_events = true;
-            let parsed = ProviderData::parse(&event.data);
-            // OpenAI reports an error by a member.
-            if event.kind == "error" || matches!(event.kind.as_str(), "" | "message") && parsed.has_error() {
-                return Err(event.data);
+        for line in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
+            let mut complete = None;
+            if !parser.feed(line, |event, _| complete = Some(event)) {
+                return Err("an event is too large".to_owned());
             }
-            let followed = progress.follow(&event, &parsed);
-            if !send(event) {
+            let Some(event) = complete else { continue };
+            let unknown = parser.take_unknown();
+            if !unknown.is_empty() && !begins_with_field(&unknown) {
+                return Err(no_event(&unknown));
+            }
+            has_events = true;
+            progress.follow(event, |event| goes_on = goes_on && send(event))?;
+            if !goes_on {
                 return Ok(());
             }
-            followed?;
-        }
-        if !fits {
-            return Err("an event is too large".to_owned());
         }
     }
-    match String::from_utf8_lossy(&beginning).trim() {
-        "" if !has_events => Err("the input is empty".to_owned()),
-        other if !has_events => Err(format!("the input has no events: {other}")),
-        _ if parser.is_within_event() => Err("the input stops within an event".to_owned()),
-        _ if progress.is_unfinished() => Err("the input stops before the provider's last event".to_owned()),
-        _ => Ok(()),
+    let is_within_event = parser.is_within_event();
+    parser.feed(b"\n", |_, _| ());
+    match parser.take_unknown() {
+        unknown if unknown.is_empty() => progress.finish(is_within_event),
+        unknown if has_events => Err(no_event(&unknown)),
+        // Usually the provider's refusal.
+        unknown => Err(format!("the input has no events: {unknown}")),
     }
+}
+
+/// The standard tells readers to ignore a field that they don't know.
+fn begins_with_field(text: &str) -> bool {
+    let name = text.split([':', '\n']).next().unwrap_or_default();
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'))
+}
+
+fn no_event(text: &str) -> String {
+    format!("the input has text that is no event: {text}")
 }
 
 #[cfg(test)]
@@ -77,20 +82,35 @@ mod tests {
                 "\u{feff}data: a\r\ndata: b\r\n\r\n: ping\n\nevent: stop\ndata: [DONE]\n\n",
                 r#"["a\nb", "[DONE]"] complete"#,
             ),
-            ("data: a\n\nevent: error\ndata: overloaded\n\ndata: b\n\n", r#"["a"] overloaded"#),
+            ("data: a\n\nevent: error\ndata: overloaded\n\n", r#"["a"] overloaded"#),
             ("data: {\"error\":1}\n\n", r#"[] {"error":1}"#),
             ("data: {\"error\":false}\n\n", r#"["{\"error\":false}"] complete"#),
             ("data: a\n\ndata: b", r#"["a"] the input stops within an event"#),
             ("{\"error\": \"no key\"}\n", r#"[] the input has no events: {"error": "no key"}"#),
-            ("", "[] the input is empty"),
+            ("", "[] complete"),
             ("event: message_start\ndata: a\n\n", r#"["a"] the input stops before the provider's last event"#),
             ("event: message_start\ndata: a\n\nevent: message_stop\ndata: b\n\n", r#"["a", "b"] complete"#),
             (
-                "data: {\"choices\":[{}]}\n\n",
-                r#"["{\"choices\":[{}]}"] the input stops before the provider's last event"#,
+                "data: {\"choices\":[{\"delta\":{}}]}\n\n",
+                r#"["{\"choices\":[{\"delta\":{}}]}"] the input stops before the provider's last event"#,
             ),
         ] {
             assert_eq!(check(input), expected, "{input:?}");
         }
+    }
+
+    #[test]
+    fn fuzz_answers_of_providers() {
+        let corpus = [
+            "event: error\ndata: a\n\nping\n\ndata: {\"type\":\"error\",\"errorText\":\"ä\"}\r\n\r\n<h1>",
+            "data: {\"choices\":[{\"index\":1,\"delta\":{\"content\":\"a\"},\"finish_reason\":null}]}\n\ndata: [DONE]\n\n",
+            "data: {\"candidates\":[{\"content\":{\"parts\":[{\"text\":\"a\"}]},\"finishReason\":\"STOP\"}]}\n\n",
+        ];
+        crate::fuzz::Target::new("answers of providers", corpus.map(Vec::from).into()).run(|input| {
+            drop(read(input, |event| {
+                assert_ne!(event.kind, "error", "nodes refuse that type");
+                true
+            }));
+        });
     }
 }

@@ -1,7 +1,7 @@
 //! `repl pub --sse`: writes an answer to its topic, as the clients' `pipe` does.
 //!
-//! The key of each piece is its number, and a piece is only stored after all before it. So of several writers, one that differs from
-//! the topic is refused (`key-reused`) before it has stored anything different.
+//! Each message has a number, and a key that follows from its place, and is only stored after all before it. So of several writers, one
+//! that differs from the topic is refused before it has stored anything different: by the key, or by the number if that is forgotten.
 
 mod events;
 mod progress;
@@ -10,19 +10,19 @@ use std::collections::VecDeque;
 use std::io::Read;
 
 use anyhow::{Context, anyhow, ensure};
+use futures_util::future::OptionFuture;
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::{self, Receiver};
+use uuid::Uuid;
 
 use super::input::{BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, READ_AHEAD_LINES};
 use super::publish::{publish, with_progress};
 use super::{lines, read};
 use crate::api::messages::BatchMessage;
+use crate::cli::report::notice;
 use crate::client::sse::SseEvent;
 use crate::client::{Client, ClientError};
 use crate::domain::Part;
-
-/// A message of up to this size fits the default `--message-bytes-max`.
-const SMALL_BYTES_MAX: usize = 60_000;
 
 /// The largest `--message-bytes-max`.
 const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -30,24 +30,36 @@ const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 /// How much of a failure's cause the topic's readers get.
 const CAUSE_CHARS_MAX: usize = 1_000;
 
-/// Publishes Server-Sent Events, and ends the topic: as failed, unless it has them all.
+const LOST: &str = "this answer is lost: the topic holds that of another writer";
+
+/// Publishes Server-Sent Events, and ends the topic: as failed, unless it has them all. One that `appends` repeats no other writer.
 pub(super) async fn write(
     client: &Client,
     route: &str,
     input: Box<dyn Read + Send>,
+    appends: bool,
     prints: bool,
 ) -> anyhow::Result<()> {
     let (sender, events) = mpsc::channel(READ_AHEAD_LINES);
     let reading = std::thread::spawn(move || events::read(input, |event| sender.blocking_send(event).is_ok()));
-    let unconfirmed = VecDeque::new();
-    let mut writer =
-        Writer { client, route, prints, unconfirmed, pieces: 0, confirmed: 0, last_seq: 0, has_stored: false };
+    let (own_keys, unconfirmed) = (appends.then(Uuid::new_v4), VecDeque::new());
+    let mut writer = Writer {
+        client,
+        route,
+        own_keys,
+        prints,
+        unconfirmed,
+        pieces: 0,
+        confirmed: 0,
+        last_seq: 0,
+        has_stored: false,
+    };
     let written = match writer.copy(events).await {
         Ok(()) => {
             let answer = reading.join().unwrap_or_else(|_| Err("can't read the input".to_owned()));
             writer.end(answer.as_ref().err().map(String::as_str)).await.context("can't end the topic").map(|()| answer)
         }
-        Err(error) if matches!(code_of(&error), Some("key-reused" | "topic-ended")) => Err(error),
+        Err(error) if matches!(code_of(&error), Some("key-reused" | "writer-seq-reused" | "topic-ended")) => Err(error),
         Err(error) => {
             let error = with_progress(error, writer.confirmed);
             // If this fails too, `endAfterSeconds` tells the readers.
@@ -56,17 +68,24 @@ pub(super) async fn write(
         }
     };
     let answer = written.map_err(|error| match code_of(&error) {
-        Some("key-reused") => anyhow!("this answer is lost: the topic holds that of another writer"),
+        Some("key-reused" | "writer-seq-reused") if writer.has_stored => anyhow!(LOST),
+        Some("key-reused" | "writer-seq-reused") => anyhow!("{LOST}. To continue one that has not ended, add --append"),
         Some("topic-ended") if writer.has_stored => error.context("the answer was stopped"),
         Some("topic-ended") => error.context("the topic had already ended"),
         _ => error,
     })?;
-    answer.map_err(|cause| anyhow!("the answer is incomplete, and its topic was ended as failed: {cause}"))
+    answer.map_err(|cause| anyhow!("the answer is incomplete, and its topic was ended as failed: {cause}"))?;
+    if writer.pieces == 0 {
+        notice("pub", "the input is empty, so the topic has only its final message");
+    }
+    Ok(())
 }
 
 struct Writer<'a> {
     client: &'a Client,
     route: &'a str,
+    /// What its keys begin with, if it appends.
+    own_keys: Option<Uuid>,
     /// Whether it prints the server's result for each message.
     prints: bool,
     unconfirmed: VecDeque<Outgoing>,
@@ -82,6 +101,8 @@ struct Outgoing {
     key: String,
     /// The message with its key.
     json: String,
+    /// What it holds, if that is a whole piece.
+    event: Option<SseEvent>,
 }
 
 impl Writer<'_> {
@@ -89,43 +110,29 @@ impl Writer<'_> {
         let mut available = Vec::new();
         while events.recv_many(&mut available, BATCH_LINES_MAX).await > 0 {
             for event in available.drain(..) {
-                self.write(&event).await?;
+                self.write(event).await;
             }
             self.flush().await?;
         }
         Ok(())
     }
 
-    async fn write(&mut self, SseEvent { kind, data }: &SseEvent) -> anyhow::Result<()> {
-        let (piece, key) = (self.pieces + 1, self.next_key());
-        let kind = Some(kind.as_str()).filter(|kind| !matches!(*kind, "" | "message"));
-        let message = |key, value: &str, part: Option<Part>| {
-            let headers = part.map(|part| json!({ Part::HEADER: part.to_string() }));
-            Outgoing::new(piece, key, value.into(), [("type", kind.map(Value::from)), ("headers", headers)])
-        };
-        let whole = message(key.clone(), data, None);
-        if whole.json.len() <= SMALL_BYTES_MAX {
-            self.unconfirmed.push_back(whole);
-        } else if !self.stores_whole(whole).await? {
-            let key_of = |part: Part| if part.number == 1 { key.clone() } else { format!("{key}.{}", part.number) };
-            self.unconfirmed.extend(Part::split(data).map(|(part, text)| message(key_of(part), text, Some(part))));
-        }
-        self.pieces = piece;
-        Ok(())
+    async fn write(&mut self, event: SseEvent) {
+        let whole = Outgoing::piece(self.pieces + 1, self.next_key(), &event.kind, &event.data, None);
+        let whole = Outgoing { event: Some(event), ..whole };
+        let parts = if whole.json.len() > MESSAGE_BYTES_MAX { self.split(&whole).await } else { None };
+        self.unconfirmed.extend(parts.unwrap_or_else(|| vec![whole]));
+        self.pieces += 1;
     }
 
-    /// Subscribers get a piece as one message if the node takes it: its limit may be raised.
-    async fn stores_whole(&mut self, message: Outgoing) -> anyhow::Result<bool> {
-        self.flush().await?;
-        if message.json.len() > MESSAGE_BYTES_MAX {
-            return Ok(false);
-        }
-        self.unconfirmed.push_back(message);
-        match self.flush().await {
-            Err(error) if is_too_large(&error) => self.unconfirmed.clear(),
-            flushed => return flushed.map(|()| true),
-        }
-        Ok(false)
+    /// The parts of a piece that is too large. `None` if parts wouldn't help.
+    async fn split(&self, Outgoing { piece, key, json, event }: &Outgoing) -> Option<Vec<Outgoing>> {
+        let SseEvent { kind, data } = event.as_ref()?;
+        let limit = self.client.message_bytes_max(self.route, json.len().min(MESSAGE_BYTES_MAX + 1)).await;
+        let bytes = Part::bytes_within(limit.unwrap_or(MESSAGE_BYTES_MAX)).filter(|bytes| *bytes < data.len())?;
+        let key_of = |part: Part| if part.number == 1 { key.clone() } else { format!("{key}.{}", part.number) };
+        let message = |(part, text)| Outgoing::piece(*piece, key_of(part), kind, text, Some(part));
+        Some(Part::split(data, bytes).map(message).collect())
     }
 
     /// `cause` is why the answer has failed.
@@ -149,14 +156,22 @@ impl Writer<'_> {
         while !self.unconfirmed.is_empty() {
             let batch = self.next_batch(lines_max);
             let count = batch.len();
-            match publish(self.client, self.route, batch).await {
+            let number = self.own_keys.is_none().then(|| format!("?writerSeq={}", self.confirmed + 1));
+            match publish(self.client, &[self.route, &number.unwrap_or_default()].concat(), batch).await {
                 Ok(stored) => {
                     self.unconfirmed.drain(..count);
+                    self.confirmed += count;
                     stored.iter().try_for_each(|stored| self.confirm(stored))?;
                 }
                 // A batch is refused as a whole because of one line, or because of its size, perhaps by a proxy.
                 Err(error) if count > 1 && (is_too_large(&error) || names_line(&error)) => lines_max = count / 2,
-                Err(error) => return Err(error),
+                Err(error) => {
+                    let whole = self.unconfirmed.front().filter(|_| is_too_large(&error));
+                    let parts =
+                        OptionFuture::from(whole.map(|whole| self.split(whole))).await.flatten().ok_or(error)?;
+                    self.unconfirmed = parts.into_iter().chain(self.unconfirmed.drain(1..)).collect();
+                    lines_max = BATCH_LINES_MAX;
+                }
             }
         }
         Ok(())
@@ -175,7 +190,6 @@ impl Writer<'_> {
 
     fn confirm(&mut self, stored: &Value) -> anyhow::Result<()> {
         let BatchMessage { seq, repeated, .. } = read(self.client, stored)?;
-        self.confirmed += 1;
         self.has_stored |= !repeated;
         // A publish may create the topic anew. An inbox doesn't show its `seq`.
         let last_seq = std::mem::replace(&mut self.last_seq, seq);
@@ -187,15 +201,22 @@ impl Writer<'_> {
     }
 
     fn next_key(&self) -> String {
-        format!("piece-{}", self.pieces + 1)
+        let prefix = self.own_keys.map_or_else(|| "piece".to_owned(), |id| id.simple().to_string());
+        format!("{prefix}-{}", self.pieces + 1)
     }
 }
 
 impl Outgoing {
+    fn piece(piece: u64, key: String, kind: &str, text: &str, part: Option<Part>) -> Self {
+        let kind = Some(kind).filter(|kind| !matches!(*kind, "" | "message")).map(Value::from);
+        let headers = part.map(|part| json!({ Part::HEADER: part.to_string() }));
+        Self::new(piece, key, text.into(), [("type", kind), ("headers", headers)])
+    }
+
     fn new(piece: u64, key: String, value: Value, others: [(&str, Option<Value>); 2]) -> Self {
         let members = [("key", Some(key.as_str().into())), ("value", Some(value))].into_iter().chain(others);
         let members: Map<_, _> = members.filter_map(|(name, member)| Some((name.to_owned(), member?))).collect();
-        Self { piece, key, json: Value::from(members).to_string() }
+        Self { piece, key, json: Value::from(members).to_string(), event: None }
     }
 }
 
