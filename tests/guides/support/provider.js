@@ -23,6 +23,18 @@ const FORMATS = {
     tail: (text) =>
       event('response.completed', {response: {id: 'resp_1', object: 'response', output: [{...ITEM, content: [{...PART, text}]}]}}),
   },
+  '/v1beta/models/mock:streamGenerateContent': {
+    head: candidate(''),
+    piece: (text) => candidate(text),
+    tail: () => candidate('', 'STOP'),
+    error: (message) => `${JSON.stringify({error: {code: 503, message, status: 'UNAVAILABLE'}}, null, 2)}\n`,
+  },
+  '/v1beta/interactions': {
+    head: interaction('interaction.created', {interaction: {id: 'i', status: 'in_progress'}}),
+    piece: (text) => interaction('step.delta', {index: 0, delta: {type: 'text', text}}),
+    tail: () => interaction('interaction.completed', {interaction: {id: 'i', status: 'completed'}}),
+    error: (message) => interaction('error', {error: {message}}),
+  },
   '/v1/messages': {
     head:
       event('message_start', {
@@ -38,7 +50,7 @@ const FORMATS = {
   },
 }
 
-/** A server that streams answers in the formats of OpenAI and Anthropic. The test says what, and when. */
+/** A server that streams answers in the formats of OpenAI, Anthropic and Gemini. The test says what, and when. */
 export class Provider {
   /** Commands that point the SDKs at this server. */
   exports = ''
@@ -50,7 +62,7 @@ export class Provider {
   static async start(t) {
     const provider = new Provider()
     const server = createServer((request, response) => {
-      request.resume().on('end', () => provider.#asked.push(new Answer(response, FORMATS[request.url])))
+      request.resume().on('end', () => provider.#asked.push(new Answer(response, FORMATS[request.url.split('?')[0]])))
     })
     await once(server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => server.close().closeAllConnections())
@@ -93,9 +105,9 @@ class Answer {
     this.#response.end(this.#format.tail(this.text))
   }
 
-  /** Ends the response with an error, in a form that all SDKs know. */
+  /** Ends the response with an error, in its format's form, or in one that the other SDKs know. */
   fail(message) {
-    this.#response.end(event('error', {error: {message}}))
+    this.#response.end(this.#format.error?.(message) ?? event('error', {error: {message}}))
   }
 
   /** Ends the response without its last events, as a proxy may. */
@@ -112,6 +124,14 @@ class Answer {
 function chunk(delta, reason = null) {
   const choices = [{index: 0, delta, finish_reason: reason}]
   return `data: ${JSON.stringify({id: 'chatcmpl-1', object: 'chat.completion.chunk', created: 1, model: 'mock', choices})}\n\n`
+}
+
+function candidate(text, finishReason) {
+  return `data: ${JSON.stringify({candidates: [{content: {role: 'model', parts: [{text}]}, finishReason}]})}\r\n\r\n`
+}
+
+function interaction(type, fields) {
+  return `event: ${type}\ndata: ${JSON.stringify({event_type: type, ...fields})}\n\n`
 }
 
 function event(type, fields = {}) {
