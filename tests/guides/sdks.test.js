@@ -6,15 +6,17 @@ import test from 'node:test'
 
 import {Broker} from '../browser/support/broker.js'
 import {startTlsNode, writeCertificate} from '../browser/support/tls.js'
+import {until} from '../browser/support/until.js'
 import {Provider} from './support/provider.js'
 import {TIMEOUT_MS as timeout} from './support/workspace.js'
 
 test('pipe takes what the streaming calls of the SDKs return', {skip: process.env.NO_PACKAGES, timeout}, async (t) => {
   const {createClient, pipe, response} = await import('../../clients/ts/dist/index.js')
   const [{OpenAI}, {Anthropic}] = [await import('openai'), await import('@anthropic-ai/sdk')]
-  const [{createUIMessageStream, streamText}, {createOpenAI}] = [await import('ai'), await import('@ai-sdk/openai')]
+  const [{createUIMessageStream, jsonSchema, Output, streamText}, {createOpenAI}] = [await import('ai'), await import('@ai-sdk/openai')]
   const [node, provider] = [await Broker.start(t, '--auto-create'), await Provider.start(t)]
   const client = createClient({url: node.url})
+  const stored = async (topic) => (await node.get(`/topics/${topic}/messages`)).messages
   const request = {model: 'mock', max_tokens: 9, messages: [], stream: true}
   const openai = (options) => new OpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).chat.completions
   const responses = (options) => new OpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).responses
@@ -49,6 +51,32 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
       })
     }
 
+    await t.test(`${sdk.name}: a stop leaves the other branch of tee() whole, as in 0.2.0`, async () => {
+      const [stream, answer] = await Promise.all([sdk().create(request), provider.nextAnswer()])
+      const [shown, billed] = stream.tee()
+      await client.publish(`${sdk.name}:tee`, null, {end: true})
+      assert.equal((await pipe(client, `${sdk.name}:tee`, shown)).stopped, true)
+      answer.say(1, 'later')
+      answer.finish()
+      assert.match(JSON.stringify(await Readable.from(billed).toArray()), /later/)
+    })
+
+    await t.test(`${sdk.name}: a stop aborts a silent model`, async () => {
+      await client.publish(`${sdk.name}:silent`, null, {end: true})
+      const [, answer] = await Promise.all([pipe(client, `${sdk.name}:silent`, sdk().create(request)), provider.nextAnswer()])
+      await until('the abort of the model', () => answer.isClosed)
+    })
+
+    await t.test(`${sdk.name}: the helper has its final message afterwards`, async () => {
+      const stream = sdk().stream(request)
+      const [piped, answer] = [pipe(client, `${sdk.name}:final`, stream), await provider.nextAnswer()]
+      answer.say(1, 'kept')
+      answer.finish()
+      await piped
+      assert.match(JSON.stringify(await (stream.finalMessage ?? stream.finalResponse).call(stream)), /kept/)
+      assert.equal(stream.controller.signal.aborted, false)
+    })
+
     await t.test(`${sdk.name}: a stream that has dropped events is refused`, async () => {
       for (const hasEnded of [false, true]) {
         const stream = sdk().stream(request)
@@ -66,6 +94,67 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
       assert.match(await (await response(client, `${sdk.name}:key`)).text(), /"message":"source-failed: the response has the status 401"/)
     })
   }
+
+  await t.test("the turns of Anthropic's tool runner are read, with the names of their events", async () => {
+    const runner = new Anthropic({apiKey: 'mock', baseURL: provider.url}).beta.messages.toolRunner({...request, tools: []})
+    const [piped, answer] = [pipe(client, 'runner', runner), await provider.nextAnswer()]
+    answer.say(3)
+    answer.finish()
+    await piped
+    assert.equal(await readers.get(anthropic)(() => response(client, 'runner')), answer.text)
+    assert.equal((await runner.done()).content[0].text, answer.text)
+  })
+
+  await t.test("Anthropic's events keep their names without a message_start", async () => {
+    const fetch = async () => new Response('event: agent.message\ndata: {"type":"agent.message"}\n\n')
+    await pipe(client, 'session', new Anthropic({apiKey: 'mock', fetch}).beta.sessions.events.stream('id'))
+    assert.equal((await stored('session'))[0].type, 'agent.message')
+  })
+
+  const [{GoogleGenAI}, {GoogleGenerativeAI}] = [await import('@google/genai'), await import('@google/generative-ai')]
+  const google = (fetch) => new GoogleGenAI({apiKey: 'mock', httpOptions: {baseUrl: provider.url, fetch}})
+  const generate = (fetch) => google(fetch).models.generateContentStream({model: 'mock', contents: 'a'})
+  const gemini = {
+    fetch: () => fetch(`${provider.url}/v1beta/models/mock:streamGenerateContent?alt=sse`, {method: 'POST'}),
+    generateContentStream: generate,
+    sendMessageStream: () => google().chats.create({model: 'mock'}).sendMessageStream({message: 'a'}),
+    interactions: () => google().interactions.create({model: 'mock', input: 'a', stream: true}),
+    async 'generative-ai'() {
+      const older = new GoogleGenerativeAI('mock').getGenerativeModel({model: 'mock'}, {baseUrl: provider.url})
+      const result = await older.generateContentStream('a')
+      result.response.catch(() => {})
+      return result.stream
+    },
+  }
+  for (const [name, call] of Object.entries(gemini)) {
+    await t.test(`Gemini: ${name} is read back whole, or fails if it is cut or reports an error`, async () => {
+      for (const ending of ['finish', 'stop', 'fail']) {
+        const topic = `gemini:${name}:${ending}`
+        const [piped, answer] = [pipe(client, topic, call()), await provider.nextAnswer()]
+        answer.say(5)
+        answer[ending]('Overloaded')
+        const read = async () => {
+          const fetch = () => response(client, topic)
+          const stream = name === 'interactions' ? google(fetch).interactions.create({model: 'mock', input: 'a', stream: true}) : generate(fetch)
+          const chunks = await Readable.from(await stream).toArray()
+          assert.ifError(chunks.at(-1)?.error)
+          return chunks.map((chunk) => chunk.text ?? chunk.delta?.text).join('')
+        }
+        if (ending === 'finish') assert.deepEqual([await piped, await read()], [{stopped: false}, answer.text])
+        else await assert.rejects(piped).then(() => assert.rejects(read()))
+      }
+    })
+  }
+
+  await t.test("Gemini: an application's generator may leave out the last chunk", async () => {
+    async function* withText() {
+      for await (const chunk of await generate()) if (chunk.text) yield chunk
+    }
+    const [piped, answer] = [pipe(client, 'gemini:own', withText()), await provider.nextAnswer()]
+    answer.say(1)
+    answer.finish()
+    assert.deepEqual(await piped, {stopped: false})
+  })
 
   await t.test("the error event of OpenAI's responses fails the answer with its message, also as the first event", async () => {
     const error = {type: 'error', code: 'server_error', message: 'Overloaded'}
@@ -96,6 +185,13 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     const written = (part) => createUIMessageStream({execute: ({writer}) => writer.write(part)})
     await pipe(client, 'ui:own', written({type: 'text-start', id: '1'}))
     await assert.rejects(pipe(client, 'ui:error', written({type: 'error', errorText: 'Overloaded'})), /Overloaded/)
+    const parts = [{type: 'error', errorText: 'Overloaded'}, {type: 'text-start', id: '1'}, {type: 'text-delta', id: '1', delta: 'a'}]
+    await pipe(client, 'ui:fallback', createUIMessageStream({execute: ({writer}) => parts.forEach((part) => writer.write(part))}))
+    const failed = pipe(client, 'ui:full', streamText({model, prompt: 'a', onError() {}}).fullStream)
+    const answer = await provider.nextAnswer()
+    answer.say(1)
+    answer.fail('Overloaded')
+    await assert.rejects(failed, /Overloaded/)
   })
 
   await t.test('the result of streamText is refused with the call to use', async () => {
@@ -104,10 +200,16 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     await refused
   })
 
-  await t.test('an empty textStream is no answer', async () => {
-    const refused = assert.rejects(pipe(client, 'text', streamText({model, prompt: 'a'}).textStream), /is empty/)
-    ;(await provider.nextAnswer()).finish()
-    await refused
+  await t.test('a list of the AI SDK is whole, as in 0.2.0, if it is empty or its elements look like errors', async (t) => {
+    const warn = t.mock.method(console, 'warn', () => {})
+    for (const elements of [[], [{type: 'error', error: 'a typo'}]]) {
+      const choices = [{index: 0, delta: {content: JSON.stringify({elements})}, finish_reason: 'stop'}]
+      const output = Output.array({element: jsonSchema({type: 'object'})})
+      const [topic, fetch] = [`list:${elements.length}`, async () => new Response(`data: ${JSON.stringify({choices})}\n\n`)]
+      await pipe(client, topic, streamText({model: createOpenAI({apiKey: 'mock', fetch}).chat('mock'), prompt: 'a', output}).elementStream)
+      assert.deepEqual((await stored(topic)).map(({value}) => value), [...elements, null])
+    }
+    assert.deepEqual(warn.mock.calls.map((call) => /is empty/.test(call.arguments[0])), [true])
   })
 })
 

@@ -22,7 +22,7 @@ export class ReplError extends Error {
   override readonly name: string = 'ReplError'
   /**
    * An {@link UnavailableCode}, the broker's error code, or `closed`, `queue-full`, `invalid-value`, `user-changed`,
-   * `source-failed` or `topic-deleted`.
+   * `source-failed`, `topic-deleted` or `piece-incomplete`.
    */
   readonly code: string
 

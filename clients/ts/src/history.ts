@@ -1,7 +1,9 @@
 import type {Client, MessageOf} from './client.js'
 import type {Cursor} from './cursor.js'
-import {RefusedError} from './error.js'
+import {RefusedError, ReplError} from './error.js'
 import {internals} from './internals.js'
+import type {Message} from './message.js'
+import {createJoiner, partOf} from './parts.js'
 import {topicPath} from './publish.js'
 import type {AnyClient, RequestOptions} from './topics.js'
 import type {TopicMap, TopicOf} from './topic-map.js'
@@ -16,6 +18,11 @@ export interface HistoryOptions extends RequestOptions {
   readonly reverse?: boolean
   /** Messages to fetch at a time, 1 to 1,000. Default 100. */
   readonly pageSize?: number
+  /**
+   * A large piece was skipped because its first parts are gone, or come before `after` (`piece-incomplete`). Without
+   * this callback, the loop throws the error.
+   */
+  readonly onError?: (error: ReplError) => void
 }
 
 /**
@@ -30,8 +37,39 @@ export async function getCursor(client: AnyClient, options?: RequestOptions): Pr
 export async function* history<Topics extends TopicMap, Name extends TopicOf<Topics>>(
   client: Client<Topics>,
   topic: Name,
-  {after, before, reverse = false, pageSize = 100, ...options}: HistoryOptions = {},
+  {onError, ...options}: HistoryOptions = {},
 ): AsyncGenerator<MessageOf<Topics, Name>, void, void> {
+  const join = createJoiner()
+  const tryJoin = (message: Message): Message | ReplError | undefined => {
+    try {
+      return join(message)
+    } catch (error) {
+      return error as ReplError
+    }
+  }
+  /** Newest first. Read in reverse, they wait from the last part of a piece to its first. */
+  const waiting: Message[] = []
+  function* release(): Generator<MessageOf<Topics, Name>> {
+    for (const whole of waiting.splice(0).reverse().map(tryJoin).reverse()) {
+      if (whole instanceof ReplError && !onError) throw whole
+      if (whole instanceof ReplError) onError?.(whole)
+      else if (whole) yield whole as MessageOf<Topics, Name>
+    }
+  }
+  for await (const message of stored(client, topic, options)) {
+    const [number = 0, count] = partOf(message)
+    const waits = options.reverse && number !== 1 && (waiting.length > 0 || number === count)
+    waiting.push(message)
+    if (!waits) yield* release()
+  }
+  yield* release()
+}
+
+async function* stored(
+  client: Pick<Client, 'request' | 'onState'>,
+  topic: string,
+  {after, before, reverse = false, pageSize = 100, ...options}: HistoryOptions,
+): AsyncGenerator<Message> {
   const range: Record<string, string> = {...(after && {after}), ...(before && {before})}
   const readPage = async (compress: boolean | undefined): Promise<unknown> => {
     const query = {...range, limit: `${pageSize}`, reverse: `${reverse}`, ...(compress && {compress: 'gzip'})}
@@ -46,7 +84,7 @@ export async function* history<Topics extends TopicMap, Name extends TopicOf<Top
   }
   for (;;) {
     const page = await readPage(internals.get(client.onState)?.[0].compress)
-    const {messages, next} = page as {messages: MessageOf<Topics, Name>[]; next?: Cursor}
+    const {messages, next} = page as {messages: Message[]; next?: Cursor}
     yield* messages
     if (!next) return
     range[reverse ? 'before' : 'after'] = next

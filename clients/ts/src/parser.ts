@@ -12,6 +12,8 @@ export interface StreamSink {
   event(event: StreamEvent): void
   /** The server set the reconnection time, in milliseconds. */
   retry(ms: number): void
+  /** A line that the standard ignores. */
+  other?(line: string): void
 }
 
 /**
@@ -42,6 +44,7 @@ export function createParser(sink: StreamSink): (chunk: Uint8Array) => void {
     else if (field === 'id' && !value.includes('\0')) id = value
     else if (field === 'event') type = value
     else if (field === 'retry' && /^\d+$/.test(value)) sink.retry(Number(value))
+    else sink.other?.(text)
   }
 
   return (chunk) => {

@@ -1,43 +1,71 @@
+import {ReplError} from './error.js'
 import type {Message} from './message.js'
 import {EVENT_CHARS_MAX} from './parser.js'
 
-/** Says which part of an event a message is, and of how many: `2/3`. */
-const HEADER = 'repl.part'
+/** Says which part of a piece a message is, and of how many: `2/3`. */
+const PART = 'repl.part'
 
-/** Of UTF-8. Fits the default `--message-bytes-max` even if JSON takes six bytes for each. */
+/** Says that the parts hold the JSON of a value, and not a string. */
+const IS_JSON = 'repl.json'
+
+/** Of UTF-8. Fits the default `--message-bytes-max`. */
 const PART_BYTES_MAX = 10_000
+
+/** What a part needs beside its text: its key, type and headers. */
+const ENVELOPE_BYTES_MAX = 512
+
+/** JSON takes this many bytes for a control character. */
+const ESCAPE_BYTES_MAX = 6
 
 /** A value as a raw stream has it. */
 export function textOf(value: unknown): string {
   return typeof value === 'string' ? value : JSON.stringify(value)
 }
 
-/** Splits a value that is too large for one message. */
-export function split(value: unknown): {value: string; headers: Record<string, string>}[] {
+/** Splits a value for a node that takes messages of `maxBytes`. There are no parts if that is too little. */
+export function split(value: unknown, maxBytes: number): {value: string; headers: Record<string, string>}[] {
+  if (maxBytes < 2 * ENVELOPE_BYTES_MAX) return []
+  const size = Math.min(PART_BYTES_MAX, Math.floor((maxBytes - ENVELOPE_BYTES_MAX) / ESCAPE_BYTES_MAX))
   const bytes = new TextEncoder().encode(textOf(value))
-  if (bytes.length > EVENT_CHARS_MAX) throw new RangeError('an event is too large: the limit is 16 MiB')
   const decoder = new TextDecoder('utf-8', {ignoreBOM: true})
   const isWithinCharacter = (at: number): boolean => (bytes[at] ?? 0) >> 6 === 0b10
   const texts: string[] = []
   for (let start = 0, end; start < bytes.length; start = end) {
-    for (end = start + PART_BYTES_MAX; isWithinCharacter(end);) end--
+    for (end = start + size; isWithinCharacter(end);) end--
     texts.push(decoder.decode(bytes.subarray(start, end)))
   }
-  return texts.map((value, n) => ({value, headers: {[HEADER]: `${n + 1}/${texts.length}`}}))
+  const kind = typeof value === 'string' ? {} : {[IS_JSON]: 'true'}
+  return texts.map((value, n) => ({value, headers: {[PART]: `${n + 1}/${texts.length}`, ...kind}}))
+}
+
+/** Which part a message is, and of how many. Nothing if it is none. */
+export function partOf({headers = {}}: Partial<Message>): number[] {
+  const [number = 0, count = 0] = `${headers[PART]}`.split('/').map(Number)
+  return number > 0 && number <= count ? [number, count] : []
 }
 
 /**
- * Creates a function that takes a topic's messages in order, and returns each with its whole value: `incomplete` for a
- * part before the last, and `gap` for a last part whose others are missing.
+ * Creates a function that takes the messages of each topic in order. For a last part it returns the whole piece, and for
+ * other parts nothing. It throws `piece-incomplete` for a last part whose others are missing.
  */
-export function createJoiner(): (message: Message) => Message | 'incomplete' | 'gap' {
-  let texts: string[] = []
+export function createJoiner(parse: (json: string) => unknown = JSON.parse): (message: Message) => Message | undefined {
+  /** By topic. `seq` is that of its next message, unless some are missing. */
+  const unfinished = new Map<string, [text: string, parts: number, seq: number]>()
   return (message) => {
-    const [, number = 0, count = 0] = /^(\d+)\/(\d+)$/.exec(message.headers[HEADER] ?? '')?.map(Number) ?? []
-    if (number < 1 || number > count) return message
-    if (number !== texts.length + 1) texts = []
-    if (number === texts.length + 1) texts.push(textOf(message.value))
-    if (number < count) return 'incomplete'
-    return texts.length === count ? {...message, value: texts.splice(0).join('')} : 'gap'
+    const {topic, seq, value, end} = message
+    const [number, count] = partOf(message)
+    const [before = '', parts = 0, next] = number === 1 ? ['', 0, seq] : (unfinished.get(topic) ?? [])
+    const text = number ? `${before}${value}` : before
+    const isIntact = seq === next && (!number || number === parts + 1) && text.length <= EVENT_CHARS_MAX
+    unfinished.delete(topic)
+    if (number && number === count) {
+      const {[PART]: _, [IS_JSON]: isJson, ...headers} = message.headers
+      try {
+        if (isIntact) return {...message, headers, value: isJson ? parse(text) : text}
+      } catch {}
+      throw new ReplError('piece-incomplete', topic)
+    }
+    if (isIntact && !end) unfinished.set(topic, [text, number ?? parts, seq + 1])
+    return number ? undefined : message
   }
 }

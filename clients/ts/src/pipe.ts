@@ -15,6 +15,11 @@ const CAUSE_CHARS_MAX = 1_000
 export interface PipeOptions {
   /** Cancels the source, and ends the topic as failed. */
   readonly signal?: AbortSignal | undefined
+  /**
+   * Continues the topic, as a job does after its checkpoint: no piece is compared with another writer's, or taken for a
+   * repeat. By default, every writer of a topic begins with its first piece.
+   */
+  readonly append?: boolean | undefined
 }
 
 /** How a {@link pipe} has ended. */
@@ -32,8 +37,8 @@ export interface PipeResult {
  * Publishes a source to a topic, in order and exactly once, and then ends the topic with the value `null`. The source
  * is a `Response` with Server-Sent Events, whose `event` becomes a message's `type` and whose `data` its value, or an
  * async iterable of values, such as the stream of an SDK. A piece that is too large for a message is stored in parts,
- * which `response` joins. If somebody else ends the topic, or another writer has stored a different piece within the
- * last ten minutes, the source is cancelled at its next piece.
+ * which readers join. If somebody else ends the topic, or another writer has stored a different piece, the source is
+ * cancelled at its next piece.
  *
  * After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
  *
@@ -45,14 +50,15 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   client: Client<Map>,
   topic: Name,
   source: Response | AsyncIterable<InputOf<Map, Name>> | Promise<Response | AsyncIterable<InputOf<Map, Name>>>,
-  {signal}: PipeOptions = {},
+  {signal, append}: PipeOptions = {},
 ): Promise<PipeResult> {
   const {pieces, cancel} = openSource(source)
   const tokens = internals.get(client.onState)?.[0].tokens
   const hasUserChanged = tokens && watchUser(tokens)
-  const writer = createWriter(client, topic, hasUserChanged, signal)
+  const writer = createWriter(client, topic, {hasUserChanged, signal, append})
   /** It may be a refusal too, but of another topic. */
   let sourceError: unknown
+  let isEmpty = true
 
   const copy = async (): Promise<void> => {
     for (;;) {
@@ -60,12 +66,21 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
       const next = await abortable(signal, abortable(writer.failed, read))
       if (hasUserChanged?.()) throw userChanged()
       if (next.done) return
+      isEmpty = false
       const {value, type} = next.value
       await writer.write({value: client.check(topic, value as InputOf<Map, Name>), type})
     }
   }
 
   const ended = (): PipeResult => (writer.hasStored ? {stopped: true} : stoppedFor('already-ended'))
+
+  const lost = (): PipeResult => {
+    if (!writer.hasStored)
+      console.warn(
+        `repl: pipe stored nothing, since ${topic} has another writer's pieces. To continue it, set append: true`,
+      )
+    return stoppedFor('lost')
+  }
 
   const release = tokens?.hold()
   try {
@@ -75,16 +90,18 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
       return writer.flush()
     })
     await writer.end()
+    if (isEmpty) console.warn(`repl: the source of ${topic} is empty, so its answer has no pieces`)
     return {stopped: false}
   } catch (error) {
     const code = error !== sourceError && codeOf(error)
-    if (code === 'key-reused') return stoppedFor('lost')
+    if (isTaken(code)) return lost()
     if (code === 'topic-ended') return ended()
     // The next user must not end the previous one's topic.
     if (code === 'user-changed') throw error
     // If this fails, `endAfterSeconds` tells the readers.
     const refusal = await writer.endAsFailed(causeOf(error)).catch(codeOf)
-    if (refusal === 'key-reused' && !signal?.aborted) return stoppedFor('lost')
+    // After `key-forgotten`, the pieces that are in its place may be its own.
+    if (isTaken(refusal) && !signal?.aborted && code !== 'key-forgotten') return lost()
     // The source publishes to this topic too, and was the first to meet its end.
     if (refusal === 'topic-ended' && codeOf(error) === refusal) return ended()
     throw error
@@ -96,6 +113,11 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
 /** Equal to `{stopped: true}`, with which programs of version 0.2.0 compare it. */
 function stoppedFor(reason: PipeResult['reason']): PipeResult {
   return Object.defineProperty({stopped: true}, 'reason', {value: reason})
+}
+
+/** Whether a refusal says that the topic has another writer's piece in this place. */
+function isTaken(code: unknown): boolean {
+  return code === 'key-reused' || code === 'writer-seq-reused'
 }
 
 function codeOf(error: unknown): string | undefined {

@@ -1,6 +1,15 @@
+import {ReplError} from './error.js'
+
+/** What `pipe` publishes as one message, or in parts. */
+export interface Piece {
+  readonly value: unknown
+  readonly type?: string | undefined
+}
+
 /** What matters in the data of a provider's event. Each member may be anything. */
 export interface Members {
   readonly type?: unknown
+  readonly event_type?: unknown
   readonly error?: {readonly message?: unknown} | null
   readonly errorText?: unknown
   readonly message?: unknown
@@ -8,37 +17,62 @@ export interface Members {
   readonly usage?: unknown
   readonly response?: Members | null
   readonly choices?: readonly (Choice | null)[] | null
+  readonly candidates?: readonly (Candidate | null)[] | null
 }
 
+/** One of the answers in a chunk of OpenAI. */
 interface Choice {
   readonly index?: unknown
   readonly finish_reason?: unknown
   readonly delta?: {readonly content?: unknown; readonly tool_calls?: unknown} | null
 }
 
-/** How far an answer has come. */
+/** The same of Gemini. */
+interface Candidate {
+  readonly index?: unknown
+  readonly finishReason?: unknown
+  readonly content?: {readonly role?: unknown; readonly parts?: readonly (Part | null)[]} | null
+}
+
+type Part = Partial<Record<'text' | 'functionCall' | 'functionResponse', unknown>>
+
+/** How far an answer has come. All writers have these rules: see tests/answers. */
 export interface Progress {
-  /** Takes the next event. Returns why the answer has failed, if the event says so. */
-  follow(members: Members, name?: string, data?: string): string | undefined
-  /** Whether more must come. */
+  /** Takes the next event, and yields what is to be stored. Throws if the answer has failed. */
+  follow(event: Piece, members: Members): Generator<Piece>
+  /** Takes the `[DONE]` that an SDK doesn't yield. */
+  markDone(): void
+  /** Throws if the source has reported an error, and not gone on. */
+  checkErrors(): void
+  /** Whether a known provider's last event is missing. */
   isUnfinished(): boolean
 }
 
-const BEGINS = /^(message_start|response\.created|start-step|text-start)$/
-const FINISHES = /^(message_stop|response\.completed|response\.incomplete|finish)$/
+const PROVIDER_BEGINS = /^(message_start|(response|interaction)\.created)$/
+const STEP_BEGINS = /^(start-step|text-start)$/
+const FINISHES = /^(message_stop|(response|interaction)\.completed|response\.incomplete|finish)$/
 
 /** What the AI SDK may send between `start` and its first step. */
 const BEFORE_STEP = /^(data|message|reasoning|source|text|tool)-|^file$/
 
+/** The parts of the AI SDK that show that a model answers. Others also follow an error that ends it. */
+export const ANSWERS = /^(text-delta|tool-input-available|tool-call|file)$/
+
 /**
- * A proxy or an SDK may turn a broken connection into one that ends. But the formats of Anthropic, OpenAI and the AI SDK
- * mark where an answer begins and where it is finished.
+ * A proxy or an SDK may turn a broken connection into one that ends. But the formats of known providers mark where an
+ * answer begins and where it is finished.
  */
 export function createProgress(): Progress {
+  /** Whether the events are a provider's, whose errors are final. Those of the AI SDK and of applications need not be. */
+  let isProvider = false
   let isOpen = false
   /** An application's own events may begin with `start` too, so it only counts until one of those comes. */
   let hasStarted = false
-  /** OpenAI's choices, by their index. */
+  /** An error of an unknown source. Only what follows shows whether the source has failed. */
+  let held: Piece | undefined
+  /** Of an error part of the AI SDK, until an answer follows. */
+  let cause: unknown
+  /** Choices, by their index. */
   const unfinished = new Set<unknown>()
   const finished = new Set<unknown>()
 
@@ -50,25 +84,82 @@ export function createProgress(): Progress {
     else unfinished.add(index)
   }
 
+  const markDone = (): void => {
+    isOpen = false
+    // Some providers send no `finish_reason`. One that does owes it for every choice.
+    if (!finished.size) unfinished.clear()
+    finished.clear()
+  }
+
   return {
-    follow({type: own, error, errorText, response, choices, model}, name = '', data) {
-      const type = typeof own === 'string' ? own : name
-      const isKnown = isOpen || hasStarted
-      if (type === 'response.failed') return `${response?.error?.message ?? data ?? type}`
-      if (own === 'error' && (errorText || isKnown)) return `${errorText ?? data ?? error?.message ?? error}`
-      if (own === 'abort' && isKnown) return 'the answer was aborted'
+    *follow(event, members) {
+      const {value: data, type: name} = event
+      const own = [members.type, members.event_type].find((type) => typeof type === 'string')
+      const type = own ?? name ?? ''
+      const choices = choicesOf(members)
+      isProvider ||= PROVIDER_BEGINS.test(type) || choices.length > 0
+      const isErrorPart = !isProvider && name !== 'error' && own === 'error' && (isOpen || !!members.errorText)
+      const isError = name === 'error' || (!name && !!members.error) || (isProvider && own === 'error')
+
+      if (held && data === '[DONE]') throw failure(held.value)
+      // The broker reserves that type.
+      if (held) yield held.type === 'error' ? {...held, type: 'source.error'} : held
+      if (isError && isProvider) throw failure(data)
+      held = isError && !isErrorPart ? event : undefined
+      if (held) return
+      yield event
+
+      if (type === 'response.failed') throw failure(members.response?.error?.message ?? data)
+      if (own === 'abort' && (isOpen || hasStarted)) throw failure('the answer was aborted')
+      if (isErrorPart) cause ??= members.errorText || data
+      else if (ANSWERS.test(own ?? '')) cause = undefined
       hasStarted = own === 'start' || (hasStarted && BEFORE_STEP.test(type))
-      isOpen = BEGINS.test(type) || (isOpen && !FINISHES.test(type) && data !== '[DONE]')
-      if (data === '[DONE]') {
-        // Some providers send no `finish_reason`. One that does owes it for every choice.
-        if (!finished.size) unfinished.clear()
-        finished.clear()
-      }
-      // Azure opens an answer with a chunk that has neither a choice nor a model.
-      if (model === '' && choices?.length === 0) followChoice({})
-      if (Array.isArray(choices)) for (const choice of choices) if (Object(choice) === choice) followChoice(choice)
-      return undefined
+      if (PROVIDER_BEGINS.test(type) || STEP_BEGINS.test(type)) isOpen = true
+      else if (FINISHES.test(type)) isOpen = false
+      if (data === '[DONE]') markDone()
+      choices.forEach(followChoice)
+    },
+    markDone,
+    checkErrors() {
+      if (held || cause) throw failure(held ? held.value : cause)
     },
     isUnfinished: () => isOpen || hasStarted || unfinished.size > 0,
   }
+}
+
+export function membersOf(data: string): Members {
+  try {
+    return Object(JSON.parse(data)) as Members
+  } catch {
+    return {}
+  }
+}
+
+/** Whether it is a chunk of Gemini's `generateContent`. An application may have `candidates` too. */
+export function isOfGemini(members: Members): boolean {
+  const isCandidate = ({finishReason, content}: Candidate) =>
+    finishReason || content?.role === 'model' || Array.isArray(content?.parts)
+  return objectsOf(members.candidates).some(isCandidate)
+}
+
+export function failure(cause: unknown): ReplError {
+  return new ReplError('source-failed', typeof cause === 'string' ? cause : JSON.stringify(cause))
+}
+
+/** The choices of OpenAI, or Gemini's candidates in their form. */
+function choicesOf(members: Members): Choice[] {
+  // Azure opens an answer with a chunk that has neither a choice nor a model.
+  if (members.model === '' && members.choices?.length === 0) return [{}]
+  const choices = objectsOf(members.choices)
+  if (choices.some((choice) => 'delta' in choice || 'finish_reason' in choice)) return choices
+  if (!isOfGemini(members)) return []
+  return objectsOf(members.candidates).map(({index, finishReason, content}) => ({
+    index,
+    finish_reason: finishReason,
+    delta: {content: objectsOf(content?.parts).some((part) => part.text || part.functionCall || part.functionResponse)},
+  }))
+}
+
+function objectsOf<Item extends object>(list: readonly (Item | null)[] | null | undefined): Item[] {
+  return Array.isArray(list) ? (list.filter((item) => Object(item) === item) as Item[]) : []
 }

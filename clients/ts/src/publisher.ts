@@ -48,6 +48,8 @@ export interface Publisher<Value = unknown> {
 
 interface Publish extends Outgoing {
   readonly hasUserChanged: (() => boolean) | undefined
+  /** Its number among the messages of an answer. The topic takes each number once. */
+  readonly writerSeq?: number | undefined
 }
 
 /** Creates a publisher for one topic. */
@@ -101,7 +103,8 @@ export function createPublisherQueue(
     async post({open: [first], content}) {
       try {
         if (first?.hasUserChanged?.()) throw userChanged()
-        return await client.request({method: 'POST', path: topicPath(topic), ...content(), signal, patienceMs})
+        const path = topicPath(topic) + (first?.writerSeq ? `?writerSeq=${first.writerSeq}` : '')
+        return await client.request({method: 'POST', path, ...content(), signal, patienceMs})
       } catch (error) {
         // All that wait are the previous user's.
         if (error instanceof ReplError && error.code === 'user-changed')

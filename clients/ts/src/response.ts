@@ -3,10 +3,11 @@ import {connect, type Connection} from './connection.js'
 import type {Context} from './context.js'
 import {parse} from './dispatcher.js'
 import {RefusedError, type ReplError} from './error.js'
+import {createFormat, type Format} from './format.js'
 import {internals} from './internals.js'
 import type {Message} from './message.js'
 import type {StreamEvent} from './parser.js'
-import {createJoiner, textOf} from './parts.js'
+import {createJoiner} from './parts.js'
 import {topicPath} from './publish.js'
 import {retry} from './retry.js'
 import {abortable, sleep} from './signal.js'
@@ -20,9 +21,6 @@ const HEADERS = {
   'Cache-Control': 'no-store, no-transform',
   'X-Accel-Buffering': 'no',
 }
-
-/** Keeps the connection of a route alive. With a blank line after it, some SDKs would see an event. */
-const COMMENT = ':\n'
 
 /** How long a topic may be empty before `watchForWriter` is worth a connection. */
 const WRITER_WAIT_MS = 1_000
@@ -39,6 +37,7 @@ export interface ResponseOptions {
 interface Output {
   /** Returns a promise if the reader has to catch up first. */
   write(text: string): Promise<void> | undefined
+  readonly format: Format
   readonly signal: AbortSignal
 }
 
@@ -59,6 +58,7 @@ export async function response(
   const [context] = internals.get(client.onState) ?? []
   if (!context) throw new TypeError('response needs a client of createClient or createSharedClient')
   const utf8 = new TextEncoder()
+  const format = createFormat()
   const abort = new AbortController()
   let resume = (): void => {}
   let controller!: ReadableStreamDefaultController<Uint8Array>
@@ -74,11 +74,11 @@ export async function response(
       controller.enqueue(utf8.encode(text))
       return Number(controller.desiredSize) > 0 ? undefined : new Promise((resolve) => (resume = resolve))
     }
-    const copied = copy(context, topic, patienceMs, {write, signal: abort.signal}).catch((error: ReplError) => {
+    const copied = copy(context, topic, patienceMs, {write, format, signal: abort.signal}).catch((error: ReplError) => {
       if (abort.signal.aborted) throw error
       const {status, problem} = error instanceof RefusedError ? error : interrupted(error)
       const json = {...problem, message: problem['detail'] ?? error.message}
-      if (opened) void write(`event: error\ndata: ${JSON.stringify({error: json})}\n\n`)
+      if (opened) void write(format.error(json))
       else resolve(new Response(JSON.stringify(json), {status, headers: {'Content-Type': 'application/problem+json'}}))
     })
     abortable(signal ?? undefined, copied)
@@ -95,9 +95,10 @@ export async function response(
  * Writes a topic's messages up to the final one. It reads whole messages, not `format=raw`: there the end of a
  * connection means the end of the topic, and some proxies turn a broken connection into one that ends.
  */
-async function copy(context: Context, topic: string, patienceMs: number, {write, signal}: Output): Promise<void> {
+async function copy(context: Context, topic: string, patienceMs: number, output: Output): Promise<void> {
+  const {write, format, signal} = output
   const {clock, nodes, tokens, backoffMs, user} = context
-  const join = createJoiner()
+  const join = createJoiner(String)
   let after = 'earliest'
   let hasEnded = false
   let connection: Connection | undefined
@@ -116,10 +117,13 @@ async function copy(context: Context, topic: string, patienceMs: number, {write,
         stopWatching()
         const message = parse(data) as Message
         const reason = message.end && message.headers['repl.end']
-        const whole = join(message)
-        if (reason) failure = incomplete(reason, reason === 'idle' ? 'The writer fell silent.' : message.value)
-        else if (whole === 'gap') failure = incomplete('gap', 'Messages are missing.')
-        else if (whole !== 'incomplete') text += encode(whole)
+        try {
+          const whole = join(message)
+          if (reason) failure = incomplete(reason, reason === 'idle' ? 'The writer fell silent.' : message.value)
+          else if (whole) text += format.event(whole)
+        } catch {
+          failure = incomplete('gap', 'Messages are missing.')
+        }
         after = id
         hasEnded = !!message.end
       } else if (type === 'repl.gap' || type === 'repl.end') failure = incomplete('gap', 'Messages are missing.')
@@ -134,7 +138,7 @@ async function copy(context: Context, topic: string, patienceMs: number, {write,
       if (text === undefined || signal.aborted) return undefined
       markHealthy()
       failedAt = undefined
-      const drained = write(text || COMMENT)
+      const drained = write(text || format.heartbeat())
       text = ''
       if (failure) throw failure
       if (hasEnded) connection?.close()
@@ -200,13 +204,6 @@ function watchForWriter(
     raw.ended.catch(() => {})
   })
   return stop
-}
-
-/** A message as `format=raw` has it. */
-function encode({id, type, value, end}: Message): string {
-  if (end && value === null) return ''
-  const data = textOf(value).replace(/\r\n|\r|\n/g, '\ndata: ')
-  return `${type ? `event: ${type}\n` : ''}id: ${id}\ndata: ${data}\n\n`
 }
 
 function incomplete(reason: string, cause: unknown): RefusedError {

@@ -1,4 +1,4 @@
-import type {Members} from './progress.js'
+import {ANSWERS, type Members} from './progress.js'
 
 /** An async iterable, with the members by which the streams of SDKs are recognized. They are never imported. */
 export interface Values extends AsyncIterable<unknown> {
@@ -12,10 +12,45 @@ export interface Values extends AsyncIterable<unknown> {
   done?(): Promise<void>
 }
 
-/** An application's class may have a `controller` too. The AI SDK gives each stream an iterator of its own. */
-export function isOfSdk(values: Values): boolean {
-  if ('getReader' in values) return Object.hasOwn(values, Symbol.asyncIterator)
+export function isValues(value: unknown): value is Values {
+  return Symbol.asyncIterator in Object(value)
+}
+
+/** For an SDK's result that holds a stream, but is none: what to pipe instead. */
+export function streamIn(result: object): string | undefined {
+  if ('toUIMessageStreamResponse' in result) return 'result.toUIMessageStreamResponse()'
+  if ('partialObjectStream' in result) return 'result.partialObjectStream'
+  if (!('response' in result)) return undefined
+  const {data, stream} = result as {data?: unknown; stream?: unknown}
+  return isValues(data) ? 'the `data` of withResponse()' : isValues(stream) ? 'result.stream' : undefined
+}
+
+/** Whether it is a stream of OpenAI or Anthropic. An application's class may have a `controller` too. */
+export function hasController(values: Values): boolean {
   return 'controller' in values && ('tee' in values || 'emitted' in values)
+}
+
+/** What may be interpreted of a value. Of an application's own, which may be only some of a provider's, nothing. */
+export function interpret(values: Values, first: Members, value: Members): Members {
+  const isWebStream = 'getReader' in values
+  // The AI SDK and Google give each stream an iterator of its own. An application's generator inherits one.
+  const hasIterator = Object.hasOwn(values, Symbol.asyncIterator)
+  const isOfGoogle = isWebStream ? first.event_type === 'interaction.created' : hasIterator && 'functionCalls' in first
+  if (isOfGoogle || hasController(values)) return value
+  if (!isWebStream) return {}
+  const {type, errorText, error} = value
+  // The AI SDK's parts, and not an application's objects that it has parsed.
+  if (hasIterator && (first.type === 'start' || first.type === 'start-step'))
+    return {type, errorText: errorText ?? error?.message ?? error}
+  // Its `createUIMessageStream` returns a plain stream, which need not finish what it starts.
+  return typeof type === 'string' && (errorText || ANSWERS.test(type)) ? {type, errorText} : {}
+}
+
+/** Anthropic's SDK drops the names of events, which are their `type`, and skips events without one. */
+export function dropsNames(values: Values, first: Members): boolean {
+  const isOfAnthropic =
+    'finalText' in values || 'rawEvents' in Object(values.constructor) || first.type === 'message_start'
+  return hasController(values) && isOfAnthropic
 }
 
 /** A helper drops the events that come before somebody iterates. After its end, an iterator waits for ever. */

@@ -1,13 +1,6 @@
-import {ReplError} from './error.js'
-import {createParser, type StreamEvent} from './parser.js'
-import {createProgress, type Members} from './progress.js'
+import {createParser} from './parser.js'
+import {createProgress, failure, membersOf, type Members, type Piece} from './progress.js'
 import * as sdk from './sdk.js'
-
-/** What `pipe` publishes as one message, or in parts. */
-export interface Piece {
-  readonly value: unknown
-  readonly type?: string | undefined
-}
 
 /** The pieces of an answer. They throw unless it is whole. `cancel` may be called while they wait. */
 export interface Source {
@@ -18,43 +11,46 @@ export interface Source {
 const UNFINISHED = "stops before the provider's last event"
 const LATE = "the stream's first events are gone: pipe the result of stream() before any await"
 
+/** How much of a text that is no event an error quotes. */
+const QUOTED_CHARS_MAX = 1_000
+
+/** Comments, blanks, and known fields with a value that is ignored. */
+const HARMLESS_LINE = /^(:|\s*$|(id|retry)(:|$))/
+
+/** The standard lets a stream have fields that readers don't know. */
+const FIELD = /^[\w-]+[:\n]/
+
 /** Reads a `Response` or an async iterable, or a promise of one. Anything else fails at the first piece. */
 export function openSource(given: unknown): Source {
   // Not after a tick: the helpers of SDKs drop the events that come before somebody iterates.
-  if (Symbol.asyncIterator in Object(given)) return fromValues(given as sdk.Values)
+  if (sdk.isValues(given)) return fromValues(given)
   const source = Promise.resolve(given).then((value): Source => {
-    const members = Object(value) as object
-    if (Symbol.asyncIterator in members) return fromValues(value as sdk.Values)
-    if ('toUIMessageStreamResponse' in members) throw new TypeError('pipe takes result.toUIMessageStreamResponse()')
-    if ('ok' in members) return fromResponse(value as Response)
-    if ('partialObjectStream' in members) throw new TypeError('pipe takes result.partialObjectStream')
-    if ('data' in members && 'response' in members) throw new TypeError('pipe takes the `data` of withResponse()')
+    const opened = openStream(value)
+    if (opened) return opened
+    if ('ok' in Object(value)) return fromResponse(value as Response)
     throw new TypeError('pipe takes a Response or an async iterable: call the model with `stream: true`')
   })
   return {pieces: {next: async () => (await source).pieces.next()}, cancel: async () => (await source).cancel()}
 }
 
-function fromValues(values: sdk.Values): Source {
-  if (sdk.isOfSdk(values)) return fromSdk(values)
-  const iterator = values[Symbol.asyncIterator]()
-
-  /** An application's own values may be none, or only some of a provider's events. */
-  async function* read(): AsyncGenerator<Piece> {
-    for (let next; !(next = await iterator.next()).done;) {
-      if (ArrayBuffer.isView(next.value)) throw new TypeError('pipe got bytes: pass the Response, not its body')
-      yield {value: next.value}
-      // The AI SDK's `createUIMessageStream` returns a plain stream.
-      const {type, errorText} = Object(next.value) as Members
-      if ('getReader' in values && type === 'error' && errorText) throw failure(`${errorText}`)
-    }
-  }
-
-  return {pieces: read(), cancel: async () => iterator.return?.()}
+/** Opens a value that is a stream, and refuses one that holds a stream. Their JSON is no answer. */
+function openStream(value: unknown): Source | undefined {
+  const members = Object(value) as object
+  if (sdk.isValues(value)) return fromValues(value)
+  if ('ok' in members && 'bodyUsed' in members) return fromResponse(value as Response)
+  if (ArrayBuffer.isView(value)) throw new TypeError('pipe got bytes: pass the Response, not its body')
+  const stream = sdk.streamIn(members)
+  if (stream) throw new TypeError(`pipe takes ${stream}`)
+  return undefined
 }
 
-function fromSdk(values: sdk.Values): Source {
+function fromValues(values: sdk.Values): Source {
   const iterator = values[Symbol.asyncIterator]()
-  const isLate = sdk.hasDroppedEvents(values)
+  const controller = sdk.hasController(values) ? values.controller : undefined
+  const isLate = controller && sdk.hasDroppedEvents(values)
+  /** A value that is a stream itself, such as a turn of Anthropic's tool runner. */
+  let inner: Source | undefined
+  let isDone = false
 
   async function* read(): AsyncGenerator<Piece> {
     if (isLate) {
@@ -62,78 +58,89 @@ function fromSdk(values: sdk.Values): Source {
       throw failure(LATE)
     }
     const progress = createProgress()
-    let last: Members | undefined
-    let isNamed = false
+    let first: Members | undefined
+    let last: Members = {}
     for (let next; !(next = await iterator.next()).done;) {
-      const value = sdk.withoutLaterContent(values, next.value)
-      const members = Object(value) as Members
-      if (!last && sdk.beginsLate(values, members)) throw failure(LATE)
-      last = members
-      // Anthropic's SDK drops the names of events, and skips events without one.
-      isNamed ||= members.type === 'message_start' && 'message' in members
-      // From the AI SDK, `choices` would be those of an application's object.
-      const cause = progress.follow(values.controller ? members : {...members, choices: null})
-      yield {value, type: isNamed && !cause && typeof members.type === 'string' ? members.type : undefined}
+      inner = openStream(next.value)
+      if (inner) {
+        for (let piece; !(piece = await inner.pieces.next()).done;) yield piece.value
+        continue
+      }
+      const value = controller ? sdk.withoutLaterContent(values, next.value) : next.value
+      first ??= Object(value) as Members
+      if (controller && sdk.beginsLate(values, first)) throw failure(LATE)
+      last = sdk.interpret(values, first, Object(value) as Members)
       // OpenAI's SDK yields the `error` event of the Responses API, and doesn't throw.
-      if (values.controller && members.type === 'error') throw failure(`${members.message ?? JSON.stringify(value)}`)
-      if (cause !== undefined) throw failure(cause)
+      if (controller && last.type === 'error') throw failure(last.message ?? value)
+      const type = typeof last.type === 'string' && sdk.dropsNames(values, first) ? last.type : undefined
+      yield* progress.follow({value, type}, last)
     }
-    await sdk.throwIfFailed(values)
-    // The AI SDK's `textStream` ends quietly after an error.
-    if (!last) throw failure('the stream is empty: to see why, pipe asResponse() or toUIMessageStreamResponse()')
-    if (sdk.mayBeLast(last) && !values.controller?.signal.aborted) progress.follow({}, '', '[DONE]')
+    isDone = true
+    if (controller) await sdk.throwIfFailed(values)
+    // These SDKs end quietly when they are aborted.
+    const isAborted = controller?.signal.aborted
+    if (isAborted && !first) throw failure('the answer was aborted')
+    if (sdk.mayBeLast(last) && !isAborted) progress.markDone()
+    progress.checkErrors()
     const advice = last.choices ? ': if the provider never sends a finish_reason, pipe asResponse()' : ''
     if (progress.isUnfinished()) throw failure(`the stream ${UNFINISHED}${advice}`)
   }
 
   const cancel = async (): Promise<unknown> => {
-    // A generator only returns at its next value.
-    values.controller?.abort()
-    return iterator.return?.()
+    // A branch of an SDK's `tee()` has no `return`, and its controller is the other branch's too.
+    const isOurs = !isDone && !!iterator.return
+    // `return` would abort it as well, but only at the next value.
+    if (isOurs) controller?.abort()
+    return Promise.all([inner?.cancel(), isOurs && iterator.return?.()])
   }
   return {pieces: read(), cancel}
 }
 
-function fromResponse({ok, status, body}: Response): Source {
+function fromResponse({ok, status, body, bodyUsed}: Response): Source {
   const reader = body?.getReader()
 
   async function* read(): AsyncGenerator<Piece> {
     // The body is not quoted: a provider's refusal may contain a part of the API key.
     if (!ok) throw failure(`the response has the status ${status}`)
-    const events: StreamEvent[] = []
-    const parse = createParser({event: (event) => events.push(event), retry() {}})
+    if (bodyUsed) throw failure('the response was already read')
+    /** Each with the text before it that is no event. */
+    const events: {type: string; data: string; stray: string}[] = []
+    let stray = ''
+    const parse = createParser({
+      event({type, data}) {
+        events.push({type, data, stray})
+        stray = ''
+      },
+      other(line) {
+        if (!HARMLESS_LINE.test(line)) stray = `${stray}${line}\n`.slice(0, QUOTED_CHARS_MAX)
+      },
+      retry() {},
+    })
     const progress = createProgress()
     let isEmpty = true
     for (let chunk; (chunk = (await reader?.read())?.value);) {
       parse(chunk)
-      for (const {type, data} of events.splice(0)) {
-        const members = membersOf(data)
-        // OpenAI reports an error by a member.
-        if (type === 'error' || (type === 'message' && members.error)) throw failure(data)
+      for (const {type, data, stray} of events.splice(0)) {
+        if (stray && !FIELD.test(stray)) throw noEvent(stray)
         isEmpty = false
-        yield {value: data, type: type === 'message' ? undefined : type}
-        const cause = progress.follow(members, type, data)
-        if (cause !== undefined) throw failure(cause)
+        yield* progress.follow({value: data, type: type === 'message' ? undefined : type}, membersOf(data))
       }
     }
-    if (isEmpty) throw failure('the response has no events: use `stream: true`, or toUIMessageStreamResponse()')
-    // An empty event only comes out unchanged if the parser holds no part of another.
-    parse(new TextEncoder().encode('data\n\n'))
-    if (events[0]?.data !== '' || events[0].type !== 'message') throw failure('the response stops within an event')
+    // This ends the last line. The empty event only comes out unchanged if the parser holds no part of another.
+    parse(new TextEncoder().encode(' \ndata\n\n'))
+    const [rest] = events
+    if (rest?.stray && isEmpty)
+      throw failure('the response has no events: use `stream: true`, or toUIMessageStreamResponse()')
+    if (rest?.stray) throw noEvent(rest.stray)
+    progress.checkErrors()
+    if (rest?.data !== '' || rest.type !== 'message') throw failure('the response stops within an event')
     if (progress.isUnfinished()) throw failure(`the response ${UNFINISHED}`)
   }
 
   return {pieces: read(), cancel: async () => reader?.cancel()}
 }
 
-function membersOf(data: string): Members {
-  try {
-    return Object(JSON.parse(data)) as Members
-  } catch {
-    return {}
-  }
-}
-
-function failure(message: string): ReplError {
-  return new ReplError('source-failed', message)
+/** Gemini reports an error as a JSON document outside of any event, and proxies as a page. */
+function noEvent(text: string): Error {
+  return failure(`the response has text that is no event: ${text.trim()}`)
 }

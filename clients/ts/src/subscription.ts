@@ -1,8 +1,9 @@
 import type {Cursor} from './cursor.js'
-import {InvalidValueError, ReplError} from './error.js'
+import {ReplError} from './error.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
-import {check, type Schema} from './schema.js'
+import {createJoiner} from './parts.js'
+import {check} from './schema.js'
 import {checkStartOptions, streamPath, type Selection, type StartPosition} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 import {onAbort} from './signal.js'
@@ -29,9 +30,9 @@ export interface SubscribeOptions {
   /** A topic's final message was published. A subscription to this topic alone ends after it. */
   readonly onEnd?: (topic: string) => void
   /**
-   * A value was skipped because it doesn't match its schema, or the broker refused the subscription, which has ended.
-   * Without this callback the error is reported as uncaught, in Node.js on the console, except that a `for await`
-   * loop throws the refusal itself.
+   * A value was skipped because it doesn't match its schema or some of its parts are missing (`piece-incomplete`), or
+   * the broker refused the subscription, which has ended. Without this callback the error is reported as uncaught, in
+   * Node.js on the console, except that a `for await` loop throws the refusal itself.
    */
   readonly onError?: (error: ReplError) => void
   readonly signal?: AbortSignal
@@ -88,6 +89,7 @@ export function subscribe(
   const isOneTopic = !watch && [topics].flat().length === 1 && !match.length
   /** Named topics whose final message was reported. Each connection repeats it. */
   const endedTopics = new Set<string>()
+  const join = createJoiner()
   /** Unread messages. */
   const queue: Message[] = []
   /** The iterator waits on this for more messages. */
@@ -115,10 +117,16 @@ export function subscribe(
     resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
       if (endReason) return
-      const schema = schemaOf(schemas, message.topic)
-      const valid = schema ? validate(schema, message, onError) : message
-      if (valid && handler) runCallback(() => handler(valid))
-      else if (valid) queue.push(valid)
+      try {
+        const whole = join(message)
+        const schema = schemaOf(schemas, message.topic)
+        const valid = whole && schema ? {...whole, value: check(schema, message.topic, whole.value)} : whole
+        if (valid && handler) runCallback(() => handler(valid))
+        else if (valid) queue.push(valid)
+      } catch (error) {
+        if (!(error instanceof ReplError)) throw error
+        onError(error)
+      }
       endedTopics.delete(message.topic)
       if (message.end) subscriber.topicEnded(message.topic)
       wake()
@@ -213,16 +221,6 @@ export function subscribe(
     unsubscribe,
     reason: () => endReason,
     [Symbol.asyncIterator]: () => iterator,
-  }
-}
-
-function validate(schema: Schema, message: Message, onError: (error: ReplError) => void): Message | undefined {
-  try {
-    return {...message, value: check(schema, message.topic, message.value)}
-  } catch (error) {
-    if (!(error instanceof InvalidValueError)) throw error
-    onError(error)
-    return undefined
   }
 }
 

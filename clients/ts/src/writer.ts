@@ -1,11 +1,12 @@
 import type {Client} from './client.js'
 import {RefusedError, ReplError} from './error.js'
 import type {Acknowledgement} from './message.js'
-import {split} from './parts.js'
-import {BATCH_LINES_MAX, messageJson} from './publish.js'
+import {EVENT_CHARS_MAX} from './parser.js'
+import {split, textOf} from './parts.js'
+import type {Piece} from './progress.js'
+import {BATCH_LINES_MAX, messageJson, randomKey} from './publish.js'
 import {createPublisherQueue, type PublisherOptions} from './publisher.js'
 import type {Outgoing} from './queue.js'
-import type {Piece} from './source.js'
 
 /** How long pieces are collected for a batch. Without it, nearly every token of a model takes a request. */
 const LINGER_MS = 30
@@ -13,15 +14,15 @@ const LINGER_MS = 30
 /** How long a writer that has failed tries to say so. */
 const FAILURE_PATIENCE_MS = 30_000
 
-/** A message of up to this size fits the default `--message-bytes-max`, with its key. */
-const SMALL_BYTES_MAX = 60_000
-
 /** The largest `--message-bytes-max`. */
 const MESSAGE_BYTES_MAX = 1_048_576
 
+/** How much may wait to be stored before the source has to. */
+const BACKLOG_CHARS_MAX = 1_048_576
+
 /**
- * Stores the pieces of one answer. The key of each is its number, and it is only stored after all before it. So of
- * several writers, one that differs from the topic is refused (`key-reused`) before it has stored anything different.
+ * Stores the pieces of one answer, each only after all before it. Its key and its `writerSeq` say its place. So of
+ * several writers, one that differs from the topic is refused before it has stored anything different.
  */
 export interface Writer {
   /** Aborts when a message has failed. `flush` then says why. */
@@ -35,64 +36,95 @@ export interface Writer {
   endAsFailed(cause: string): Promise<void>
 }
 
+export interface WriterOptions {
+  readonly hasUserChanged: (() => boolean) | undefined
+  readonly signal: AbortSignal | undefined
+  /** Whether its messages claim no place, and so never meet another writer's. */
+  readonly append: boolean | undefined
+}
+
+interface Entry extends Outgoing {
+  readonly isPart?: boolean
+}
+
 export function createWriter(
   client: Pick<Client, 'request'>,
   topic: string,
-  hasUserChanged: (() => boolean) | undefined,
-  signal: AbortSignal | undefined,
+  {hasUserChanged, signal, append}: WriterOptions,
 ): Writer {
-  const open = (options: PublisherOptions) => createPublisherQueue(client, topic, {...options, stopOnFailure: true})
-  const abortable = signal ? {signal} : {}
-  const queue = open({...abortable, lingerMs: LINGER_MS})
-  const utf8 = new TextEncoder()
+  const prefix = append ? randomKey() : 'piece'
   const failure = new AbortController()
-  /** In their order. */
-  const unconfirmed = new Set<Outgoing>()
-  let count = 0
+  /** Messages that are not acknowledged, in their order. */
+  const backlog: Entry[] = []
+  /** Pending while the backlog is being stored. After a failure it stays rejected. */
+  let storing: Promise<void> | undefined
+  let pieces = 0
+  let acknowledged = 0
+  let charsSinceFlush = 0
   let lastSeq = 0
   let hasStored = false
   let hasEnded = false
-  let deletion: ReplError | undefined
 
-  const confirm = (message: Outgoing, {seq, repeated}: Acknowledgement): void => {
-    unconfirmed.delete(message)
-    hasEnded ||= !!message.end
-    // A publish may create a deleted topic anew. An inbox doesn't show its `seq`.
-    if (seq && seq <= lastSeq) throw (deletion ??= new ReplError('topic-deleted', 'the first pieces were deleted'))
-    lastSeq = seq
+  const nextKey = (): string => `${prefix}-${pieces + 1}`
+
+  /** Takes the first message from the backlog. Returns whether it follows the one before. */
+  const acknowledge = ({seq, repeated}: Acknowledgement): boolean => {
+    // An inbox doesn't show its `seq`.
+    const follows = !seq || seq > lastSeq
+    hasEnded = !!backlog.shift()?.end
     hasStored ||= !repeated
+    lastSeq = seq
+    acknowledged++
+    return follows
   }
 
-  const add = async (message: Outgoing, to = queue): Promise<void> => {
-    unconfirmed.add(message)
-    if (to.failure) throw to.failure.error
-    confirm(message, await to.add({...message, hasUserChanged}).result)
+  /** Replaces the first message with its parts, if it was refused for its size. Only the node knows its limit. */
+  const splitFirst = (error: unknown): void => {
+    const [first] = backlog
+    if (!(error instanceof RefusedError && error.status === 413) || !first || first.isPart || first.end) throw error
+    const {value, type} = JSON.parse(first.json) as Piece
+    const parts = split(value, Number(error.problem['maxBytes'] ?? Infinity)).map((part, n) => ({
+      json: messageJson({...part, type}),
+      key: n ? `${first.key}.${n + 1}` : first.key,
+      isPart: true,
+    }))
+    if (!parts[0]) throw error
+    for (const entry of [...parts, ...backlog.splice(0).slice(1)]) backlog.push(entry)
   }
 
-  const send = (message: Outgoing): void => void add(message).catch(() => failure.abort())
+  /** Sends what is in the backlog now, up to the first message that fails. */
+  const send = async (options: PublisherOptions): Promise<void> => {
+    const queue = createPublisherQueue(client, topic, {...options, stopOnFailure: true})
+    const results = backlog.map(({json, key, end}, n) => {
+      const writerSeq = append ? undefined : acknowledged + n + 1
+      // No node takes more, and this much gets its refusal.
+      return queue.add({json: json.slice(0, MESSAGE_BYTES_MAX + 1), key, end, writerSeq, hasUserChanged}).result
+    })
+    const settled = await Promise.allSettled(results)
+    const follow = settled.flatMap((result) => (result.status === 'fulfilled' ? acknowledge(result.value) : []))
+    // A publish may create a deleted topic anew.
+    if (follow.includes(false)) throw new ReplError('topic-deleted', 'the first pieces were deleted')
+    const failed = settled.find((result) => result.status === 'rejected')
+    if (failed) splitFirst(failed.reason)
+  }
+
+  const storeSoon = async (): Promise<void> => {
+    await new Promise((resolve) => setTimeout(resolve, LINGER_MS))
+    while (backlog[0]) await send(signal ? {signal} : {})
+    storing = undefined
+  }
 
   const flush = async (): Promise<void> => {
-    await queue.flush()
-    if (deletion) throw deletion
+    charsSinceFlush = 0
+    await storing
   }
 
-  /** Subscribers get a piece as one message if the node takes it: its limit may be raised. */
-  const storesWhole = async (message: Outgoing): Promise<boolean> => {
-    try {
-      await add(message, open(abortable))
-      return true
-    } catch (error) {
-      if (!(error instanceof RefusedError && error.status === 413)) throw error
-      unconfirmed.delete(message)
-      return false
-    }
+  /** In place of the messages that were refused, if any. */
+  const end = (message: {value: unknown; headers?: object}, options: PublisherOptions): Promise<void> => {
+    const [refused] = backlog.splice(0)
+    backlog.push({json: messageJson({...message, end: true}), key: refused?.key ?? nextKey(), end: true})
+    return send(options)
   }
-
-  const final = (key: string, message: {value: unknown; headers?: object}): Outgoing => ({
-    json: messageJson({...message, end: true}),
-    key,
-    end: true,
-  })
 
   return {
     failed: failure.signal,
@@ -100,38 +132,27 @@ export function createWriter(
       return hasStored
     },
     async write({value, type}) {
-      const key = keyOf(count + 1)
       const json = messageJson({value, type})
-      const bytes = utf8.encode(json).length
-      if (bytes <= SMALL_BYTES_MAX) send({json, key})
-      else {
-        await flush()
-        if (bytes > MESSAGE_BYTES_MAX || !(await storesWhole({json, key})))
-          split(value).forEach((part, n) =>
-            send({json: messageJson({...part, type}), key: n ? `${key}.${n + 1}` : key}),
-          )
-      }
+      if (json.length > MESSAGE_BYTES_MAX && new TextEncoder().encode(textOf(value)).length > EVENT_CHARS_MAX)
+        throw new RangeError('an event is too large: the limit is 16 MiB')
+      backlog.push({json, key: nextKey()})
+      if (!storing) (storing = storeSoon()).catch(() => failure.abort())
+      charsSinceFlush += json.length
       // Back-pressure.
-      if (++count % BATCH_LINES_MAX === 0) await flush()
+      if (++pieces % BATCH_LINES_MAX === 0 || charsSinceFlush > BACKLOG_CHARS_MAX) await flush()
     },
     flush,
-    end: () => add(final(keyOf(count + 1), {value: null}), open({})),
+    end: () => (storing = end({value: null}, {})),
     async endAsFailed(cause) {
-      const last = open({patienceMs: FAILURE_PATIENCE_MS})
-      // Messages without a response may be stored. Only sending them again shows which key is next.
-      if (!(queue.failure?.error instanceof RefusedError))
-        for (const message of unconfirmed) add(message, last).catch(() => {})
-      await last.flush().catch((error: unknown) => {
+      const options = {patienceMs: FAILURE_PATIENCE_MS}
+      const wasRefused = await flush().catch((error: unknown) => error instanceof RefusedError)
+      try {
+        // Messages without a response may be stored. Only sending them again shows which place is next.
+        while (!wasRefused && backlog[0]) await send(options)
+      } catch (error) {
         if (!(error instanceof RefusedError)) throw error
-      })
-      if (hasEnded) return
-      const [refused] = unconfirmed
-      const message = final(refused?.key ?? keyOf(count + 1), {value: cause, headers: {'repl.end': 'failed'}})
-      await add(message, open({patienceMs: FAILURE_PATIENCE_MS}))
+      }
+      if (!hasEnded) await end({value: cause, headers: {'repl.end': 'failed'}}, options)
     },
   }
-}
-
-function keyOf(number: number): string {
-  return `piece-${number}`
 }

@@ -1,7 +1,8 @@
 import {readFileSync} from 'node:fs'
 import {Readable} from 'node:stream'
 
-import {describe, expect, test} from 'vitest'
+import {describe, expect, onTestFinished, test, vi} from 'vitest'
+import {z} from 'zod'
 
 import {
   createClient,
@@ -13,7 +14,7 @@ import {
   pipe,
   response,
 } from '../src/index.js'
-import type {Client, Message} from '../src/index.js'
+import type {Client, HistoryOptions, Message, ReplError} from '../src/index.js'
 import {FakeClock} from './support/clock.js'
 import {leaderOf, startNode, startNodes, until} from './support/cluster.js'
 import {MockServer, message, open} from './support/mock-server.js'
@@ -29,11 +30,18 @@ async function stored(client: Client, topic = 'answer'): Promise<Message[]> {
   return messages
 }
 
-/** The events of a raw stream, without ids and comments. */
+/** The events of a raw stream, without ids and heartbeats. */
 const eventsOf = async (response: Response): Promise<string> =>
-  (await response.text()).replace(/^(id|retry|):.*\n/gm, '').replace(/^\n+/, '')
+  (await response.text()).replace(/^(id|retry|):.*\n/gm, '').replace(/(?<=^|\n\n)\n+/g, '')
 
 const errorOf = (events: string): unknown => JSON.parse(/event: error\ndata: (.*)\n\n$/.exec(events)?.[1] ?? '{}').error
+
+/** Returns a function that takes the warnings since its last call. */
+function watchWarnings(): () => string[] {
+  const warn = vi.spyOn(console, 'warn').mockImplementation(() => {})
+  onTestFinished(() => warn.mockRestore())
+  return () => warn.mock.calls.splice(0).map(([text]) => `${text}`)
+}
 
 /** A provider's response that stays open. */
 function provider() {
@@ -50,12 +58,16 @@ function provider() {
 /** See tests/answers/README.md. */
 interface Case {
   name: string
-  before?: {value: unknown; key?: string; end?: boolean}[]
+  messageBytesMax?: string
+  append?: boolean
+  before?: {value: unknown; key?: string; end?: boolean; writerSeq?: number}[]
   events: string[]
   fill?: [string, number]
   rest?: string
   outcome: string
   read?: number
+  raw?: string
+  warning?: string
   cause?: string
   messages?: number
 }
@@ -63,39 +75,52 @@ interface Case {
 const CASES: Case[] = JSON.parse(readFileSync(new URL('../../../tests/answers/cases.json', import.meta.url), 'utf8'))
 
 describe('pipe', () => {
-  test('writes the cases of all writers', async () => {
-    const {url} = await startNode('--auto-create')
-    const client = createClient({url})
-    for (const {name, before = [], fill, rest = '', outcome, read, cause = '', messages, ...source} of CASES) {
-      const topic = `case:${CASES.findIndex((each) => each.name === name)}`
-      const events = source.events.map((event) => `${event.replace('…', fill?.[0].repeat(fill[1]) ?? '')}\n\n`)
-      for (const {value, ...options} of before) await client.publish(topic, value, options)
-      const piped = pipe(client, topic, new Response(events.join('') + rest))
-      if (outcome === 'failed') await expect(piped, name).rejects.toThrow(cause)
-      else {
-        expect(await piped, name).toStrictEqual({stopped: outcome !== 'whole'})
-        expect((await piped).reason ?? 'whole', name).toBe(outcome)
+  test.for([...new Set(CASES.map(({messageBytesMax}) => messageBytesMax))].map((limit) => limit ?? 'the default'))(
+    'writes the cases of all writers, with %s as the largest message',
+    async (limit) => {
+      const cases = CASES.filter(({messageBytesMax = 'the default'}) => messageBytesMax === limit)
+      const node = await startNode(
+        '--auto-create',
+        ...(cases[0]?.messageBytesMax ? ['--message-bytes-max', limit] : []),
+      )
+      await node.clusterCommand('upgrade-format')
+      const {url} = node
+      const [client, warnings] = [createClient({url}), watchWarnings()]
+      for (const [n, {name, before = [], fill, rest = '', append, ...expected}] of cases.entries()) {
+        const {outcome, read, raw, cause = '', messages, warning} = expected
+        const topic = `case:${n}`
+        const events = expected.events.map((event) => `${event.replace('…', fill?.[0].repeat(fill[1]) ?? '')}\n\n`)
+        for (const {writerSeq, ...message} of before)
+          await node.send('POST', `/topics/${topic}${writerSeq ? `?writerSeq=${writerSeq}` : ''}`, message)
+        const piped = pipe(client, topic, new Response(events.join('') + rest), {append})
+        if (outcome === 'failed') await expect(piped, name).rejects.toThrow(cause)
+        else {
+          expect(await piped, name).toStrictEqual({stopped: outcome !== 'whole'})
+          expect((await piped).reason ?? 'whole', name).toBe(outcome)
+        }
+        expect(warnings(), name).toEqual(warning ? [expect.stringContaining(warning)] : [])
+        const count = (await getTopic(client, topic))?.messages
+        if (messages) expect(count, name).toBe(messages)
+        if (outcome === 'lost' || outcome === 'already-ended') {
+          expect(count, name).toBe(before.length)
+          continue
+        }
+        for (const reader of [await response(client, topic), await fetch(`${url}/topics/${topic}/sse?format=raw`)]) {
+          const [text, expected] = [await eventsOf(reader), raw ?? events.slice(0, read).join('')]
+          expect(text.startsWith(expected), name).toBe(true)
+          const end = text.slice(expected.length)
+          if (outcome === 'whole') expect(end, name).toBe('')
+          else expect(errorOf(end), name).toMatchObject({reason: 'failed', message: expect.stringContaining(cause)})
+        }
       }
-      const count = (await getTopic(client, topic))?.messages
-      if (messages) expect(count, name).toBe(messages)
-      if (outcome === 'lost' || outcome === 'already-ended') {
-        expect(count, name).toBe(before.length)
-        continue
-      }
-      for (const reader of [await response(client, topic), await fetch(`${url}/topics/${topic}/sse?format=raw`)]) {
-        const [text, expected] = [await eventsOf(reader), events.slice(0, read).join('')]
-        expect(text.startsWith(expected), name).toBe(true)
-        const end = text.slice(expected.length)
-        if (outcome === 'whole') expect(end, name).toBe('')
-        else expect(errorOf(end), name).toMatchObject({reason: 'failed', message: expect.stringContaining(cause)})
-      }
-    }
-  })
+    },
+  )
 
   test('stores one whole answer of three writers, for each of 100 topics, while the leader is killed', async () => {
     const nodes = await startNodes('--auto-create')
     const connect = (): Client => createClient({url: nodes.map(({url}) => url)})
     const [reader, writers] = [connect(), [connect(), connect(), connect()]]
+    watchWarnings()
     const leader = await until('a leader', () => leaderOf(nodes))
     const wordsOf = (writer: number): string[] =>
       Array.from({length: 20}, (_, n) => (n < 8 ? `${n}` : `${writer}-${n}`))
@@ -113,6 +138,64 @@ describe('pipe', () => {
       expect(await eventsOf(await response(reader, topic))).toBe(words.map((word) => `data: ${word}\n\n`).join(''))
     }
     await Promise.all(Array.from({length: 100}, (_, n) => answer(`answer:${n}`)))
+  })
+
+  test('stores one whole answer of two writers, although the first key is forgotten', async () => {
+    const node = await startNode('--auto-create', '--key-max-count', '1')
+    await node.clusterCommand('upgrade-format')
+    const client = createClient({url: node.url})
+    watchWarnings()
+    async function* first() {
+      yield* ['a', TOO_LARGE]
+      await until('both pieces', async () => (await getTopic(client, 'answer'))?.messages === 11)
+      expect((await pipe(client, 'answer', Readable.from(['x']))).reason).toBe('lost')
+      yield 'b'
+    }
+    expect(await pipe(client, 'answer', first())).toEqual({stopped: false})
+    expect((await stored(client)).map(({value}) => value)).toEqual(['a', TOO_LARGE, 'b', null])
+  })
+
+  test('lets a job of 0.2.0 go on from its checkpoint with append, and names that option otherwise', async () => {
+    const [client, warnings] = [await connect(), watchWarnings()]
+    async function* killed() {
+      yield* ['row', 'row']
+      await new Promise(() => {})
+    }
+    void pipe(client, 'answer', killed())
+    await until('the first run', async () => (await getTopic(client, 'answer'))?.messages === 2)
+    const rest = () => Readable.from(['row', 'total'])
+    expect((await pipe(client, 'answer', rest())).reason).toBe('lost')
+    expect(warnings()).toEqual([expect.stringMatching(/answer .* append: true/)])
+    expect(await pipe(client, 'answer', rest(), {append: true})).toEqual({stopped: false})
+    expect((await stored(client)).map(({value}) => value)).toEqual(['row', 'row', 'row', 'total', null])
+  })
+
+  test('reads a value that is a stream, and refuses one that holds a stream', async () => {
+    const client = await connect()
+    async function* of(...values: unknown[]) {
+      yield* values
+    }
+    await pipe(client, 'answer', of('a', of('b'), new Response('data: c\n\n'), {ok: true}))
+    expect((await stored(client)).map(({value}) => value)).toEqual(['a', 'b', 'c', {ok: true}, null])
+    await expect(pipe(client, 'other', of({stream: of('a'), response: {}}))).rejects.toThrow('result.stream')
+  })
+
+  test('takes no response that was already read for an empty answer', async () => {
+    const source = new Response('data: a\n\n')
+    await source.body?.cancel()
+    await expect(pipe(await connect(), 'answer', source)).rejects.toThrow('already read')
+  })
+
+  test('fails with the refusal if the node takes too little for parts, and for a piece above 16 MiB', async () => {
+    const client = createClient({url: (await startNode('--auto-create', '--message-bytes-max', '500B')).url})
+    for (const [length, cause] of [
+      [600, 'too-large'],
+      [2 ** 24 + 1, '16 MiB'],
+    ] as const) {
+      const topic = `answer:${length}`
+      await expect(pipe(client, topic, Readable.from(['a', 'x'.repeat(length), 'b']))).rejects.toThrow(cause)
+      expect(await stored(client, topic)).toMatchObject([{value: 'a'}, {headers: {'repl.end': 'failed'}}])
+    }
   })
 
   test('stores a large value as one message if the node takes it', async () => {
@@ -229,7 +312,11 @@ describe('pipe', () => {
 
   test("takes an application's ReadableStream as values, whatever they look like", async () => {
     const client = await connect()
-    for (const values of [[], [{type: 'start'}, {type: 'text-start'}, {type: 'error'}, {choices: [{delta: {}}]}]]) {
+    watchWarnings()
+    for (const values of [
+      [],
+      [{type: 'start'}, {type: 'text-start'}, {type: 'error'}, {choices: [{delta: {}}]}, {error: 1}],
+    ]) {
       const topic = `answer:${values.length}`
       await pipe(client, topic, Readable.toWeb(Readable.from(values)))
       expect((await stored(client, topic)).map(({value}) => value)).toEqual([...values, null])
@@ -239,6 +326,7 @@ describe('pipe', () => {
   test('loses to a writer with the token of another user', async () => {
     const node = await startNodeWithAuth()
     const first = provider()
+    watchWarnings()
     const connect = (sub: string): Client => startClient(node, sign({publish: ['**'], manage: ['**']}, {sub}))
     const piped = pipe(connect('ada'), 'answer', first.source)
     first.send('data: a\n\n')
@@ -246,6 +334,75 @@ describe('pipe', () => {
     expect((await pipe(connect('bob'), 'answer', new Response('data: b\n\n'))).reason).toBe('lost')
     first.cut()
     await expect(piped).rejects.toThrow('terminated')
+  })
+})
+
+describe('a large piece', () => {
+  const values = [{page: 'a'}, {page: TOO_LARGE}, JSON.stringify({page: TOO_LARGE}), {page: 'b'}]
+  const part = (client: Client, topic: string, value: string, part: string) =>
+    client.publish(topic, value, {headers: {'repl.part': part}})
+  const read = async (client: Client, options: HistoryOptions): Promise<unknown[]> => {
+    const values: unknown[] = []
+    for await (const {value} of history(client, 'answer', options)) values.push(value)
+    return values
+  }
+
+  test('reaches subscribe and history whole, as the value that was piped', async () => {
+    const {url} = await startNode('--auto-create')
+    const client = createClient({url})
+    await pipe(client, 'answer', Readable.from(values))
+    const topics = {answer: z.union([z.object({page: z.string()}), z.string().startsWith('{').endsWith('}'), z.null()])}
+    const messages: Message[] = []
+    for await (const message of createClient({url, topics}).subscribe('answer', {from: 'earliest'}))
+      messages.push(message)
+    expect(messages.map(({value, headers}) => [value, headers])).toEqual([...values, null].map((value) => [value, {}]))
+    expect(await read(client, {pageSize: 4})).toEqual([...values, null])
+    expect(await read(client, {pageSize: 4, reverse: true})).toEqual([...values, null].reverse())
+  })
+
+  test('is joined among other topics and messages, and left out while it is unfinished', async () => {
+    const client = await connect()
+    await part(client, 'answer', 'given up', '1/2')
+    await part(client, 'answer', 'a', '1/2')
+    await part(client, 'other', 'x', '1/2')
+    await client.publish('answer', 'progress')
+    await part(client, 'other', 'y', '2/2')
+    await part(client, 'answer', 'b', '2/2')
+    await part(client, 'answer', 'c', '1/2')
+    const seen: unknown[] = []
+    const subscription = client.subscribe(['answer', 'other'], ({value}) => seen.push(value), {from: 'earliest'})
+    await subscription.ready.finally(subscription.unsubscribe)
+    expect(seen).toEqual(['progress', 'xy', 'ab'])
+    expect(await read(client, {})).toEqual(['progress', 'ab'])
+    expect(await read(client, {reverse: true})).toEqual(['ab', 'progress'])
+  })
+
+  test('is reported once if its first parts are gone', async () => {
+    const client = await connect()
+    await createTopic(client, 'answer', {maxMessages: 5})
+    await pipe(client, 'answer', Readable.from([{page: TOO_LARGE}, 'b']))
+    const seen: unknown[] = []
+    const onError = ({code}: ReplError) => seen.push(code)
+    for await (const {value} of client.subscribe('answer', {from: 'earliest', ignoreGaps: true, onError}))
+      seen.push(value)
+    expect(seen.splice(0)).toEqual(['piece-incomplete', 'b', null])
+    expect(await read(client, {onError})).toEqual(['b', null])
+    expect(seen).toEqual(['piece-incomplete'])
+    for (const reverse of [false, true]) await expect(read(client, {reverse})).rejects.toThrow('piece-incomplete')
+  })
+
+  test("is not joined with another's parts across a gap", async () => {
+    const client = await connect()
+    await createTopic(client, 'answer', {maxMessages: 3})
+    await client.publish('answer', 'first')
+    await part(client, 'answer', 'a', '1/2')
+    await part(client, 'answer', 'b', '2/2')
+    const messages = history(client, 'answer', {pageSize: 2})
+    await messages.next()
+    await part(client, 'answer', 'x', '1/2')
+    await part(client, 'answer', 'y', '2/2')
+    for (const value of [1, 2]) await client.publish('answer', value)
+    await expect(messages.next()).rejects.toThrow('piece-incomplete')
   })
 })
 

@@ -15,7 +15,7 @@ const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
 /** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
-const CORE_BYTES_MAX = 12_000
+const CORE_BYTES_MAX = 12_300
 const SHARED_BYTES_MAX = 2_600
 const REACT_BYTES_MAX = 1_749
 /** With `useRows` and `useSubscription`, which only their users download. */
