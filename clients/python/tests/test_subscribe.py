@@ -5,7 +5,7 @@ import httpx
 import pytest
 from adapters import Blocking, take_until
 from nodes import until
-from repl_broker import Deleted, Ended, Gap, Message, Ready, RefusedError
+from repl_broker import Deleted, Ended, Gap, Message, NewMessage, Ready, RefusedError
 
 
 def values(events):
@@ -38,6 +38,44 @@ def test_expired_messages_are_a_gap(client, node, topic):
     gap, message, _ = take_until(client.subscribe(topic, after=first.id), Ready)
     assert gap == Gap(id=gap.id, requested=first.id, first_available=third.id, reason="retention", topics=(topic,))
     assert message.value == 3
+
+
+def part(text, place, **headers):
+    return NewMessage(text, headers={"repl.part": place, **headers})
+
+
+def test_parts_are_joined_for_each_topic_whatever_lies_between_them(client, topic):
+    a, b, json = f"{topic}:a", f"{topic}:b", {"repl.json": "true"}
+    client.publish_batch(a, [part("left by a writer that died", "1/2"), part("[1,", "1/2", **json)])
+    client.publish_all([(b, part("[3,", "1/2")), (a, "plain"), (a, part("2]", "2/2", **json)), (b, part("4]", "2/2"))])
+    client.publish_batch(a, [part("no part", "3/2")])
+    *messages, _ = take_until(client.subscribe(a, b, after="earliest"), Ready)
+    assert [message.value for message in messages] == ["plain", [1, 2], "[3,4]", "no part"]
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [
+        [part("b", "2/3"), part("c", "3/3")],
+        [part("a", "1/3"), part("c", "3/3")],
+        [part("a", "1/3"), part("b", "2/2")],
+        [part("[", "1/1", **{"repl.json": "true"})],
+    ],
+    ids=["no first", "a hole", "of two pieces", "no JSON"],
+)
+def test_a_piece_that_cannot_be_joined_is_a_gap(client, topic, caplog, parts):
+    client.publish_batch(topic, [*parts, "next"])
+    gap, message, _ = take_until(client.subscribe(topic, after="earliest"), Ready)
+    assert (type(gap), gap.topics, message.value) == (Gap, (topic,), "next")
+    assert caplog.text.count("piece-incomplete") == 1
+
+
+def test_a_worker_that_saves_its_cursor_between_parts_gets_the_piece(client, topic):
+    client.publish_batch(topic, ["first", part("a", "1/2")])
+    events = client.subscribe(topic, after="earliest")
+    _, ready = take_until(events, Ready)
+    client.publish_batch(topic, [part("b", "2/2")])
+    assert next(events).value == next(client.subscribe(topic, after=ready.id)).value == "ab"
 
 
 def test_a_subscription_outlives_its_topic(client, node, topic):

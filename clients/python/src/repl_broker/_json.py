@@ -1,4 +1,4 @@
-"""Writes an application's values as JSON."""
+"""Writes an application's values as JSON, and reads them."""
 
 import json
 from collections.abc import Callable
@@ -70,3 +70,15 @@ def iterates_over_fields(value: object) -> bool:
 
 def compact(plain: object) -> str:
     return json.dumps(plain, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+def parse(text: str) -> Any:  # noqa: ANN401 (as `json.loads`)
+    return json.loads(text, parse_int=_integer)
+
+
+def _integer(digits: str) -> int | Decimal:
+    """Python refuses an `int` of more than 4,300 digits, and such a message would block a subscription."""
+    try:
+        return int(digits)
+    except ValueError:
+        return Decimal(digits)

@@ -1,20 +1,23 @@
 """A subscription: one stream, resumed from its cursor over any number of connections and nodes."""
 
-import json
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from datetime import datetime
-from decimal import Decimal
 
 import httpx
 
 from ._errors import UnavailableError
+from ._json import parse
 from ._messages import Deleted, Ended, Event, Gap, Message, Ready
+from ._parts import Joiner
 from ._patience import Patience
-from ._session import Attempts, Session
+from ._session import Attempts, Session, log
 from ._sse import Parser, StreamEvent
 
 # Missed heartbeats after which a connection counts as dead. One may still be in flight.
 HEARTBEATS_MISSED_MAX = 2
+
+# A gap names no more, and none if it could be any.
+GAP_TOPICS_MAX = 100
 
 
 class Subscription:
@@ -32,6 +35,9 @@ class Subscription:
         self._topics = set(topics)
         self._is_one_topic = len(self._topics) == 1 and not patterns
         self._cursor = ""
+        self._joiner = Joiner()
+        # The latest cursor from which a caller would miss no part that has been read.
+        self._resumable = after or ""
         # The broker repeats the end of a named topic on each connection.
         self._ended: set[str] = set()
 
@@ -60,8 +66,12 @@ class Subscription:
     def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event]:
         try:
             for event in parser.feed(chunk):
-                yield from self._interpret(event)
+                for each in self._interpret(event):
+                    self._resumable = each.id
+                    yield each
                 self._cursor = event.id or self._cursor
+                if not self._joiner.unfinished:
+                    self._resumable = self._cursor or self._resumable
                 if event.type == "repl.auth":
                     self._attempts.discard_token()
                     raise UnavailableError("ended", "the token has expired or was revoked")
@@ -72,11 +82,14 @@ class Subscription:
             raise UnavailableError("not-a-broker", f"an event is unreadable: {error!r}") from error
 
     def _interpret(self, event: StreamEvent) -> Iterator[Event]:
-        id, data = event.id, json.loads(event.data, parse_int=_integer)
+        id, data = event.id, parse(event.data)
         match event.type:
             case "repl.ready":
-                yield Ready(id=id)
+                yield Ready(id=(self._joiner.unfinished and self._resumable) or id)
             case "repl.gap":
+                for topic in list(self._joiner.unfinished):
+                    if topic in data["topics"] or len(data["topics"]) in (0, GAP_TOPICS_MAX):
+                        del self._joiner.unfinished[topic]
                 yield Gap(
                     id=id,
                     requested=data["requested"],
@@ -86,12 +99,13 @@ class Subscription:
                 )
             case "repl.topic":
                 self._ended.discard(data["topic"])
+                self._joiner.unfinished.pop(data["topic"], None)
                 yield Deleted(id=id, topic=data["topic"])
             case "repl.end" if data["topic"] not in self._ended:
                 yield self._end(id, data["topic"])
             case type if not type.startswith("repl."):
                 self._ended.discard(data["topic"])
-                yield Message(
+                message = Message(
                     id=id,
                     topic=data["topic"],
                     seq=data["seq"],
@@ -101,18 +115,23 @@ class Subscription:
                     created_at=datetime.fromisoformat(data["createdAt"]),
                     end=data.get("end", False),
                 )
-                if data.get("end"):
-                    yield self._end(id, data["topic"])
+                yield from self._joined(message)
+                if message.end:
+                    yield self._end(id, message.topic)
+
+    def _joined(self, message: Message) -> Iterator[Message | Gap]:
+        id, topic = message.id, message.topic
+        try:
+            whole = self._joiner.take(message)
+        except (ValueError, RecursionError) as error:
+            log.warning("piece-incomplete: a large piece of %r is skipped: %s", topic, error)
+            yield Gap(id=id, requested=self._resumable or id, first_available=id, reason="retention", topics=(topic,))
+        else:
+            if whole:
+                yield whole
 
     def _end(self, id: str, topic: str) -> Ended:
+        self._joiner.unfinished.pop(topic, None)
         if topic in self._topics:
             self._ended.add(topic)
         return Ended(id=id, topic=topic)
-
-
-def _integer(digits: str) -> int | Decimal:
-    """Python refuses an `int` of more than 4,300 digits, and such a message would block the subscription."""
-    try:
-        return int(digits)
-    except ValueError:
-        return Decimal(digits)
