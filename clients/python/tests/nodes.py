@@ -52,8 +52,8 @@ class Node:
         self.port = free_ports()
         self.url = f"http://127.0.0.1:{self.port}"
         self.peer = f"127.0.0.1:{self.port + 1}"
-        self._log = folder / "log"
-        self._command = [PROGRAM, "--listen", f"127.0.0.1:{self.port}", "--data-dir", folder / "data", *settings]
+        self._log, self._data = folder / "log", folder / "data"
+        self._command = [PROGRAM, "--listen", f"127.0.0.1:{self.port}", "--data-dir", self._data, *settings]
 
     def start(self):
         with self._log.open("a") as log:
@@ -72,6 +72,10 @@ class Node:
     def stop(self):
         """Tells it to move its streams and exit."""
         self._process.terminate()
+
+    def upgrade_format(self):
+        subprocess.run([PROGRAM, "cluster", "upgrade-format", "--data-dir", self._data], check=True)
+        return self
 
     def request(self, method, path, body=None, token=None):
         headers = {"Authorization": f"Bearer {token}"} if token else {}

@@ -1,3 +1,4 @@
+import functools
 import itertools
 import json
 import re
@@ -9,7 +10,7 @@ import httpx
 import pytest
 from adapters import Blocking
 from nodes import WAIT, forward, http, until
-from repl_broker import Client, Message, NewMessage, PipeResult, RefusedError, ReplError, UnavailableError
+from repl_broker import Client, NewMessage, PipeResult, RefusedError, ReplError, UnavailableError
 from repl_broker._sse import Parser
 
 
@@ -50,24 +51,38 @@ def parsed(stream):
     return [(event.type, event.data) for event in Parser().feed(stream)]
 
 
+@pytest.fixture(scope="module")
+def node_with_limit(start_shared):
+    return functools.cache(lambda size: start_shared(*(["--message-bytes-max", size] if size else [])).upgrade_format())
+
+
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
-def test_a_case_of_all_writers(client, node, topic, case):
+def test_a_case_of_all_writers(connect, node_with_limit, topic, caplog, case):
+    node = node_with_limit(case.get("messageBytesMax"))
+    client = connect(node.url)
     text, count = case.get("fill", ("", 0))
     events = "".join(event.replace("…", text * count) + "\n\n" for event in case["events"]).encode()
-    before = case.get("before", [])
+    before = [dict(message) for message in case.get("before", [])]
     for message in before:
-        node.request("POST", f"/topics/{topic}", message)
+        query = f"?writerSeq={message.pop('writerSeq')}" if "writerSeq" in message else ""
+        node.request("POST", f"/topics/{topic}{query}", message)
     source = client.response([events, case.get("rest", "").encode()])
+    pipe = functools.partial(client.pipe, topic, source, append=case.get("append", False))
 
     if case["outcome"] == "failed":
-        with pytest.raises(ReplError, match=f"source-failed: .*{re.escape(case['cause'])}"):
-            client.pipe(topic, source)
+        with pytest.raises(ReplError, match=f"(?s)source-failed: .*{re.escape(case['cause'])}"):
+            pipe()
     elif case["outcome"] == "whole":
-        assert client.pipe(topic, source) == PipeResult(stopped=False)
+        assert pipe() == PipeResult(stopped=False)
     else:
-        result = client.pipe(topic, source)
+        result = pipe()
         assert (result, result.reason) == (PipeResult(stopped=True), case["outcome"])
         assert node.values(topic) == [message["value"] for message in before]
+
+    if "warning" in case or case["outcome"] == "whole":
+        expected = [case["warning"]] if "warning" in case else []
+        assert all(part in warning for part, warning in zip(expected, caplog.messages, strict=True))
+    if case["outcome"] not in ("whole", "failed"):
         return
 
     read = parsed(http.get(f"{node.url}/topics/{topic}/sse?format=raw").content)
@@ -75,7 +90,7 @@ def test_a_case_of_all_writers(client, node, topic, case):
         name, data = read.pop()
         assert name == "error"
         assert case["cause"] in json.loads(data)["error"]["message"]
-    assert read == parsed(events)[: case.get("read")]
+    assert read == parsed(case["raw"].encode() if "raw" in case else events)[: case.get("read")]
     if "messages" in case:
         assert node.request("GET", f"/topics/{topic}")["messages"] == case["messages"]
 
@@ -83,8 +98,15 @@ def test_a_case_of_all_writers(client, node, topic, case):
 def test_values_that_look_like_events_are_only_values(client, node, topic):
     values = [{"error": "none"}, {"choices": [{}]}, {"type": "start"}]
     client.pipe(topic, values)
-    client.pipe(f"{topic}:empty", [])
-    assert (node.outcome(topic), node.outcome(f"{topic}:empty")) == ((values, None), ([], None))
+    assert node.outcome(topic) == (values, None)
+
+
+@pytest.mark.parametrize("kind", ["generator", "response"])
+def test_a_value_that_is_a_stream_is_read_in_its_place(connect, node, topic, kind):
+    client = connect(node.url, encoder=str)
+    stream = (text for text in "bc") if kind == "generator" else client.response([b"data: b\n\ndata: c\n\n"])
+    client.pipe(topic, ["a", stream, ["d"]])
+    assert node.outcome(topic) == (["a", "b", "c", ["d"]], None)
 
 
 def test_of_several_writers_one_answer_stays(node, topic):
@@ -101,18 +123,28 @@ def test_of_several_writers_one_answer_stays(node, topic):
 def test_a_large_value_is_stored_in_parts_with_keys_of_their_own(client, node, topic, size):
     value = {"text": "é" * (size // 2)}
     client.pipe(topic, [NewMessage(value, type="tool", headers={"a": "b"})])
-    *parts, _ = [event for event in client.subscribe(topic, after="earliest") if isinstance(event, Message)]
-    assert json.loads("".join(part.value for part in parts)) == value
-    for number, part in enumerate(parts, 1):
-        assert (part.type, part.headers) == ("tool", {"a": "b", "repl.part": f"{number}/{len(parts)}"})
-    second = parts[1]
-    assert client.publish(topic, second.value, type="tool", headers=second.headers, key="piece-1.2").repeated
+    _, second, *_, last, _ = node.messages(topic)
+    assert second["headers"] == {"a": "b", "repl.json": "true", "repl.part": f"2/{last['seq']}"}
+    assert client.publish(topic, second["value"], type="tool", headers=second["headers"], key="piece-1.2").repeated
+
+    whole = next(client.subscribe(topic, after="earliest"))
+    assert (whole.id, whole.value, whole.type, whole.headers) == (last["id"], value, "tool", {"a": "b"})
 
 
 def test_a_piece_that_the_nodes_take_is_not_split(connect, start, topic):
     node = start("--message-bytes-max", "1MiB")
     connect(node.url).pipe(topic, [1, "x" * 500_000])
     assert node.outcome(topic) == ([1, "x" * 500_000], None)
+
+
+def test_an_answer_fails_if_its_parts_are_refused_too(node, topic):
+    def proxy(request):
+        return httpx.Response(413) if len(request.content) > 1_000 else forward(request)
+
+    client = Client(node.url, http=httpx.Client(transport=httpx.MockTransport(proxy)))
+    with client, pytest.raises(RefusedError, match="413") as failure:
+        client.pipe(topic, [1, "x" * 30_000, 2])
+    assert node.outcome(topic) == ([1], str(failure.value))
 
 
 def test_a_batch_is_halved_until_it_passes_a_proxy(node, topic):

@@ -26,6 +26,13 @@ def test_a_stream_may_be_split_at_any_byte(stream, events):
         assert parse(stream[:at], b"", stream[at:]) == events
 
 
+def test_stray_text_is_kept_up_to_a_limit():
+    parser = Parser()
+    assert not list(parser.feed(b": comment\n \nretry: x\nid: \0\n{\n" + b"x" * 2_000))
+    parser.end()
+    assert (parser.take_stray_text(), parser.take_stray_text()) == ("{\n" + "x" * 998, "")
+
+
 def test_retry_takes_only_digits():
     parser = Parser()
     assert not list(parser.feed("retry: 1500\nretry: 1.5\nretry: -1\nretry: ٣\nretry\n".encode()))

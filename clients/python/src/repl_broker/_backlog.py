@@ -1,29 +1,25 @@
 """The messages of a pipe that are not acknowledged yet.
 
-A piece's key is its number, so of several writers of one answer only those go on that write the same. The TypeScript
-client and `repl pub --sse` number and split pieces alike.
+A piece's key is its number, so of several writers of one answer only those go on that write the same. The broker
+forgets keys, but a topic remembers how many messages its writer has counted. The TypeScript client and
+`repl pub --sse` number pieces and messages alike.
 """
 
+import secrets
 import threading
 from collections import deque
-from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from ._json import Codec, compact
+from ._json import Codec
 from ._messages import NewMessage
+from ._parts import split, text_of
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, line_of, message_of
 from ._sdk import for_readers
 
-# A longer line may exceed a node's `--message-bytes-max`. Up to the second size it is tried, since that can be raised.
-LINE_BYTES_SAFE, LINE_BYTES_MAX = 60_000, 1024 * 1024
-
-# A part fits a message even if JSON escapes each byte as six.
-PART_BYTES_MAX = 10_000
-
-# The most that readers join.
-TEXT_BYTES_MAX = 16 * 1024 * 1024
+# No node takes a longer line, whatever its `--message-bytes-max`.
+LINE_BYTES_MAX = 1024 * 1024
 
 # How much of a failure's message the topic's readers get.
 CAUSE_CHARS_MAX = 1_000
@@ -31,20 +27,24 @@ CAUSE_CHARS_MAX = 1_000
 
 class Entry(NamedTuple):
     line: Line
-    large: NewMessage | None = None
-    """The piece, if it is split when it turns out too large."""
+    size: int
+    piece: NewMessage | None = None
+    """What is split if the line turns out too large. A part and the final message have none."""
 
 
 class Backlog:
     """One thread adds to it, and another takes from it."""
 
-    def __init__(self, codec: Codec) -> None:
+    def __init__(self, codec: Codec, *, append: bool) -> None:
         self._codec = codec
+        self._prefix = secrets.token_urlsafe(16) if append else "piece"
         # Reentrant, since the garbage collector may end a pipe at any moment.
         self._lock = threading.RLock()
         self._entries: deque[Entry] = deque()
         self._bytes = 0
-        self._count = 0
+        self.piece_count = 0
+        self.writer_seq = None if append else 1
+        """The number of the first message that waits, if they are counted."""
         self.is_closed = False
         """Whether the final message was added."""
         self.error: Exception | None = None
@@ -62,15 +62,19 @@ class Backlog:
         key = self._next_key if message.key is None else message.key
         message = replace(message, value=self._codec.plain(message.value), key=key)
         line = line_of(self._codec, message)
-        size = len(line.json.rstrip())
-        if size > LINE_BYTES_MAX:
-            entries = self._parts_of(message)
-        else:
-            entries = [Entry(line, message if size > LINE_BYTES_SAFE else None)]
+        entry = Entry(line, len(line.json), message)
+        if len(line.json.rstrip()) > LINE_BYTES_MAX:
+            # Raises while the piece has never been sent.
+            text_of(message)
+            # Less is enough for a refusal that names the node's limit.
+            entry = entry._replace(line=line_of(self._codec, NewMessage("x" * LINE_BYTES_MAX, key=key)))
         with self._lock:
             if not self.is_closed:
-                self._count += 1
-                self._extend(entries)
+                # With keys of its own, the application says what is a repeat, and may begin anywhere.
+                if key != self._next_key:
+                    self.writer_seq = None
+                self.piece_count += 1
+                self._extend([entry])
 
     def close(self, error: Exception | None) -> None:
         """Adds the final message, unless it has one."""
@@ -99,60 +103,41 @@ class Backlog:
 
     def remove_first(self, count: int) -> None:
         with self._lock:
-            self._bytes -= sum(len(self._entries.popleft().line.json) for _ in range(count))
+            self._bytes -= sum(self._entries.popleft().size for _ in range(count))
+            if self.writer_seq:
+                self.writer_seq += count
 
-    def split_first(self, piece: NewMessage) -> None:
-        parts = self._parts_of(piece)
+    def split_first(self, piece: NewMessage, message_bytes_max: int | None) -> None:
+        parts = [self._entry_of(part) for part in split(piece, message_bytes_max)]
         with self._lock:
             rest, self._entries, self._bytes = list(self._entries)[1:], deque(), 0
             self._extend(parts + rest)
 
     def copy(self) -> "Backlog":
         """For another writer. This one must be closed."""
-        copy = Backlog(self._codec)
+        copy = Backlog(self._codec, append=False)
         with self._lock:
+            copy.writer_seq = self.writer_seq
             copy._extend(list(self._entries))
         copy.is_closed, copy.error = True, self.error
         return copy
 
     @property
     def _next_key(self) -> str:
-        return f"piece-{self._count + 1}"
+        return f"{self._prefix}-{self.piece_count + 1}"
 
     def _extend(self, entries: list[Entry]) -> None:
         self._entries += entries
-        self._bytes += sum(len(entry.line.json) for entry in entries)
+        self._bytes += sum(entry.size for entry in entries)
 
     def _add_final(self, key: str, error: Exception | None) -> None:
         final = NewMessage(None, key=key, end=True)
         if error is not None:
             cause = (str(for_readers(error)) or type(error).__name__)[:CAUSE_CHARS_MAX]
             final = replace(final, value=cause.encode(errors="replace").decode(), headers={"repl.end": "failed"})
-        self._extend([Entry(line_of(self._codec, final))])
+        self._extend([self._entry_of(final)])
         self.error, self.is_closed = error, True
 
-    def _parts_of(self, piece: NewMessage) -> list[Entry]:
-        text = (piece.value if isinstance(piece.value, str) else compact(piece.value)).encode()
-        if len(text) > TEXT_BYTES_MAX:
-            raise ValueError(f"a piece has {len(text)} bytes, but may have {TEXT_BYTES_MAX} at most")
-        texts = list(_cut(text)) or [""]
-        parts = (
-            NewMessage(
-                part,
-                key=piece.key if number == 1 else f"{piece.key}.{number}",
-                type=piece.type,
-                headers={**(piece.headers or {}), "repl.part": f"{number}/{len(texts)}"},
-                end=piece.end and number == len(texts),
-            )
-            for number, part in enumerate(texts, 1)
-        )
-        return [Entry(line_of(self._codec, part)) for part in parts]
-
-
-def _cut(text: bytes) -> Iterator[str]:
-    start = 0
-    while start < len(text):
-        # Only a character that the end cuts is invalid.
-        part = text[start : start + PART_BYTES_MAX].decode(errors="ignore")
-        start += len(part.encode())
-        yield part
+    def _entry_of(self, message: NewMessage) -> Entry:
+        line = line_of(self._codec, message)
+        return Entry(line, len(line.json))

@@ -100,12 +100,13 @@ class Client:
         """
         return as_blocking(Subscription(self._session, listed(*topics), listed(match), after, tail).events())
 
-    def pipe(self, topic: str, source: object, *, patience: float = PIPE_PATIENCE) -> PipeResult:
+    def pipe(self, topic: str, source: object, *, append: bool = False, patience: float = PIPE_PATIENCE) -> PipeResult:
         """Publishes a source in order and exactly once, closes it, and ends the topic with the value `None`.
 
         The source is an iterable of values, a response of httpx with Server-Sent Events, or what a streaming call of
-        OpenAI's or Anthropic's SDK returns. An event's `event` becomes a message's `type`, and its `data` the value.
-        If somebody else ends the topic or writes another answer to it, the source is closed at its next piece.
+        the SDKs of OpenAI, Anthropic and Google returns. An event's `event` becomes a message's `type`, and its `data`
+        the value. If somebody else ends the topic or writes another answer to it, the source is closed at its next
+        piece. With `append`, the pieces continue what an earlier pipe has left, and none is taken for a repeat.
 
         After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
 
@@ -114,7 +115,7 @@ class Client:
             TypeError: This is no source. The message says what to pass.
             Exception: What the source raises.
         """
-        return run(pipe(self._session, topic, source, patience))
+        return run(pipe(self._session, topic, source, patience, append))
 
     def revoke(
         self,
@@ -214,9 +215,11 @@ class AsyncClient:
         """As `Client.subscribe`."""
         return Subscription(self._session, listed(*topics), listed(match), after, tail).events()
 
-    async def pipe(self, topic: str, source: object, *, patience: float = PIPE_PATIENCE) -> PipeResult:
+    async def pipe(
+        self, topic: str, source: object, *, append: bool = False, patience: float = PIPE_PATIENCE
+    ) -> PipeResult:
         """As `Client.pipe`, also for async sources. If it is cancelled, it ends the topic first."""
-        return await pipe(self._session, topic, source, patience)
+        return await pipe(self._session, topic, source, patience, append)
 
     async def revoke(
         self,

@@ -18,13 +18,18 @@ ENVELOPE_BYTES = 512
 TEXT_BYTES_MAX = 16 * 1024 * 1024
 
 
-def split(piece: NewMessage, message_bytes_max: int | None) -> list[NewMessage]:
+def text_of(piece: NewMessage) -> bytes:
+    """What its parts hold together."""
     text = (piece.value if isinstance(piece.value, str) else compact(piece.value)).encode()
     if len(text) > TEXT_BYTES_MAX:
         raise ValueError(f"a piece has {len(text)} bytes, but may have {TEXT_BYTES_MAX} at most")
+    return text
+
+
+def split(piece: NewMessage, message_bytes_max: int | None) -> list[NewMessage]:
     # A part fits a message even if JSON escapes each byte as six.
     size = min(PART_BYTES_MAX, (message_bytes_max - ENVELOPE_BYTES) // 6) if message_bytes_max else PART_BYTES_MAX
-    texts = list(_cut(text, size)) or [""]
+    texts = list(_cut(text_of(piece), size)) or [""]
     headers = {**(piece.headers or {}), **({} if isinstance(piece.value, str) else {IS_JSON: "true"})}
     return [
         NewMessage(

@@ -5,7 +5,7 @@ meanwhile, so that no piece waits for the next one.
 """
 
 from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
@@ -15,8 +15,8 @@ from ._io import Background
 from ._messages import Acknowledgement
 from ._patience import DefaultPatience, Patience
 from ._publish import BATCH_LINES_MAX, PATIENCE, Batcher, path_of, post
-from ._session import Session
-from ._source import Opener
+from ._session import Session, log
+from ._source import read_into
 
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
 PIPE_PATIENCE: float = DefaultPatience(9 * 60)
@@ -26,6 +26,12 @@ INTERRUPTED_PATIENCE = 3.0
 
 # How many seconds pieces are collected for a batch. Without it, nearly every token of a model takes a request.
 LINGER = 0.03
+
+# A longer line may well be too large, and is sent alone.
+LINE_BYTES_SAFE = 60_000
+
+# With a lower `--message-bytes-max`, a part would hold next to nothing.
+MESSAGE_BYTES_MIN = 1_024
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +48,8 @@ class PipeResult:
 Outcome: TypeAlias = PipeResult | Exception
 
 
-async def pipe(session: Session, topic: str, source: object, patience: float) -> PipeResult:
-    backlog = Backlog(session.codec)
+async def pipe(session: Session, topic: str, source: object, patience: float, append: bool) -> PipeResult:
+    backlog = Backlog(session.codec, append=append)
     writer = Writer(session, topic, backlog)
     background = session.io.start(writer.run(patience))
     try:
@@ -59,19 +65,17 @@ async def pipe(session: Session, topic: str, source: object, patience: float) ->
         raise
     if isinstance(writer.outcome, Exception):
         raise writer.outcome
+    if not writer.outcome.stopped and not backlog.piece_count:
+        log.warning("the source for %r is empty: the topic has ended without a piece", topic)
+    if writer.outcome.reason == "lost" and not writer.has_stored:
+        log.warning("nothing was stored: %r has another writer's pieces. To continue a topic, pass append=True", topic)
     return writer.outcome
 
 
 async def _copy(session: Session, source: object, backlog: Backlog) -> Exception | None:
     """Reads the source for as long as the backlog is open, and closes it. Returns its failure."""
     try:
-        async with AsyncExitStack() as stack:
-            async for piece in await Opener(stack, session.io.is_async).pieces_of(source):
-                backlog.add(piece)
-                while backlog.is_full and not backlog.is_closed:
-                    await session.io.sleep(LINGER)
-                if backlog.is_closed:
-                    break
+        await read_into(backlog, source, session.io)
     except Exception as error:  # noqa: BLE001 (`pipe` raises it)
         return error
     return None
@@ -86,7 +90,7 @@ class Writer:
         self._backlog = backlog
         self._batcher = Batcher()
         self._last_seq = 0
-        self._has_stored = False
+        self.has_stored = False
         self.outcome: Outcome | None = None
 
     async def run(self, patience: float) -> None:
@@ -119,7 +123,10 @@ class Writer:
             self._backlog.abandon(error, keeps_sent=not isinstance(error, RefusedError))
             # If this fails too, `endAfterSeconds` tells the readers.
             with suppress(Exception):
-                return await self._write_all(lambda: patience)
+                outcome = await self._write_all(lambda: patience)
+                # Without its keys, this writer would lose against its own pieces.
+                if not (isinstance(error, RefusedError) and error.code == "key-forgotten"):
+                    return outcome
         return error
 
     async def _write_all(self, patience: Callable[[], Patience]) -> Outcome:
@@ -133,11 +140,11 @@ class Writer:
                 if backlog:
                     await self._write_batch(patience())
         except RefusedError as error:
-            if error.code == "key-reused":
+            if error.code in ("key-reused", "writer-seq-reused"):
                 return PipeResult(stopped=True, reason="lost")
             if error.code != "topic-ended":
                 raise
-            outcome = PipeResult(stopped=True, reason=None if self._has_stored else "already-ended")
+            outcome = PipeResult(stopped=True, reason=None if self.has_stored else "already-ended")
         return outcome if (failure := self._failure()) is None else failure
 
     def _failure(self) -> Exception | None:
@@ -148,15 +155,21 @@ class Writer:
 
     async def _write_batch(self, patience: Patience) -> None:
         waiting = self._backlog.first()
-        batch = self._batcher.take((each, [each.line], each.line.end or bool(each.large)) for each in waiting)
+        batch = self._batcher.take(
+            (each, [each.line], each.line.end or each.size > LINE_BYTES_SAFE) for each in waiting
+        )
+        lines = [each.line for each in batch]
         try:
-            acknowledgements = await post(self._session, path_of(self._topic), [each.line for each in batch], patience)
+            acknowledgements = await post(
+                self._session, path_of(self._topic), lines, patience, self._backlog.writer_seq
+            )
         except RefusedError as error:
+            limit = error.problem.get("maxBytes")
             # What readers get must not depend on how pieces fell into batches.
             if len(batch) > 1:
                 self._batcher.refused(len(batch))
-            elif error.status == 413 and batch[0].large:
-                self._backlog.split_first(batch[0].large)
+            elif error.status == 413 and batch[0].piece and (limit is None or limit >= MESSAGE_BYTES_MIN):
+                self._backlog.split_first(batch[0].piece, limit)
             else:
                 raise
         else:
@@ -170,7 +183,7 @@ class Writer:
         if 0 < acknowledgement.seq <= self._last_seq and not acknowledgement.repeated:
             raise ReplError("topic-deleted", "the first pieces were deleted")
         self._last_seq = max(self._last_seq, acknowledgement.seq)
-        self._has_stored |= not acknowledgement.repeated
+        self.has_stored |= not acknowledgement.repeated
 
 
 def _interrupted() -> ReplError:

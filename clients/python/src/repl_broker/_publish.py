@@ -89,19 +89,25 @@ class Batcher:
         self._count_max = min(2 * self._count_max, BATCH_LINES_MAX)
 
 
-async def post(session: Session, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
-    """Stores all lines next to each other, or none."""
+async def post(
+    session: Session, path: str, lines: Sequence[Line], patience: Patience, writer_seq: int | None = None
+) -> list[Acknowledgement]:
+    """Stores all lines next to each other, or none. `writer_seq` is the number that a pipe gives the first."""
     attempts = Attempts(session)
     while True:
         await attempts.wait(patience)
         with attempts:
-            return await post_once(attempts, path, lines, patience)
+            return await post_once(attempts, path, lines, patience, writer_seq)
 
 
-async def post_once(attempts: Attempts, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
+async def post_once(
+    attempts: Attempts, path: str, lines: Sequence[Line], patience: Patience, writer_seq: int | None = None
+) -> list[Acknowledgement]:
     # A node refuses a retry if it may have forgotten the keys by now.
     ages = [sent.age for line in lines if (sent := line.sent)]
     query = {"ageMs": [str(math.ceil(max(ages) * 1000))]} if ages else {}
+    if writer_seq:
+        query["writerSeq"] = [str(writer_seq)]
     unsent, now = [line for line in lines if not line.sent], Stopwatch()
     for line in unsent:
         line.sent = now

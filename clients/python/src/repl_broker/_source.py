@@ -1,21 +1,39 @@
 """Opens what is given to `pipe` and reads its pieces, or says what to pass instead."""
 
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Coroutine,
+    Generator,
+    Iterable,
+    Iterator,
+    Mapping,
+)
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
 from inspect import isawaitable
 from typing import Protocol, TypeVar, runtime_checkable
 
 from . import _sdk
-from ._answer import pieces_of_stream, refused_by_provider
-from ._io import as_async
+from ._answer import EventStream, refused_by_provider, source_failed
+from ._backlog import Backlog
+from ._errors import ReplError
+from ._io import IO, as_async, as_blocking
 from ._json import is_model, iterates_over_fields
 
-NOT_STREAMING = "the source is no stream: pass the result of `create(…, stream=True)`, a response, or an iterable"
+# How often a source that waits for a full backlog looks again, in seconds.
+WAIT_INTERVAL = 0.03
+
+NOT_STREAMING = (
+    "the source is no stream: pass the result of `create(…, stream=True)` or `generate_content_stream(…)`, "
+    "a response, or an iterable"
+)
+IS_READ = "the stream was already read or closed: pipe a new result of `create(…, stream=True)`"
 IS_BYTES = "the source yields bytes: pass the response itself, not `iter_bytes()`"
 IS_ASYNC = "the source is async: use `AsyncClient.pipe`"
 IS_BLOCKING = "the source is blocking: use `Client.pipe`, or `AsyncOpenAI`, `AsyncAnthropic` or `httpx.AsyncClient`"
 
-T = TypeVar("T")
+T = TypeVar("T", bound=AsyncIterator[object])
 
 
 @runtime_checkable
@@ -39,34 +57,80 @@ class Response(Protocol):
     async def aclose(self) -> None: ...
 
 
-class Opener:
+async def read_into(backlog: Backlog, source: object, io: IO) -> None:
+    """Reads a source for as long as the backlog is open, and closes it. Raises unless it is whole."""
+    async with AsyncExitStack() as stack:
+        await Reader(backlog, io, stack).read(source)
+
+
+class Reader:
     """What it opens is closed with `stack`."""
 
-    def __init__(self, stack: AsyncExitStack, is_async: bool) -> None:
+    def __init__(self, backlog: Backlog, io: IO, stack: AsyncExitStack) -> None:
+        self._backlog = backlog
+        self._io = io
         self._stack = stack
-        self._is_async = is_async
 
-    async def pieces_of(self, source: object) -> AsyncIterator[object]:
+    async def read(self, source: object) -> None:
         source = await self._entered(await self._awaited(source))
         if iterates_over_fields(source) or (is_model(source) and _sdk.is_of_sdk(source)):
             raise TypeError(NOT_STREAMING)
-        if isinstance(source, Response):
-            return self._closing(pieces_of_stream(self._chunks_of(source)))
-        if isinstance(response := _sdk.response_of(source), Response):
-            chunks = self._chunks_of(response)
-            if response.headers.get("Content-Type", "").startswith("application/json"):
-                raise TypeError(NOT_STREAMING)
-            return self._closing(pieces_of_stream(chunks))
-        values = self._values_of(source)
-        if stream := _sdk.stream_of_text(source):
-            self._stack.push_async_callback(_close, stream)
-            return self._closing(_sdk.pieces_of_text(values, stream))
-        return self._closing(_pieces_of_values(values))
+        response = source if isinstance(source, Response) else _sdk.response_of(source)
+        if isinstance(response, Response):
+            await self._read_response(response, source)
+        else:
+            await self._read_values(source)
+
+    async def _read_response(self, response: Response, source: object) -> None:
+        events = EventStream()
+        chunks = self._closing(self._copied(self._chunks_of(response), events))
+        if source is not response and response.headers.get("Content-Type", "").startswith("application/json"):
+            raise TypeError(NOT_STREAMING)
+        values = self._values_of(source) if isinstance(source, Iterable | AsyncIterable) else None
+        try:
+            if values:
+                # An SDK reads its stream itself, so that its helper collects the final message. What it yields lacks
+                # events such as `ping` and `[DONE]`, so the pieces are taken from the bytes on their way to it.
+                vars(response).update(iter_bytes=lambda: as_blocking(chunks), aiter_bytes=lambda: chunks)
+                await _drain(values)
+            if events.is_empty:
+                await _drain(chunks)
+        except ReplError:
+            raise
+        except Exception as error:
+            raise source_failed(f"the response can't be read: {error!r}") from error
+        events.check_whole()
+
+    async def _copied(self, chunks: AsyncIterator[bytes], events: EventStream) -> AsyncGenerator[bytes, None]:
+        async for chunk in chunks:
+            await self._add(events.feed(chunk))
+            yield chunk
+            if self._backlog.is_closed:
+                return
+
+    async def _read_values(self, source: object) -> None:
+        events = _sdk.Events(source)
+        async for value in self._values_of(source):
+            if isinstance(value, bytes):
+                raise TypeError(IS_BYTES)
+            if _is_stream(value):
+                await read_into(self._backlog, value, self._io)
+            else:
+                await self._add(events.take(value))
+            if self._backlog.is_closed:
+                return
+        events.check_whole()
+
+    async def _add(self, pieces: Iterable[object]) -> None:
+        for piece in pieces:
+            self._backlog.add(piece)
+            while self._backlog.is_full and not self._backlog.is_closed:
+                await self._io.sleep(WAIT_INTERVAL)
 
     async def _awaited(self, source: object) -> object:
         if not isawaitable(source) or isinstance(source, AsyncIterable):
             return source
-        if self._is_async:
+        if self._io.is_async:
             return await source
         if isinstance(source, Coroutine):
             source.close()
@@ -75,16 +139,16 @@ class Opener:
     async def _entered(self, source: object) -> object:
         if isinstance(source, Iterable | AsyncIterable):
             return source
-        if self._is_async and isinstance(source, AbstractAsyncContextManager):
+        if self._io.is_async and isinstance(source, AbstractAsyncContextManager):
             return await self._stack.enter_async_context(source)
-        if not self._is_async and isinstance(source, AbstractContextManager):
+        if not self._io.is_async and isinstance(source, AbstractContextManager):
             return self._stack.enter_context(source)
         if isinstance(source, AbstractContextManager | AbstractAsyncContextManager):
             raise self._wrong_client()
         return source
 
     def _chunks_of(self, response: Response) -> AsyncIterator[bytes]:
-        is_async = self._is_async and isinstance(response.stream, AsyncIterable)
+        is_async = self._io.is_async and isinstance(response.stream, AsyncIterable)
         is_blocking = isinstance(response.stream, Iterable)
         if is_async:
             self._stack.push_async_callback(response.aclose)
@@ -97,38 +161,40 @@ class Opener:
                 # httpx keeps a body that was read at once.
                 return self._closing(as_async([response.read()]))
             except RuntimeError:
-                raise _sdk.already_read() from None
+                raise source_failed(IS_READ) from None
         if is_async:
             return self._closing(response.aiter_bytes())
-        if is_blocking and not self._is_async:
+        if is_blocking and not self._io.is_async:
             return self._closing(as_async(response.iter_bytes()))
         raise self._wrong_client()
 
     def _values_of(self, source: object) -> AsyncIterator[object]:
-        if self._is_async and isinstance(source, AsyncIterable):
+        if self._io.is_async and isinstance(source, AsyncIterable):
             self._stack.push_async_callback(_close, source)
             return self._closing(aiter(source))
         if isinstance(source, Iterable):
             return self._closing(as_async(source))
         raise TypeError(IS_ASYNC if isinstance(source, AsyncIterable) else NOT_STREAMING)
 
-    def _closing(self, iterator: AsyncIterator[T]) -> AsyncIterator[T]:
+    def _closing(self, iterator: T) -> T:
         if isinstance(iterator, AsyncGenerator):
             self._stack.push_async_callback(iterator.aclose)
         return iterator
 
     def _wrong_client(self) -> TypeError:
-        return TypeError(IS_BLOCKING if self._is_async else IS_ASYNC)
+        return TypeError(IS_BLOCKING if self._io.is_async else IS_ASYNC)
 
 
-async def _pieces_of_values(values: AsyncIterator[object]) -> AsyncGenerator[object, None]:
-    events = _sdk.Events()
-    async for value in values:
-        if isinstance(value, bytes):
-            raise TypeError(IS_BYTES)
-        for piece in events.take(value):
-            yield piece
-    events.check_whole()
+def _is_stream(value: object) -> bool:
+    """As Anthropic's tool runner yields one for each turn. An `encoder` might take it for an object."""
+    if _sdk.is_of_sdk(value):
+        return isinstance(value, Iterator | AsyncIterable | AbstractContextManager | AbstractAsyncContextManager)
+    return isinstance(value, Generator | AsyncIterable) or hasattr(value, "aiter_bytes")
+
+
+async def _drain(items: AsyncIterator[object]) -> None:
+    async for _ in items:
+        pass
 
 
 async def _close(source: object) -> None:

@@ -10,6 +10,8 @@ from typing import NamedTuple
 # The broker never exceeds it.
 EVENT_BYTES_MAX = 16 * 1024 * 1024
 
+STRAY_CHARS_MAX = 1_000
+
 LINE_END = re.compile(rb"\r\n|\n|\r")
 
 
@@ -31,6 +33,7 @@ class Parser:
         self._is_after_cr = False
         self._type = self._id = ""
         self._data = bytearray()
+        self._stray = ""
 
     @property
     def is_within_event(self) -> bool:
@@ -55,6 +58,15 @@ class Parser:
         if len(self._line) + len(self._data) > EVENT_BYTES_MAX:
             raise ValueError("an event is too large")
 
+    def end(self) -> None:
+        """Takes the last line, which has no line end, and can't complete an event."""
+        self._take_field(bytes(self._line))
+
+    def take_stray_text(self) -> str:
+        """The beginning of the lines since the last call that are neither a comment nor a field of the standard."""
+        text, self._stray = self._stray, ""
+        return text.removesuffix("\n")
+
     def _take_field(self, line: bytes) -> None:
         name, _, value = line.partition(b":")
         value = value.removeprefix(b" ")
@@ -67,6 +79,8 @@ class Parser:
                 self._id = value.decode(errors="replace")
             case b"retry" if value.isdigit():
                 self.retry = float(value) / 1000
+            case _ if name not in (b"", b"id", b"retry") and line.strip():
+                self._stray = (self._stray + line.decode(errors="replace") + "\n")[:STRAY_CHARS_MAX]
 
     def _take_event(self) -> StreamEvent | None:
         type, data = self._type or "message", self._data
