@@ -135,6 +135,14 @@ groups:
           summary: 'rows of the outbox wait: `repl check` says why'
           runbook: docs/operations.md#the-outbox-fails
 
+      # A wait ends after 30 seconds, so this has no `for`.
+      - alert: ReplOutboxHeld
+        expr: max(max_over_time(repl_health_finding{code="outbox_held"}[5m]))
+        labels: {severity: warning}
+        annotations:
+          summary: 'rows of the outbox have waited for the webhook: its receiver is too slow, or down'
+          runbook: docs/operations.md#the-outbox-waits-for-the-webhook
+
       - alert: ReplOutboxRowsRefused
         expr: max(repl_health_finding{code="outbox_rows_refused"})
         for: 1m

@@ -46,6 +46,7 @@ pub(crate) enum FindingCode {
     AuthUnreachable,
     AuthResponseInvalid,
     OutboxFailing,
+    OutboxHeld,
     OutboxRowsRefused,
     WebhookFailing,
     WebhookMessagesLost,
@@ -91,6 +92,7 @@ impl FindingCode {
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::AuthResponseInvalid => "the-auth-url-gives-an-invalid-response",
             Self::OutboxFailing => "the-outbox-fails",
+            Self::OutboxHeld => "the-outbox-waits-for-the-webhook",
             Self::OutboxRowsRefused => "rows-of-the-outbox-are-refused",
             Self::WebhookFailing => "the-webhook-fails",
             Self::WebhookMessagesLost => "the-webhook-has-lost-messages",
@@ -304,6 +306,14 @@ impl Finding {
         Self { cause: Some(cause), ..Self::new(FindingCode::OutboxFailing, Some(node), text, advice) }
     }
 
+    /// Only operators get to see the name of the `topic`.
+    pub(crate) fn outbox_held(node: NodeId, waited: Duration, topic: &TopicName) -> Self {
+        let text = format!("Rows of the outbox have waited {} s for the webhook, which lags behind.", waited.as_secs());
+        let advice = "See `repl webhook status`. Make the receiver faster, or let the topic keep more messages.";
+        let cause = Some(format!("a row of topic {:?} would evict what the webhook has yet to read", topic.as_str()));
+        Self { cause, ..Self::new(FindingCode::OutboxHeld, Some(node), text, advice) }
+    }
+
     pub(crate) fn outbox_rows_refused(node: NodeId, count: u64, cause: String) -> Self {
         let text = format!("The outbox has {count} refused {}.", if count == 1 { "row" } else { "rows" });
         let advice = "The column `refused` says why. Set it to null to try again, or delete the row.";
@@ -404,6 +414,7 @@ impl Finding {
                 format!("Node {id} no longer has errors from the auth URL")
             }
             FindingCode::OutboxFailing => format!("Node {id} no longer has errors from the outbox"),
+            FindingCode::OutboxHeld => format!("Node {id} no longer holds rows of the outbox for the webhook"),
             FindingCode::OutboxRowsRefused => format!("Node {id} no longer reports refused rows in the outbox"),
             FindingCode::WebhookFailing => format!("Node {id} no longer has errors or delays in the webhook"),
             FindingCode::ClockSkew => format!("The clock of node {id} is right again"),

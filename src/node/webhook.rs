@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::wire::AskWebhook;
@@ -19,19 +19,13 @@ use crate::state::{Machine, Missed, Survey, Wanted};
 /// For the leader's response.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A webhook keeps up if its lag is shorter than the first, and its last loss longer ago than the second.
-const KEEPS_UP_LAG: Duration = Duration::from_secs(1);
-const KEEPS_UP_SINCE_LOSS: Duration = Duration::from_secs(10);
-
-/// What the webhook of this node shares with the outbox, the operator and the health checks.
+/// What the webhook of this node shares with the operator and the health checks.
 #[derive(Debug, Default)]
 pub(crate) struct WebhookState {
     status: Mutex<WebhookStatus>,
     /// What the operator wants to skip.
     skip: Mutex<Option<Stuck>>,
-    /// The receiver has acknowledged all up to this cursor.
-    acknowledged: watch::Sender<Option<Cursor>>,
-    hasten: Notify,
+    skip_requested: Notify,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -72,11 +66,6 @@ impl WebhookStatus {
     pub(crate) fn lag(&self) -> Duration {
         self.oldest.map_or(Duration::ZERO, |oldest| Timestamp::now().since(oldest))
     }
-
-    pub(crate) fn keeps_up(&self) -> bool {
-        let is_past = |loss: &WebhookLoss| Timestamp::now().since(loss.at) > KEEPS_UP_SINCE_LOSS;
-        self.failure.is_none() && self.lag() < KEEPS_UP_LAG && self.loss.as_ref().is_none_or(is_past)
-    }
 }
 
 impl WebhookState {
@@ -88,22 +77,8 @@ impl WebhookState {
         change(&mut lock(&self.status));
     }
 
-    pub(crate) fn acknowledge(&self, cursor: Cursor) {
-        self.acknowledged.send_if_modified(|acknowledged| acknowledged.replace(cursor) != Some(cursor));
-    }
-
-    /// Changes with each acknowledgement from now on.
-    pub(crate) fn progress(&self) -> watch::Receiver<Option<Cursor>> {
-        self.acknowledged.subscribe()
-    }
-
-    /// Ends a backoff early.
-    pub(crate) fn hasten(&self) {
-        self.hasten.notify_one();
-    }
-
-    pub(crate) async fn hastened(&self) {
-        self.hasten.notified().await;
+    pub(crate) async fn skip_requested(&self) {
+        self.skip_requested.notified().await;
     }
 
     /// Whether the operator has asked to skip this.
@@ -116,7 +91,7 @@ impl WebhookState {
         let status = self.status();
         if let Some(stuck) = status.stuck.as_ref().filter(|stuck| Some(stuck.position) == skip) {
             *lock(&self.skip) = Some(stuck.clone());
-            self.hasten();
+            self.skip_requested.notify_one();
         }
         status
     }
@@ -150,6 +125,16 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.loss(topic, position))
     }
 
+    /// See [`Machine::was_displaced`].
+    pub(crate) fn was_displaced(&self, topic: &TopicName, created_at: Timestamp) -> bool {
+        self.inner.consensus.replica().read(|machine| machine.was_displaced(topic, created_at))
+    }
+
+    /// The cursor after which the next leader's webhook would go on.
+    pub(crate) fn webhook_cursor(&self) -> Option<Cursor> {
+        self.inner.consensus.replica().read(Machine::webhook_cursor)
+    }
+
     /// The cursor after which the webhook goes on. A cluster's first one starts with the selected messages since a time.
     pub(crate) async fn webhook_start(
         &self,
@@ -158,10 +143,10 @@ impl Node {
         deadline: Instant,
     ) -> Result<Cursor, WriteError> {
         self.read_barrier(deadline).await?;
-        let replica = self.inner.consensus.replica();
-        if let Some(cursor) = replica.read(Machine::webhook_cursor) {
+        if let Some(cursor) = self.webhook_cursor() {
             return Ok(cursor);
         }
+        let replica = self.inner.consensus.replica();
         let mut survey = Survey::new(Arc::new(selection.clone()), Wanted::Since(since), self.cursor().position);
         let start = loop {
             match replica.read(|machine| survey.step(machine)) {
@@ -169,20 +154,18 @@ impl Node {
                 ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.after },
             }
         };
-        self.advance_webhook(start, deadline).await.map(|()| start)
+        self.save_webhook(start, deadline).await.map(|()| start)
     }
 
-    /// Has the cluster remember what the receiver has acknowledged, unless it does already.
-    pub(crate) async fn save_webhook(&self, deadline: Instant) -> Result<(), WriteError> {
-        let saved = self.inner.consensus.replica().read(Machine::webhook_cursor);
-        let is_news =
-            |new: &Cursor| saved.is_none_or(|saved| saved.epoch != new.epoch || saved.position < new.position);
-        let Some(cursor) = self.webhook().acknowledged.borrow().filter(is_news) else { return Ok(()) };
-        self.advance_webhook(cursor, deadline).await
-    }
-
-    /// Records that the webhook needs no message up to a cursor any more.
-    async fn advance_webhook(&self, Cursor { epoch, position }: Cursor, deadline: Instant) -> Result<(), WriteError> {
+    /// Has the cluster remember that the webhook needs no message up to a cursor any more, unless it does already.
+    pub(crate) async fn save_webhook(
+        &self,
+        Cursor { epoch, position }: Cursor,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        if self.webhook_cursor().is_some_and(|saved| saved.epoch == epoch && saved.position >= position) {
+            return Ok(());
+        }
         self.write(&Command::Advance { epoch, to: position }, deadline).await.map(drop)
     }
 }

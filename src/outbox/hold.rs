@@ -1,88 +1,123 @@
-//! For how long rows wait for the webhook.
+//! A row waits rather than evict a message that the webhook has yet to read, for 30 seconds at most.
 //!
-//! A row is safe in its table, so it waits there rather than evict a message that the webhook has yet to deliver. But all later
-//! rows wait behind it, and pages for those.
+//! All later rows wait behind it, to keep their order. The webhook reads far ahead of its receiver, so a wait takes a moment
+//! unless that has fallen far behind.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use tracing::warn;
 
-/// Rows wait no longer for a receiver that acknowledges nothing.
-const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+use crate::domain::{Position, Selection, TopicName};
+use crate::node::Node;
+use crate::state::Line;
+use crate::webhook::Reading;
 
-/// Nor for one that works, but is slower than the rows.
-const HOLD_MAX: Duration = Duration::from_secs(30);
+/// For all rows together, from one time that the outbox has caught up to the next.
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A quicker acknowledgement counts only in part: a receiver that takes 1,000 messages a second is worth a longer wait.
-const QUICK: Duration = Duration::from_millis(100);
-const QUICK_DIVISOR: u32 = 4;
+const REPORTED_AFTER: Duration = Duration::from_secs(5);
 
-/// The time that the receiver has left. Only waiting for it counts: an outage of the database doesn't.
+/// The relay gets its turn this often while rows wait.
+const WAIT_STEP: Duration = Duration::from_millis(250);
+
+/// The broker is sure to keep events of this size until a stream has read them: half of what it keeps for a topic.
+const LIVE_BYTES_MAX: usize = 128 * 1024;
+
+/// What an event has besides its topic and its message, at most.
+const ENVELOPE_BYTES: usize = 256;
+
 #[derive(Debug)]
 pub(super) struct Hold {
-    left: Duration,
+    /// Of the webhook.
+    topics: Selection,
+    reading: watch::Receiver<Reading>,
+    /// Only waiting for the webhook counts: an outage of the database doesn't.
+    waited: Duration,
+    /// The topics of the last lines, if only the broker may have some of those.
+    live_topics: BTreeSet<TopicName>,
+    /// Messages up to here may be in the broker alone, where any new one could displace them.
+    live_up_to: Position,
 }
 
 impl Hold {
-    pub(super) fn new() -> Self {
-        Self { left: HOLD_MAX }
+    pub(super) fn new(topics: Selection, reading: watch::Receiver<Reading>) -> Self {
+        Self { topics, reading, waited: Duration::ZERO, live_topics: BTreeSet::new(), live_up_to: Position::ZERO }
     }
 
-    /// Whether no row has waited since the outbox has last caught up.
-    pub(super) fn is_unused(&self) -> bool {
-        self.left == HOLD_MAX
-    }
-
-    /// If so, no row waits until the outbox and the webhook have both caught up.
-    pub(super) fn is_spent(&self) -> bool {
-        self.left.is_zero()
-    }
-
-    pub(super) async fn wait_for(&mut self, acknowledgement: impl Future) {
-        let began = Instant::now();
-        let is_acknowledged = timeout(self.left.min(STANDSTILL_MAX), acknowledgement).await.is_ok();
-        let waited = began.elapsed();
-        let counted = if waited < QUICK { waited / QUICK_DIVISOR } else { waited };
-        self.left = if is_acknowledged { self.left.saturating_sub(counted) } else { Duration::ZERO };
-    }
-
-    /// The outbox has published all rows.
-    pub(super) fn caught_up(&mut self, webhook_keeps_up: bool) {
-        if !self.is_spent() || webhook_keeps_up {
-            *self = Self::new();
+    /// How many of the first lines may be fed now.
+    pub(super) fn admit(&mut self, node: &Node, lines: &[Line]) -> usize {
+        let fed = std::mem::take(&mut self.live_topics).into_iter().filter_map(|topic| node.last_position(&topic));
+        self.live_up_to = fed.fold(self.live_up_to, Position::max);
+        let reading = *self.reading.borrow_and_update();
+        if self.is_spent() {
+            return lines.len();
         }
+        if reading.position < self.live_up_to {
+            return lines.iter().take_while(|line| !self.topics.contains(&line.topic)).count();
+        }
+        let sparing = node.lines_sparing(lines, &self.topics, reading.position);
+        if sparing == lines.len() || !reading.is_caught_up {
+            return sparing;
+        }
+        // The webhook gets these as they are published, also those that evict each other.
+        let (mut live, mut bytes) = (0, 0);
+        for Line { topic, message, .. } in lines {
+            if self.topics.contains(topic) {
+                if bytes >= LIVE_BYTES_MAX {
+                    break;
+                }
+                bytes += ENVELOPE_BYTES + topic.as_str().len() + message.size_bytes();
+                self.live_topics.insert(topic.clone());
+            }
+            live += 1;
+        }
+        sparing.max(live)
+    }
+
+    /// Waits until the webhook has read on since the last [admission](Self::admit), or for a step.
+    pub(super) async fn wait(&mut self) {
+        let began = Instant::now();
+        let _ = timeout(WAIT_STEP, self.reading.changed()).await;
+        self.waited += began.elapsed();
+        if self.is_spent() {
+            warn!("the outbox no longer waits for the webhook, whose receiver will miss messages");
+        }
+    }
+
+    /// For how long rows have waited, if that is worth a finding.
+    pub(super) fn long_wait(&self) -> Option<Duration> {
+        Some(self.waited).filter(|waited| (REPORTED_AFTER..WAIT_MAX).contains(waited))
+    }
+
+    /// The outbox has published all rows. A receiver that has used up the time gets it again only once it has recovered.
+    pub(super) fn caught_up(&mut self) {
+        if !(self.is_spent() && self.reading.borrow().is_overloaded) {
+            self.waited = Duration::ZERO;
+        }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.waited >= WAIT_MAX
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use tokio::time::advance;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_receiver_has_a_limited_time_and_gets_it_again_once_it_has_caught_up() {
-        let mut hold = Hold::new();
-        for _ in 0..4 {
-            assert!(!hold.is_spent());
-            hold.wait_for(advance(Duration::from_secs(8))).await;
-            // An outage of the database.
-            advance(Duration::from_secs(60)).await;
-        }
-        hold.caught_up(false);
-        assert!(hold.is_spent());
-        hold.caught_up(true);
-        assert!(hold.is_unused());
-
-        let began = Instant::now();
-        while !hold.is_spent() {
-            hold.wait_for(advance(Duration::from_millis(80))).await;
-        }
-        assert!((119..=120).contains(&began.elapsed().as_secs()));
-        hold.caught_up(true);
-
-        let began = Instant::now();
-        hold.wait_for(std::future::pending::<()>()).await;
-        assert_eq!((hold.is_spent(), began.elapsed()), (true, STANDSTILL_MAX));
+#[tokio::test(start_paused = true)]
+async fn rows_wait_for_a_limited_time_and_again_once_the_receiver_has_recovered() {
+    let (webhook, reading) = watch::channel(Reading { is_overloaded: true, ..Reading::default() });
+    let (mut hold, mut reported) = (Hold::new(Selection::default(), reading), BTreeSet::new());
+    while !hold.is_spent() {
+        hold.wait().await;
+        reported.extend(hold.long_wait().map(|waited| waited.as_secs()));
+        // An outage of the database.
+        tokio::time::advance(Duration::from_secs(60)).await;
     }
+    assert_eq!(reported, (5..30).collect());
+    hold.caught_up();
+    assert!(hold.is_spent());
+    webhook.send_replace(Reading::default());
+    hold.caught_up();
+    assert_eq!(hold.waited, Duration::ZERO);
 }

@@ -18,7 +18,7 @@
 //! | file | content |
 //! |---|---|
 //! | `relay` | the leader's loop |
-//! | `hold` | for how long rows wait for the webhook |
+//! | `hold` | when rows wait for the webhook |
 //! | `reader`, `floor` | finding the next rows with little work |
 //! | `schema`, `table` | the tables, and the statements |
 //! | `owner` | which cluster reads the table |
@@ -41,16 +41,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use thiserror::Error;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::schema::{Roles, schema};
 use self::target::{Target, TargetError};
 use crate::config::TableName;
-use crate::domain::{Pattern, Selection};
+use crate::domain::{Pattern, Selection, TopicName};
 use crate::node::Node;
 use crate::node::write::WriteError;
 use crate::text::Input;
+use crate::webhook::Reading;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -61,8 +63,8 @@ pub(crate) struct Options {
     pub(crate) poll: Duration,
     /// The topics that rows may name.
     pub(crate) publish: Vec<Pattern>,
-    /// The topics of the webhook, if there is one.
-    pub(crate) webhook: Option<Selection>,
+    /// The topics of the webhook. None without one.
+    pub(crate) webhook: Selection,
     pub(crate) message_bytes_max: u64,
     pub(crate) write_timeout: Duration,
 }
@@ -150,6 +152,17 @@ pub(crate) struct Leading {
     /// The error of the last attempt, with its causes, or why rows may be hidden.
     pub(crate) failure: Option<String>,
     pub(crate) refused_rows: Option<RefusedRows>,
+    pub(crate) held: Option<Held>,
+}
+
+/// Rows have waited long for the webhook.
+#[derive(Clone, Debug)]
+pub(crate) struct Held {
+    /// Of the first.
+    pub(crate) topic: TopicName,
+    pub(crate) waited: Duration,
+    /// When one last waited.
+    pub(crate) at: Instant,
 }
 
 /// The refused rows in the table.
@@ -167,8 +180,8 @@ pub(crate) struct Outbox(Arc<Mutex<Status>>);
 
 impl Outbox {
     /// Publishes rows whenever this node is the leader. Never completes, and is safe to cancel.
-    pub(crate) async fn run(self, node: Node, options: Options) {
-        Box::pin(relay::Relay::new(self, node, options).run()).await;
+    pub(crate) async fn run(self, node: Node, options: Options, webhook: watch::Receiver<Reading>) {
+        Box::pin(relay::Relay::run(self, node, options, webhook)).await;
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -4,18 +4,20 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::hold::Hold;
 use super::reader::Reader;
 use super::row::Reason;
 use super::table::{BATCH_ROWS_MAX, Table, Waiting};
-use super::{Leading, Options, Outbox, OutboxError};
+use super::{Held, Leading, Options, Outbox, OutboxError};
 use crate::node::{FeedError, NoRoom, Node};
-use crate::state::{OutboxBatch, OutboxRow};
+use crate::state::{Line, OutboxBatch, OutboxRow};
 use crate::task;
 use crate::text::with_causes;
+use crate::webhook::Reading;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -28,24 +30,21 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub(super) fn new(outbox: Outbox, node: Node, options: Options) -> Self {
-        Self { outbox, node, options, hold: Hold::new() }
-    }
-
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(outbox: Outbox, node: Node, options: Options, reading: watch::Receiver<Reading>) {
         // Rows that wait may need the declared policies.
-        self.node.wait_until_serving().await;
+        node.wait_until_serving().await;
         loop {
-            self.node.clone().while_leading(self.lead()).await;
-            self.outbox.update(|status| status.leading = None);
+            let hold = Hold::new(options.webhook.clone(), reading.clone());
+            let mut relay = Self { outbox: outbox.clone(), node: node.clone(), options: options.clone(), hold };
+            node.while_leading(relay.lead()).await;
+            outbox.update(|status| status.leading = None);
         }
     }
 
     /// Connects again after each error.
     async fn lead(&mut self) -> Infallible {
-        let leading = Leading { caught_up: Instant::now(), failure: None, refused_rows: None };
+        let leading = Leading { caught_up: Instant::now(), failure: None, refused_rows: None, held: None };
         self.outbox.update(|status| status.leading = Some(leading));
-        self.hold = Hold::new();
         let mut backoff = BACKOFF_MIN;
         loop {
             let mut has_worked = false;
@@ -100,7 +99,7 @@ impl Relay {
                 if doubt.is_none() {
                     self.outbox.update_leading(|leading| leading.caught_up = began);
                 }
-                self.hold.caught_up(self.node.webhook().status().keeps_up());
+                self.hold.caught_up();
                 let pause = Reader::pause(&waiting);
                 drop(waiting);
                 sleep_until(began + self.options.poll.max(pause)).await;
@@ -118,7 +117,8 @@ impl Relay {
     ) -> Result<Option<usize>, OutboxError> {
         let stored = settled.rows.iter().filter(|(_, refusal)| refusal.is_none() && !waiting.is_empty());
         let deleted: HashSet<_> = stored.map(|(row, _)| (row.id, row.key)).collect();
-        let (mut lines, mut invalid, mut incomplete) = (Vec::new(), Vec::new(), HashSet::new());
+        let (mut rows, mut messages, mut invalid, mut incomplete) =
+            (Vec::new(), Vec::new(), Vec::new(), HashSet::new());
         for row in waiting.rows() {
             let (row, content) = row?;
             if deleted.contains(&(row.id, row.key)) {
@@ -126,7 +126,10 @@ impl Relay {
             }
             let is_incomplete = content.has_refused_rows || incomplete.contains(content.topic);
             match content.message(row, is_incomplete, &self.node, &self.options) {
-                Ok((topic, message)) => lines.push((row, topic, message)),
+                Ok(message) => {
+                    rows.push(row);
+                    messages.push(message);
+                }
                 Err(reason) => {
                     incomplete.insert(content.topic);
                     invalid.push((row, Some(reason)));
@@ -134,23 +137,20 @@ impl Relay {
             }
         }
         self.settle(reader, &invalid).await?;
-        let (count, mut progress) = (lines.len(), self.node.webhook().progress());
-        let spared = self.options.webhook.as_ref().filter(|_| !self.hold.is_spent());
-        let fed = self.node.feed(settled.number, lines, spared, self.deadline()).await;
+        let (count, deadline) = (rows.len(), self.deadline());
+        let mut lines = self.node.lines(messages, deadline).await?;
+        let admitted = self.hold.admit(&self.node, &lines);
+        let held = lines.drain(admitted..).next().filter(|_| admitted == 0);
+        let fed = self.node.feed(settled.number, rows, lines, deadline).await;
         let taken = fed.map_err(|error| match error {
             FeedError::NoRoom(NoRoom::Disks(_)) => OutboxError::DisksFull,
             FeedError::NoRoom(NoRoom::Total(_)) => OutboxError::TotalLimit,
             FeedError::Write(error) => error.into(),
         })?;
-        if taken == 0 && count > 0 {
-            if self.hold.is_unused() {
-                // The receiver may be back after an outage.
-                self.node.webhook().hasten();
-            }
-            self.hold.wait_for(progress.changed()).await;
-            if self.hold.is_spent() {
-                warn!("the outbox no longer waits for the webhook, whose receiver will miss messages");
-            }
+        if let Some(Line { topic, .. }) = held {
+            self.hold.wait().await;
+            let held = self.hold.long_wait().map(|waited| Held { topic, waited, at: Instant::now() });
+            self.outbox.update_leading(|leading| leading.held = held);
         }
         Ok((taken < count).then_some(taken))
     }

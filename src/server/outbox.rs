@@ -1,9 +1,14 @@
 //! Setup of the outbox, and its findings.
 
+use std::time::Duration;
+
 use crate::config::Config;
 use crate::domain::NodeId;
 use crate::health::Finding;
 use crate::outbox::{Options, Outbox};
+
+/// Rows that wait for a slow receiver go on in between.
+const HELD_REPORTED_FOR: Duration = Duration::from_secs(2);
 
 /// `None` if the outbox is off.
 pub(super) fn options(config: &Config) -> Option<Options> {
@@ -13,7 +18,7 @@ pub(super) fn options(config: &Config) -> Option<Options> {
         table: config.outbox_table.clone(),
         poll: config.outbox_poll,
         publish: config.outbox_publish.clone(),
-        webhook: super::webhook::options(config).map(|webhook| webhook.selection),
+        webhook: super::webhook::options(config).map(|webhook| webhook.selection).unwrap_or_default(),
         message_bytes_max: config.message_bytes_max.bytes(),
         write_timeout: config.publish_timeout,
     })
@@ -21,8 +26,10 @@ pub(super) fn options(config: &Config) -> Option<Options> {
 
 pub(super) fn findings(outbox: &Outbox, node: NodeId) -> impl Iterator<Item = Finding> + use<> {
     let findings = outbox.status().leading.map(|leading| {
+        let held = leading.held.filter(|held| held.at.elapsed() < HELD_REPORTED_FOR);
         [
             leading.failure.map(|cause| Finding::outbox_failing(node, cause)),
+            held.map(|held| Finding::outbox_held(node, held.waited, &held.topic)),
             leading.refused_rows.map(|rows| Finding::outbox_rows_refused(node, rows.count, rows.newest)),
         ]
     });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::info;
 
@@ -123,11 +123,12 @@ impl<'a> Parts<'a> {
         registry.register_collector(Box::new(WebhookCollector(node.clone())));
         registry.register_collector(Box::new(NodeCollector(node.clone())));
         task::spawn(&tasks.tracker, self.health_checks.run(node.clone()));
+        let reading = watch::Sender::default();
         if let Some((outbox, options)) = self.outbox {
-            tasks.spawn_until_stop(outbox.run(node.clone(), options));
+            tasks.spawn_until_stop(outbox.run(node.clone(), options, reading.subscribe()));
         }
         if let Some(options) = self.webhook {
-            tasks.spawn_until_stop(Box::pin(crate::webhook::run(node.clone(), options)));
+            tasks.spawn_until_stop(Box::pin(crate::webhook::run(node.clone(), options, reading)));
         }
         for verifier in self.verifiers {
             tasks.spawn_until_stop(keys::end_streams(verifier, node.clone()));

@@ -45,22 +45,22 @@ impl Machine {
         is_early.take_while(|is_early| !is_early).count()
     }
 
-    /// How many of the first lines can be fed before one would evict a message that the webhook of these topics still needs.
-    pub(crate) fn lines_sparing_webhook(&self, lines: &[Line], topics: &Selection) -> usize {
-        let delivered = self.webhook_cursor().map_or(Position::ZERO, |cursor| cursor.position);
+    /// How many of the first lines can be fed before one would evict a message of these topics, maybe its own, that comes after
+    /// `read`.
+    pub(crate) fn lines_sparing(&self, lines: &[Line], topics: &Selection, read: Position) -> usize {
         let mut needed = BTreeMap::new();
         let mut fits = |Line { topic: name, message, create }: &'_ Line| {
             let topic = self.topics.get(name);
             let new = || Some(self.new_topic(name, (*create)?).retention);
             let Some(retention) = topic.map(|topic| topic.settings.retention).or_else(new) else { return true };
             let (count, bytes) =
-                needed.entry(name.clone()).or_insert_with(|| topic.map_or((0, 0), |topic| topic.size_after(delivered)));
+                needed.entry(name.clone()).or_insert_with(|| topic.map_or((0, 0), |topic| topic.size_after(read)));
             // Those that are refused evict nothing.
             if !retention.can_hold(message.size_bytes()) || topic.is_some_and(|topic| topic.closed) {
                 return true;
             }
             (*count, *bytes) = (*count + 1, *bytes + message.size_bytes() as u64);
-            *count == 1 || *count <= retention.max_messages && *bytes <= retention.max_bytes
+            *count <= retention.max_messages && *bytes <= retention.max_bytes && retention.max_age_seconds > 0
         };
         lines.iter().take_while(|line| !topics.contains(&line.topic) || fits(line)).count()
     }

@@ -1,5 +1,6 @@
 //! What the webhook has to tell, read from a stream.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -18,6 +19,13 @@ const GAP_TOPICS_MAX: u8 = 100;
 
 /// The pause before a stream is opened again. It ends when a disk can't be read, or streams are moved to other nodes.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Chunk {
+    pub(super) events: Vec<Event>,
+    /// See [`Stream::is_caught_up`].
+    pub(super) is_caught_up: bool,
+}
 
 #[derive(Debug)]
 pub(super) struct Event {
@@ -72,11 +80,12 @@ struct Reader {
     selection: Selection,
     cursor: Cursor,
     stream: Option<Stream>,
+    has_ended: bool,
 }
 
 /// The events after a cursor, in the chunks in which they come. It never ends.
-pub(super) fn after(node: &Node, selection: &Selection, cursor: Cursor) -> BoxStream<'static, Vec<Event>> {
-    let reader = Reader { node: node.clone(), selection: selection.clone(), cursor, stream: None };
+pub(super) fn after(node: &Node, selection: &Selection, cursor: Cursor) -> BoxStream<'static, Chunk> {
+    let reader = Reader { node: node.clone(), selection: selection.clone(), cursor, stream: None, has_ended: false };
     stream::unfold(reader, async |mut reader| Some((reader.read().await, reader))).boxed()
 }
 
@@ -84,6 +93,14 @@ impl Gap {
     pub(super) fn new(requested: Cursor, first_available: Cursor, reason: Reason, topics: Vec<String>) -> Self {
         let (requested, first_available) = (requested.to_string(), first_available.to_string());
         Self { requested, first_available, reason, topics, truncated: false }.limited()
+    }
+
+    /// Makes it stand for a later gap, too.
+    pub(super) fn extend(&mut self, later: Self) {
+        let topics: BTreeSet<_> = self.topics.drain(..).chain(later.topics).collect();
+        self.truncated |= later.truncated || topics.len() > GAP_TOPICS_MAX.into();
+        self.topics = topics.into_iter().take(GAP_TOPICS_MAX.into()).collect();
+        self.first_available = later.first_available;
     }
 
     fn limited(mut self) -> Self {
@@ -100,28 +117,42 @@ impl Gap {
 }
 
 impl Reader {
-    async fn read(&mut self) -> Vec<Event> {
+    async fn read(&mut self) -> Chunk {
+        if std::mem::take(&mut self.has_ended) {
+            sleep(REOPEN_AFTER).await;
+        }
         if self.stream.is_none() {
             let request = StreamRequest::new(self.selection.clone(), Encoding::Full, Start::Cursor(self.cursor));
             // One more shows that the list is cut short.
             self.stream = self.node.open_stream(StreamRequest { gap_topics_max: GAP_TOPICS_MAX + 1, ..request }).ok();
         }
-        let chunk = match &mut self.stream {
-            Some(stream) => stream.next().await,
+        let next = match &mut self.stream {
+            Some(stream) => {
+                stream.repeat_ready();
+                stream.next().await.map(|text| (text, stream.is_caught_up()))
+            }
             None => None,
         };
-        let Some(chunk) = chunk else {
-            self.stream = None;
-            sleep(REOPEN_AFTER).await;
-            return Vec::new();
+        let Some((text, is_caught_up)) = next else {
+            (self.stream, self.has_ended) = (None, true);
+            return Chunk::default();
         };
-        let events: Vec<_> = String::from_utf8_lossy(chunk.as_ref()).split("\n\n").filter_map(Event::parse).collect();
+        let events: Vec<_> = String::from_utf8_lossy(text.as_ref()).split("\n\n").filter_map(Event::parse).collect();
         self.cursor = events.last().map_or(self.cursor, |event| event.id);
-        events
+        Chunk { events, is_caught_up }
     }
 }
 
 impl Event {
+    /// About the memory that it takes. Gaps are few.
+    pub(super) fn size_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.content {
+                Content::Message(message) => message.json.capacity() + message.topic.as_str().len(),
+                Content::Gap(_) | Content::Progress => 0,
+            }
+    }
+
     /// Reads an event as this program writes it: with an id, and one line of data. `None` for comments.
     fn parse(frame: &str) -> Option<Self> {
         let field = |name: &str| frame.split('\n').find_map(|line| line.strip_prefix(name));

@@ -1,12 +1,13 @@
 //! The webhook: the leader posts the messages of some topics to a URL that the operator has configured.
 //!
-//! It reads them as any subscriber does, from a stream. The cluster remembers how far the receiver has acknowledged them, so
-//! the next leader goes on from there. This is *not* a queue of its own: messages wait only as long as their topics retain
-//! them, and what has expired is named as a gap.
+//! It reads them as any subscriber does, from a stream, and ahead of the receiver. The cluster remembers how far the receiver
+//! has acknowledged them, so the next leader goes on from there. This is *not* a durable queue: the next leader finds only what
+//! the topics retain, and names the rest as a gap.
 //!
 //! Invariants:
 //! - One request at a time, in the order of the log. Each message is acknowledged, or is in a gap.
 //! - What was deleted or has expired while a request failed is not posted.
+//! - It reads on while a request is under way or fails, until its queue is full. The outbox only [watches](Reading) that.
 //! - The saved position is never ahead of what was acknowledged.
 //! - Neither the secret nor the URL, which may hold one, appears in an error.
 //!
@@ -14,12 +15,14 @@
 //! |---|---|
 //! | `courier` | the leader's loop |
 //! | `events`, `portable` | from a stream to messages and gaps that any receiver can decode |
+//! | `intake` | reading ahead |
 //! | `queue` | what waits, and the batches of it |
 //! | `pace` | the size of a batch, and the wait after a failure |
 //! | `receiver`, `signature` | a request |
 
 mod courier;
 mod events;
+mod intake;
 mod pace;
 mod portable;
 mod queue;
@@ -31,15 +34,18 @@ use std::error::Error;
 use std::time::Duration;
 
 use thiserror::Error;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 use url::Url;
 
 use self::courier::Courier;
+use self::intake::Intake;
+pub(crate) use self::intake::Reading;
 use self::pace::BACKOFF_MIN;
 use self::receiver::Receiver;
 pub(crate) use self::signature::Secrets;
-use crate::domain::{Selection, Timestamp};
+use crate::domain::{Cursor, Selection, Timestamp};
 use crate::node::Node;
 use crate::node::write::WriteError;
 use crate::text::{Input, with_causes};
@@ -63,16 +69,17 @@ pub(crate) struct Options {
 struct StartError(#[source] WriteError);
 
 /// Delivers whenever this node is the leader. Never completes.
-pub(crate) async fn run(node: Node, options: Options) {
+pub(crate) async fn run(node: Node, options: Options, reading: watch::Sender<Reading>) {
     let mut receiver = Receiver::new(options.url.clone(), options.secrets.clone());
     node.webhook().update(|status| status.is_on = true);
     loop {
-        node.while_leading(lead(&node, &options, &mut receiver)).await;
+        node.while_leading(lead(&node, &options, &mut receiver, &reading)).await;
+        reading.send_replace(Reading::default());
         node.webhook().update(|status| (status.oldest, status.failure, status.stuck) = (None, None, None));
     }
 }
 
-async fn lead(node: &Node, options: &Options, receiver: &mut Receiver) -> Infallible {
+async fn lead(node: &Node, options: &Options, receiver: &mut Receiver, reading: &watch::Sender<Reading>) -> Infallible {
     let start = loop {
         match node.webhook_start(&options.selection, options.since, Instant::now() + WRITE_TIMEOUT).await {
             Ok(start) => break start,
@@ -81,10 +88,11 @@ async fn lead(node: &Node, options: &Options, receiver: &mut Receiver) -> Infall
         sleep(BACKOFF_MIN).await;
     };
     node.webhook().update(|status| status.failure = None);
-    node.webhook().acknowledge(start);
+    let courier = Courier::new(node, receiver, Intake::new(node, &options.selection, start, reading));
+    let (acknowledge, acknowledged) = watch::channel(start);
     tokio::select! {
-        never = Courier::new(node, receiver, &options.selection, start).run() => never,
-        never = save(node) => never,
+        never = courier.run(acknowledge) => never,
+        never = save(node, acknowledged) => never,
     }
 }
 
@@ -97,14 +105,13 @@ fn fail(node: &Node, error: &(dyn Error + 'static)) {
 }
 
 /// Has the cluster remember what is acknowledged. An idle webhook writes nothing.
-async fn save(node: &Node) -> Infallible {
-    let mut progress = node.webhook().progress();
+async fn save(node: &Node, mut acknowledged: watch::Receiver<Cursor>) -> Infallible {
     loop {
-        progress.mark_unchanged();
-        let is_saved = node.save_webhook(Instant::now() + WRITE_TIMEOUT).await.is_ok();
+        let cursor = *acknowledged.borrow_and_update();
+        let is_saved = node.save_webhook(cursor, Instant::now() + WRITE_TIMEOUT).await.is_ok();
         sleep(SAVE_INTERVAL).await;
         if is_saved {
-            progress.changed().await.expect("the node has its sender");
+            acknowledged.changed().await.expect("the courier never ends");
         }
     }
 }

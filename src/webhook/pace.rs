@@ -17,6 +17,8 @@ const GROWTH_DIVISOR: usize = 8;
 #[derive(Debug)]
 pub(super) struct Pace {
     parts_max: usize,
+    /// The parts of the last attempt, if it has failed. The next has no more, whatever was read meanwhile.
+    failed: Option<usize>,
     backoff: Duration,
 }
 
@@ -24,27 +26,28 @@ pub(super) struct Pace {
 #[derive(Debug)]
 pub(super) struct Pause {
     pub(super) least: Duration,
-    /// This part ends early when there is a reason to try again.
+    /// This part ends early when the operator skips a message.
     pub(super) more: Duration,
 }
 
 impl Pace {
     pub(super) fn new() -> Self {
-        Self { parts_max: MESSAGES_MAX, backoff: BACKOFF_MIN }
+        Self { parts_max: MESSAGES_MAX, failed: None, backoff: BACKOFF_MIN }
     }
 
     pub(super) fn parts_max(&self) -> usize {
-        self.parts_max
+        self.parts_max.min(self.failed.unwrap_or(MESSAGES_MAX))
     }
 
     /// A batch with so many parts was acknowledged.
     pub(super) fn succeed(&mut self, parts: usize) {
         self.parts_max = MESSAGES_MAX.min(self.parts_max + parts.div_ceil(GROWTH_DIVISOR));
-        self.backoff = BACKOFF_MIN;
+        (self.failed, self.backoff) = (None, BACKOFF_MIN);
     }
 
     /// A batch with so many parts has failed. Smaller ones are no help against a limit on the number of requests.
     pub(super) fn fail(&mut self, parts: usize, is_rate_limit: bool, retry_after: Duration) -> Pause {
+        self.failed = Some(parts);
         let backoff = self.backoff.mul_f64(1.0 - fastrand::f64() / 2.0);
         if !is_rate_limit {
             // One part that fails alone says nothing about the size.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::events::{Content, Event, Gap, Reason};
-use crate::domain::{Cursor, Position, Timestamp, TopicName};
+use super::events::{Content, Event, Gap, Message, Reason};
+use crate::domain::{Cursor, Position, Timestamp};
 use crate::node::Stuck;
 
 pub(super) const MESSAGES_MAX: usize = 100;
@@ -18,6 +18,7 @@ pub(super) struct Queue {
     /// All before the events is acknowledged.
     cursor: Cursor,
     events: VecDeque<Event>,
+    size_bytes: usize,
 }
 
 /// What one request carries: the first events of the queue.
@@ -47,14 +48,21 @@ impl Queue {
     /// `cursor`, and only the receiver has to be told.
     pub(super) fn new(saved: Cursor, cursor: Cursor) -> Self {
         let gap = (saved != cursor).then(|| Gap::new(saved, next(cursor), Reason::Epoch, Vec::new()));
-        Self { cursor, events: gap.map(|gap| Event { id: cursor, content: Content::Gap(gap) }).into_iter().collect() }
+        let mut queue = Self { cursor, events: VecDeque::new(), size_bytes: 0 };
+        queue.extend(gap.map(|gap| Event { id: cursor, content: Content::Gap(gap) }).into_iter().collect());
+        queue
     }
 
     pub(super) fn len(&self) -> usize {
         self.events.len()
     }
 
+    pub(super) fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
     pub(super) fn extend(&mut self, events: Vec<Event>) {
+        self.size_bytes += size_bytes(&events);
         self.events.extend(events);
     }
 
@@ -88,7 +96,11 @@ impl Queue {
 
     /// Removes the first events. Returns the cursor after them.
     pub(super) fn acknowledge(&mut self, events: usize) -> Cursor {
+        self.size_bytes -= size_bytes(self.events.range(..events));
         self.cursor = self.events.drain(..events).next_back().map_or(self.cursor, |last| last.id);
+        if self.events.is_empty() {
+            self.events.shrink_to(MESSAGES_MAX);
+        }
         self.cursor
     }
 
@@ -113,14 +125,15 @@ impl Queue {
             }
             Content::Gap(_) | Content::Progress => Content::Progress,
         };
+        self.size_bytes = size_bytes(&self.events);
     }
 
     /// Replaces the messages that are lost with a gap for each reason. The gaps go before all messages: a topic loses its oldest.
-    pub(super) fn remove_lost(&mut self, loss: impl Fn(&TopicName, Position) -> Option<Reason>) {
+    pub(super) fn remove_lost(&mut self, loss: impl Fn(&Message, Position) -> Option<Reason>) {
         let (mut lost, mut first_kept, mut last) = (BTreeMap::<Reason, BTreeSet<String>>::new(), None, self.cursor);
         for Event { id, content } in &mut self.events {
             let Content::Message(message) = &*content else { continue };
-            let Some(reason) = loss(&message.topic, id.position) else {
+            let Some(reason) = loss(message, id.position) else {
                 first_kept.get_or_insert(*id);
                 continue;
             };
@@ -132,9 +145,25 @@ impl Queue {
         let id = self.events.range(..at).next_back().map_or(self.cursor, |gap| gap.id);
         for (reason, topics) in lost {
             let gap = Gap::new(id, first_kept.unwrap_or_else(|| next(last)), reason, topics.into_iter().collect());
-            self.events.insert(at, Event { id, content: Content::Gap(gap) });
+            let earlier = self.events.range_mut(..at).find_map(|event| match &mut event.content {
+                Content::Gap(earlier) if earlier.reason == reason => Some(earlier),
+                Content::Gap(_) | Content::Message(_) | Content::Progress => None,
+            });
+            match earlier {
+                Some(earlier) => earlier.extend(gap),
+                None => self.events.insert(at, Event { id, content: Content::Gap(gap) }),
+            }
         }
+        // So that nothing piles up in a long outage. Of the ids, only the last one matters.
+        let end = self.events.pop_back();
+        self.events.retain(|event| !matches!(event.content, Content::Progress));
+        self.events.extend(end);
+        self.size_bytes = size_bytes(&self.events);
     }
+}
+
+fn size_bytes<'a>(events: impl IntoIterator<Item = &'a Event>) -> usize {
+    events.into_iter().map(Event::size_bytes).sum()
 }
 
 fn next(cursor: Cursor) -> Cursor {
@@ -144,8 +173,7 @@ fn next(cursor: Cursor) -> Cursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Epoch;
-    use crate::webhook::events::Message;
+    use crate::domain::{Epoch, TopicName};
 
     fn at(position: u64) -> Cursor {
         Cursor { epoch: Epoch::from_seed([0; 16]), position: Position::new(position) }
@@ -198,6 +226,17 @@ mod tests {
         let mut queue = queue([gap(1), message(1), message(1), message(1)]);
         queue.remove_lost(|_, position| (position.get() == 3).then_some(Reason::Recreated));
         assert_eq!(batches(queue), [(GAP, 0, 1), (Some(Reason::Recreated), 2, 4)]);
+    }
+
+    #[test]
+    fn a_long_outage_leaves_one_gap() {
+        let mut queue = queue([]);
+        for position in 1..=1_000 {
+            queue.extend(vec![Event { id: at(position), content: message(1) }]);
+            queue.remove_lost(|_, _| GAP);
+        }
+        assert_eq!((queue.len(), queue.size_bytes()), (2, 2 * size_of::<Event>()));
+        assert_eq!(batches(queue), [(GAP, 0, 1_000)]);
     }
 
     #[test]

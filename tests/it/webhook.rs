@@ -23,6 +23,8 @@ const PASSWORD: &str = "password-in-the-url";
 
 pub(crate) struct Receiver {
     state: Arc<Mutex<State>>,
+    /// Locked while it takes its time.
+    gate: Arc<tokio::sync::Mutex<()>>,
     url: String,
     secret_file: String,
     _dir: TempDir,
@@ -46,9 +48,10 @@ struct Request {
 
 impl Receiver {
     pub(crate) async fn start() -> Self {
-        let state = Arc::<Mutex<State>>::default();
-        let shared = Arc::clone(&state);
+        let (state, gate) = (Arc::<Mutex<State>>::default(), Arc::<tokio::sync::Mutex<()>>::default());
+        let (shared, shared_gate) = (Arc::clone(&state), Arc::clone(&gate));
         let router = Router::new().fallback(async move |headers: HeaderMap, body: String| {
+            drop(shared_gate.lock().await);
             let mut state = shared.lock().unwrap();
             let (bytes, body) = (body.len(), serde_json::from_str(&body).expect("JSON"));
             let status = StatusCode::from_u16(state.status.map_or(204, |status| status(&body))).expect("a status");
@@ -68,7 +71,7 @@ impl Receiver {
         let dir = tempfile::tempdir().expect("a directory");
         let secret_file = dir.path().join("secret").display().to_string();
         fs::write(&secret_file, format!("\u{feff}whsec_{SECRET}\r\n")).expect("written");
-        Self { state, url, secret_file, _dir: dir }
+        Self { state, gate, url, secret_file, _dir: dir }
     }
 
     pub(crate) fn arguments(&self) -> [&str; 6] {
@@ -83,6 +86,11 @@ impl Receiver {
         self.state.lock().unwrap().status = Some(status);
     }
 
+    /// It responds to nothing until the result is dropped.
+    pub(crate) async fn pause(&self) -> impl Drop {
+        self.gate.lock().await
+    }
+
     fn requests(&self) -> Vec<Request> {
         self.state.lock().unwrap().requests.clone()
     }
@@ -95,17 +103,26 @@ impl Receiver {
         .await
     }
 
+    /// Waits until it has refused a request with such a body.
+    pub(crate) async fn wait_until_refused(&self, matches: fn(&Value) -> bool) {
+        let is_it = |request: &Request| !request.is_acknowledged && matches(&request.body);
+        wait_until("a request is refused", async || self.requests().iter().any(is_it).then_some(())).await;
+    }
+
     /// The values that it has acknowledged, once the last one is among them. A gap is the list of its topics.
     pub(crate) async fn wait_for(&self, last: u64) -> Vec<Value> {
-        wait_until(&format!("the receiver has {last}"), async || {
-            let mut values = Vec::new();
-            for Request { body, .. } in self.requests().iter().filter(|request| request.is_acknowledged) {
-                values.extend(body.pointer("/gap/topics").cloned());
-                values.extend(body["messages"].as_array()?.iter().map(|message| message["value"].clone()));
-            }
-            values.contains(&json!(last)).then_some(values)
-        })
-        .await
+        let has_last = |request: &Request| {
+            request.is_acknowledged
+                && request.body["messages"].as_array().unwrap().iter().any(|one| one["value"] == last)
+        };
+        let is_there = async || self.state.lock().unwrap().requests.iter().any(has_last).then_some(());
+        wait_until(&format!("the receiver has {last}"), is_there).await;
+        let mut values = Vec::new();
+        for Request { body, .. } in self.requests().iter().filter(|request| request.is_acknowledged) {
+            values.extend(body.pointer("/gap/topics").cloned());
+            values.extend(body["messages"].as_array().unwrap().iter().map(|message| message["value"].clone()));
+        }
+        values
     }
 }
 
@@ -183,6 +200,27 @@ async fn a_failing_receiver_is_reported_and_learns_what_has_expired_meanwhile() 
     cluster.nodes[0].start().await;
     assert_eq!(receiver.wait_for(0).await[3..], [json!([]), json!(0)]);
     assert!(receiver.requests().iter().any(|request| request.body["gap"]["reason"] == "epoch"));
+}
+
+#[tokio::test]
+async fn after_a_failure_a_displaced_message_is_posted_again_but_none_that_has_expired_or_was_purged() {
+    let receiver = Receiver::start().await;
+    let cluster = receiver.cluster(1).await;
+    let (client, url) = (&cluster.client, cluster.url(0));
+    client.ensure_topic_with_retention(url, "orders:0", 1).await;
+    client.ensure_topic_with(url, &json!({ "name": "orders:1", "retention": { "maxAgeSeconds": 1 } })).await;
+    publish(&cluster, 0, 5..=5).await;
+    receiver.wait_for(5).await;
+    receiver.answer_with(|_| 503);
+    let paused = receiver.pause().await;
+    publish(&cluster, 0, 0..=3).await;
+    let purge = client.request(reqwest::Method::PATCH, &format!("{url}/topics/orders:2"));
+    client.send(purge.json(&json!({ "retention": { "maxMessages": 0 } }))).await.expect(200);
+    wait_until("one expires", async || client.messages(url, "orders:1").await.filter(Vec::is_empty)).await;
+    drop(paused);
+    receiver.wait_for_refused(1).await;
+    receiver.answer_with(|_| 204);
+    assert_eq!(receiver.wait_for(3).await[1..], [json!(["orders:1", "orders:2"]), json!(0), json!(3)]);
 }
 
 fn count(body: &Value) -> usize {

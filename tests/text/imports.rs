@@ -68,8 +68,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "node",
         ],
     ),
-    ("outbox", &["domain", "task", "text", "config", "state", "tls", "node"]),
     ("webhook", &["domain", "task", "text", "state", "broker", "proxy", "node"]),
+    ("outbox", &["domain", "task", "text", "config", "state", "tls", "node", "webhook"]),
     ("peer", &["domain", "state", "rpc", "consensus", "node"]),
     (
         "server",

@@ -275,6 +275,16 @@ impl Stream {
         }
     }
 
+    /// Whether it has sent all that there is, and gets the next messages from the broker, which needs no topic to keep them.
+    pub(crate) fn is_caught_up(&mut self) -> bool {
+        matches!(self.phase, Phase::Live) && self.pending.is_empty() && self.subscription.resume_position().is_some()
+    }
+
+    /// Makes it send `repl.ready` again if it falls behind and catches up.
+    pub(crate) fn repeat_ready(&mut self) {
+        self.is_ready = false;
+    }
+
     fn has_topic_ended(&self) -> bool {
         !self.node.ended_topics(&self.selection, self.position).is_empty()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::domain::{NewMessage, Selection, TopicName};
+use crate::domain::{NewMessage, Position, Selection, TopicName};
 use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
 use crate::state::log::{Command, Refusal, Reply};
@@ -106,31 +106,28 @@ impl Node {
         self.inner.consensus.replica().read(Machine::outbox_batch)
     }
 
-    /// Publishes the rows that can be published, as the batch after `after_batch`. Does nothing if that isn't the last one.
+    /// See [`Machine::lines_sparing`].
+    pub(crate) fn lines_sparing(&self, lines: &[Line], topics: &Selection, read: Position) -> usize {
+        self.inner.consensus.replica().read(|machine| machine.lines_sparing(lines, topics, read))
+    }
+
+    /// The position of a topic's newest message.
+    pub(crate) fn last_position(&self, topic: &TopicName) -> Option<Position> {
+        self.inner.consensus.replica().read(|machine| Some(machine.topic_info(topic)?.last_position))
+    }
+
+    /// Publishes the lines of the first rows, as the batch after `after_batch`. Does nothing if that isn't the last one.
     /// [`Self::outbox_batch`] has the result.
     ///
-    /// Returns how many of the first rows it has taken. It stops where room is short, before an end that would seal a topic with
-    /// a refused row, and before a row that would evict what the `webhook` of these topics has yet to deliver.
+    /// Returns how many it has taken. It stops where room is short, and before an end that would seal a topic with a refused row.
     pub(crate) async fn feed(
         &self,
         after_batch: u64,
-        rows: Vec<(OutboxRow, TopicName, NewMessage)>,
-        webhook: Option<&Selection>,
+        rows: Vec<OutboxRow>,
+        mut lines: Vec<Line>,
         deadline: Instant,
     ) -> Result<usize, FeedError> {
-        let (rows, messages): (Vec<_>, Vec<_>) =
-            rows.into_iter().map(|(row, topic, message)| (row, (topic, message))).unzip();
-        let mut lines = self.lines(messages, deadline).await.map_err(FeedError::Write)?;
-        let replica = self.inner.consensus.replica();
-        lines.truncate(replica.read(|machine| machine.lines_before_early_end(&lines)));
-        if let Some(topics) = webhook {
-            let sparing = |lines: &[Line]| replica.read(|machine| machine.lines_sparing_webhook(lines, topics));
-            if sparing(&lines) < lines.len() {
-                // The next leader sends what comes after the saved cursor, so that is the one that counts.
-                self.save_webhook(deadline).await.map_err(FeedError::Write)?;
-                lines.truncate(sparing(&lines));
-            }
-        }
+        lines.truncate(self.inner.consensus.replica().read(|machine| machine.lines_before_early_end(&lines)));
         // Refusals don't stay in the last batch, or the next connection would mark a row again that somebody has reset.
         if lines.is_empty() && self.outbox_batch().rows.iter().all(|(_, refusal)| refusal.is_none()) {
             return Ok(0);

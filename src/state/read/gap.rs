@@ -1,7 +1,7 @@
 //! Gaps: messages that a client has missed and can't read any more.
 
 use super::history::before;
-use crate::domain::{Position, TopicName};
+use crate::domain::{Position, Timestamp, TopicName};
 use crate::state::Machine;
 use crate::state::topics::tombstones::LastOffsets;
 use crate::state::topics::topic::Topic;
@@ -45,6 +45,11 @@ impl Machine {
     /// Why the message that a topic had at this position can't be read any more. `None` while it can.
     pub(crate) fn loss(&self, name: &TopicName, position: Position) -> Option<Missed> {
         self.gap(name, before(position))?.missed
+    }
+
+    /// Whether an evicted message of this time has only made room for newer ones. If not, it has expired, or its topic was emptied.
+    pub(crate) fn was_displaced(&self, name: &TopicName, created_at: Timestamp) -> bool {
+        self.topics.get(name).is_some_and(|topic| topic.was_displaced(created_at, self.time))
     }
 
     /// The name of a topic or of a tombstone, borrowed from the state.

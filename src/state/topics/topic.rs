@@ -415,6 +415,11 @@ impl Topic {
         Some(self.retained.get(self.retained.partition_point(|meta| meta.created_at < time))?.position)
     }
 
+    /// See [`Machine::was_displaced`](crate::state::Machine::was_displaced).
+    pub(in crate::state) fn was_displaced(&self, created_at: Timestamp, now: Timestamp) -> bool {
+        self.retained.oldest().is_some() && !is_expired(created_at, self.max_age(), now)
+    }
+
     /// The number and the bytes of the retained messages after a position.
     pub(in crate::state) fn size_after(&self, position: Position) -> (u64, u64) {
         let seq = self.seq_after(position);

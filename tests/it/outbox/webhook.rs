@@ -1,34 +1,151 @@
-//! The outbox beside the webhook.
+//! The outbox beside the webhook, whose topics are `orders:*`.
+//!
+//! A receiver that doesn't respond until the rows are published stands for one of any speed.
 
-use serde_json::json;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use super::{Database, finding};
-use crate::cluster::wait_until;
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::{Database, finding, wait_until_resolved};
+use crate::cluster::{Cluster, Subscriber, wait_until, with_timeout};
 use crate::webhook::Receiver;
 
-#[tokio::test]
-async fn rows_wait_for_a_working_webhook_but_not_for_long_for_one_that_is_down() {
-    let Some(database) = Database::pooled().await else { return };
-    let insert = async |topic, first, last| {
-        let rows = format!("select '{topic}', to_json(generate_series({first}, {last}))");
-        database.postgres.query(&format!("insert into repl_outbox (topic, value) {rows}")).await;
-    };
-    let receiver = Receiver::start().await;
-    // A backlog for a topic that doesn't exist yet, and a burst for one that is limited by size.
-    insert("orders:a", 1, 1_500).await;
-    let arguments = [&receiver.arguments()[..], &["--auto-create", "--max-messages", "150"]].concat();
-    let cluster = database.cluster(1, &arguments).await;
-    let small = json!({ "name": "orders:b", "retention": { "maxBytes": 1000, "maxMessages": 1000 } });
-    cluster.client.ensure_topic_with(cluster.url(0), &small).await;
-    insert("orders:b", 1_501, 2_000).await;
-    assert_eq!(receiver.wait_for(2_000).await, Vec::from_iter(1..=2_000));
-    assert_eq!(finding(&cluster, "webhook_messages_lost").await, None);
+impl Database {
+    /// New topics keep one message.
+    async fn cluster_beside(&self, receiver: &Receiver) -> Cluster {
+        self.cluster(1, &[&receiver.arguments()[..], &["--auto-create", "--max-messages", "1"]].concat()).await
+    }
 
-    receiver.answer_with(|_| 502);
-    insert("orders:a", 2_001, 3_000).await;
+    /// In one transaction.
+    async fn insert_into(&self, topic: &str, values: RangeInclusive<u64>) {
+        let rows = format!("select '{topic}', to_json(generate_series({}, {}))", values.start(), values.end());
+        self.postgres.query(&format!("insert into repl_outbox (topic, value) {rows}")).await;
+    }
+}
+
+async fn set_policy(cluster: &Cluster, pattern: &str, retention: Value) {
+    let request = cluster.client.request(Method::PUT, &format!("{}/policies/{pattern}", cluster.url(0)));
+    cluster.client.send(request.json(&json!({ "autoCreate": true, "retention": retention }))).await.expect(201);
+}
+
+/// Written for 0.2.0 (a622645).
+#[tokio::test]
+async fn as_in_0_2_0_a_topic_that_keeps_its_latest_value_delays_no_page() {
+    let Some(database) = Database::new().await else { return };
+    let receiver = Receiver::start().await;
+    let cluster = database.cluster(1, &[&receiver.arguments()[..], &["--auto-create"]].concat()).await;
+    set_policy(&cluster, "orders:*", json!({ "maxMessages": 1 })).await;
+    cluster.client.ensure_topic(cluster.url(0), "chat").await;
+    let page = Subscriber::live(&cluster.client, cluster.url(0), "/sse?topic=chat").await;
+
+    let paused = receiver.pause().await;
+    for price in 1..=30 {
+        database.insert_into("orders:gold", price..=price).await;
+        if price % 15 == 0 {
+            database.insert_into("chat", price..=price).await;
+        }
+    }
+    wait_until("the page has both rows", async || (page.ids().len() == 2).then_some(())).await;
+    drop(paused);
+    assert_eq!(receiver.wait_for(30).await, Vec::from_iter(1..=30));
+}
+
+#[tokio::test]
+async fn no_row_waits_for_a_response_and_the_receiver_gets_all_whatever_the_topics_keep() {
+    let Some(database) = Database::pooled().await else { return };
+    let receiver = Receiver::start().await;
+    let paused = receiver.pause().await;
+    // The backlog after an outage of the cluster.
+    database.insert_into("orders:backlog", 1..=2_500).await;
+    let cluster = database.cluster_beside(&receiver).await;
+    let retentions = [
+        json!({ "maxMessages": 0 }),
+        json!({ "maxMessages": 150 }),
+        json!({ "maxMessages": 1000, "maxBytes": 20 }),
+        json!({ "maxMessages": 1000, "maxAgeSeconds": 1 }),
+        json!({ "maxMessages": 1000, "maxAgeSeconds": 0 }),
+    ];
+    for (first, retention) in (2_501..).step_by(200).zip(retentions) {
+        let topic = format!("orders:{first}");
+        set_policy(&cluster, &topic, retention).await;
+        database.insert_into(&topic, first..=first + 199).await;
+        database.insert_into("unselected", 1..=10).await;
+    }
     database.wait_until_no_row_waits().await;
+    drop(paused);
+    assert_eq!(receiver.wait_for(3_500).await, Vec::from_iter(1..=3_500));
+    assert_eq!(finding(&cluster, "webhook_messages_lost").await, None);
+}
+
+#[tokio::test]
+async fn a_receiver_that_is_down_misses_what_is_evicted_but_nothing_that_comes_once_it_is_back() {
+    let Some(database) = Database::new().await else { return };
+    let receiver = Receiver::start().await;
+    receiver.answer_with(|_| 502);
+    let cluster = database.cluster_beside(&receiver).await;
+    database.insert_into("orders:a", 1..=10).await;
+    receiver.wait_until_refused(|body| body["gap"].is_object()).await;
+    // The webhook learns of that after its backoff.
     receiver.answer_with(|_| 204);
+    database.insert_into("orders:b", 11..=1_000).await;
+    let values = receiver.wait_for(1_000).await;
+    assert_eq!(values[0], json!(["orders:a"]));
+    assert_eq!(values[1..], Vec::from_iter(10..=1_000));
     let lost = wait_until("a finding", async || finding(&cluster, "webhook_messages_lost").await).await;
     assert_eq!(lost["cause"], r#"their topics no longer keep them: "orders:a""#);
-    assert!(receiver.wait_for(3_000).await.contains(&json!(["orders:a"])));
+}
+
+#[tokio::test]
+async fn rows_wait_in_order_for_a_receiver_that_is_far_behind_and_a_finding_says_so() {
+    // More than the webhook reads ahead.
+    const ROWS: usize = 600;
+    // Slow, but not down, however long the rows take.
+    const RESPONSE_TIME: Duration = Duration::from_secs(5);
+    let Some(database) = Database::new().await else { return };
+    let receiver = Receiver::start().await;
+    let cluster = database.cluster_beside(&receiver).await;
+    let mut paused = Some(receiver.pause().await);
+    let rows = format!("select 'orders:large', to_json(repeat('x', 60000)) from generate_series(1, {ROWS})");
+    database.postgres.query(&format!("insert into repl_outbox (topic, value) {rows}")).await;
+    database.insert_into("chat", 1..=1).await;
+    database.insert_into("orders:last", 1..=1).await;
+
+    let held = async {
+        loop {
+            let held = wait_until("a finding", async || finding(&cluster, "outbox_held").await);
+            if let Ok(held) = timeout(RESPONSE_TIME, held).await {
+                break held;
+            }
+            drop(paused.take());
+            paused = Some(receiver.pause().await);
+        }
+    };
+    let held = with_timeout("a finding", held).await;
+    assert_eq!(held["cause"], r#"a row of topic "orders:large" would evict what the webhook has yet to read"#);
+    cluster.client.get(cluster.url(0), "/topics/chat").await.expect(404);
+    drop(paused);
+    let values = receiver.wait_for(1).await;
+    assert_eq!((values.len(), values.iter().filter(|value| value.is_string()).count()), (ROWS + 1, ROWS));
+    wait_until_resolved(&cluster, "outbox_held").await;
+}
+
+#[tokio::test]
+async fn a_new_leader_names_what_only_the_old_one_had_read_and_spares_the_rows_that_waited() {
+    let Some(database) = Database::new().await else { return };
+    let receiver = Receiver::start().await;
+    let mut cluster = database.cluster_beside(&receiver).await;
+    let paused = receiver.pause().await;
+    database.insert_into("orders:a", 1..=10).await;
+    database.wait_until_no_row_waits().await;
+    cluster.nodes[0].kill();
+    database.insert_into("orders:a", 11..=1_000).await;
+    cluster.nodes[0].start().await;
+    database.wait_until_no_row_waits().await;
+    drop(paused);
+    let values = receiver.wait_for(1_000).await;
+    assert_eq!(values[0], json!(["orders:a"]));
+    assert_eq!(values[1..], Vec::from_iter(10..=1_000));
 }
