@@ -58,6 +58,8 @@ pub(crate) struct WebhookBody {
     pub(crate) delivered: u64,
     pub(crate) last_answer: Option<AnswerBody>,
     pub(crate) stuck: Option<StuckBody>,
+    /// The cursor after which the next leader would go on. Absent in 0.3.0.
+    pub(crate) saved: Option<String>,
 }
 
 /// The status of a response, or why there was none.

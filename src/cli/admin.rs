@@ -15,7 +15,7 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::api::admin::MISSING_MESSAGES;
 
@@ -100,6 +100,11 @@ impl Admin {
 
     pub(super) fn verify(&self) -> Result<ResponseBody, AdminError> {
         self.send(Method::POST, "/cluster/verify", "{}".into(), VERIFY_TIMEOUT)
+    }
+
+    /// Between two polls.
+    pub(super) fn pause(&self, time: Duration) {
+        self.runtime.block_on(async { sleep(time).await });
     }
 
     /// Streams a backup to `out`. Returns how many messages it lacks.

@@ -1,15 +1,22 @@
 //! `repl webhook`: shows how the webhook is doing, and passes over a message that stops it.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, bail, ensure};
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 
-use super::admin::Admin;
+use super::admin::{Admin, AdminError};
 use super::arguments::command_group;
 use super::output::{self, CommandOutput};
 use super::{EnvVars, columns, command, escape, exit};
 use crate::api::admin::{AnswerBody, SkipBody, StuckBody, WebhookBody};
 use crate::config::Config;
+use crate::domain::Cursor;
+
+/// For an election, and for the new leader to halve its batch down to the message.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(30);
+const SKIP_POLL: Duration = Duration::from_millis(200);
 
 const AFTER_HELP: &str = "\
 The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
@@ -40,9 +47,45 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let what = escape::escaped(&describe(&stuck));
     let is_meant = matches.get_one::<String>("id").is_none_or(|id| id.trim() == stuck.id);
     ensure!(is_meant, "nothing was skipped, because what fails is {what}");
-    let before: WebhookBody = admin.post("/webhook/skip", &json!(SkipBody { id: stuck.id.clone() }))?.read()?;
+    let before = skip(&admin, &stuck)?;
     ensure!(before.stuck.as_ref() == Some(&stuck), "nothing was skipped, because {what} no longer fails");
-    Ok(output::choose(matches, &json!(stuck), || format!("the next request skips {what}\n")).into())
+    // The saved cursor may have a gap's id already, so it proves nothing for one.
+    let text = if stuck.topic.is_some() && before.saved.is_some() && see_through(&admin, &stuck, before) {
+        format!("skipped {what}\n")
+    } else {
+        format!("the next request skips {what}; if the leader changes before one succeeds, skip it again\n")
+    };
+    Ok(output::choose(matches, &json!(stuck), || text).into())
+}
+
+/// Returns the status from before.
+fn skip(admin: &Admin, stuck: &StuckBody) -> Result<WebhookBody, AdminError> {
+    admin.post("/webhook/skip", &json!(SkipBody { id: stuck.id.clone() }))?.read()
+}
+
+/// Only the leader knows of a skip until the cluster has saved a cursor past it, so this tells each new leader. Returns whether it
+/// is saved. `last`: the status from before the skip.
+fn see_through(admin: &Admin, stuck: &StuckBody, mut last: WebhookBody) -> bool {
+    let (began, position) = (Instant::now(), |id: &str| Cursor::parse(id).ok().map(|cursor| cursor.position));
+    while began.elapsed() < SKIP_TIMEOUT {
+        admin.pause(SKIP_POLL);
+        let Ok(status) = admin.get("/webhook").and_then(|response| response.read::<WebhookBody>()) else {
+            last.stuck = None;
+            continue;
+        };
+        if status.stuck.as_ref() == Some(stuck) {
+            let is_told = (status.node, &status.stuck) == (last.node, &last.stuck);
+            if !is_told && skip(admin, stuck).is_err() {
+                continue;
+            }
+        } else if status.saved.as_deref().and_then(position) >= position(&stuck.id) {
+            return true;
+        } else if status.stuck.as_ref().is_some_and(|gap| gap.id == stuck.id) {
+            return false;
+        }
+        last = status;
+    }
+    false
 }
 
 fn table(status: &WebhookBody) -> String {

@@ -41,6 +41,9 @@ pub(crate) struct WebhookStatus {
     /// Why the last attempt has failed.
     pub(crate) failure: Option<String>,
     pub(crate) stuck: Option<Stuck>,
+    /// Whether the receiver accepts a request without what is stuck. Other nodes aren't told.
+    #[serde(skip)]
+    pub(crate) accepts_others: bool,
     /// The status of the last response or the error, and its time.
     pub(crate) last_answer: Option<(Timestamp, String)>,
     /// The latest.

@@ -30,7 +30,7 @@ pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {
     let failing = match (status.failure, status.stuck) {
         (Some(failure), Some(Stuck { position, topic })) => {
             let stuck = Cursor { epoch: node.epoch(), position };
-            Some(Finding::webhook_stuck(id, lag, stuck, topic.as_ref(), &failure))
+            Some(Finding::webhook_stuck(id, lag, stuck, topic.as_ref(), &failure, status.accepts_others))
         }
         (failure, _) => (failure.is_some() || lag > LAG_MAX).then(|| Finding::webhook_failing(id, lag, failure)),
     };

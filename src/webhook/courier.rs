@@ -10,6 +10,7 @@ use tracing::{info, warn};
 use super::events::{Gap, Reason};
 use super::intake::Intake;
 use super::pace::{Pace, Pause};
+use super::queue::Batch;
 use super::receiver::{PostError, Receiver};
 use crate::domain::{Cursor, Timestamp};
 use crate::node::{Node, WebhookLoss};
@@ -50,9 +51,12 @@ impl<'a> Courier<'a> {
                 Ok(cursor) => return cursor,
                 Err(pause) => pause,
             };
-            if failing_since.get_or_insert_with(Instant::now).elapsed() >= DOWN_AFTER {
+            let is_down = failing_since.get_or_insert_with(Instant::now).elapsed() >= DOWN_AFTER;
+            if is_down {
                 self.intake.remove_lost(true);
             }
+            let accepts_others = is_down && webhook.status().stuck.is_some() && self.accepts_empty_batch().await;
+            webhook.update(|status| status.accepts_others = accepts_others);
             self.intake.during(sleep(least)).await;
             let _ = self.intake.during(timeout(more, webhook.skip_requested())).await;
             if self.intake.queue.first().is_some_and(|first| webhook.take_skip(&first)) {
@@ -93,6 +97,11 @@ impl<'a> Courier<'a> {
             (status.oldest, status.failure, status.stuck) = (self.intake.queue.oldest(), None, None);
         });
         Ok(cursor)
+    }
+
+    /// Tells a receiver that fails on one message from one that fails on all.
+    async fn accepts_empty_batch(&mut self) -> bool {
+        self.intake.during(self.receiver.post(&Batch::default().body())).await.is_ok()
     }
 
     fn fail(&mut self, parts: usize, error: &PostError) -> Pause {

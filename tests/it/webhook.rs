@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -257,13 +258,14 @@ async fn the_size_of_a_body_holds_after_escaping() {
 }
 
 #[tokio::test]
-async fn a_message_that_keeps_failing_is_named_and_can_be_skipped_through_any_node() {
+async fn a_message_that_keeps_failing_is_named_and_can_be_skipped_through_any_node_while_the_leader_dies() {
     let receiver = Receiver::start().await;
     let mut cluster = receiver.cluster(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let run = async |arguments: &[&str]| cluster.nodes[follower].run(&[&["webhook"], arguments].concat()).await;
     assert_eq!(run(&["skip"]).await.0, Some(1));
-    receiver.answer_with(|body| if body.to_string().contains("unusable") { 400 } else { 204 });
+    let refuse_one = |body: &Value| if body.to_string().contains("unusable") { 400 } else { 204 };
+    receiver.answer_with(refuse_one);
     publish(&cluster, leader, 1..=1).await;
     let id = cluster.client.publish(cluster.url(leader), "orders:bad", json!("unusable")).await.id;
     publish(&cluster, leader, 2..=3).await;
@@ -273,8 +275,19 @@ async fn a_message_that_keeps_failing_is_named_and_can_be_skipped_through_any_no
     let (_, status) = run(&["status"]).await;
     assert!(status.contains("400 Bad Request") && status.contains(&format!("{named}\"orders:bad\"")), "{status}");
 
+    let advises = async || cluster.client.get(cluster.url(follower), "/cluster").await.text.contains("webhook skip");
+    wait_until("the finding advises a skip", async || advises().await.then_some(())).await;
+
     assert_eq!(run(&["skip", "another"]).await.0, Some(1));
-    assert_eq!(run(&["skip", &id]).await.0, Some(0));
+    receiver.answer_with(|body| if body["gap"].is_object() { 429 } else { 400 });
+    let kill = async {
+        receiver.wait_until_refused(|body| body["gap"].is_object()).await;
+        cluster.nodes[leader].signal(Signal::KILL);
+        receiver.answer_with(refuse_one);
+    };
+    let skip = ["skip", &id];
+    let ((code, text), ()) = tokio::join!(run(&skip), kill);
+    assert!(code == Some(0) && text.starts_with("skipped"), "{text}");
     assert_eq!(receiver.wait_for(3).await, [json!(1), json!(["orders:bad"]), json!(2), json!(3)]);
     assert!(receiver.requests().iter().any(|request| request.body["gap"]["reason"] == "skipped"));
     wait_until("the finding ends", async || (!has_finding().await).then_some(())).await;

@@ -36,5 +36,6 @@ async fn ask(app: &App, skip: Option<Position>) -> Result<Json<WebhookBody>, Pro
         delivered: status.delivered,
         last_answer: status.last_answer.map(|(at, text)| AnswerBody { at: at.to_string(), text }),
         stuck: status.stuck.map(stuck),
+        saved: app.node.webhook_cursor().map(|cursor| cursor.to_string()),
     }))
 }

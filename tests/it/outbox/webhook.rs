@@ -87,7 +87,9 @@ async fn a_receiver_that_is_down_misses_what_is_evicted_but_nothing_that_comes_o
     receiver.answer_with(|_| 502);
     let cluster = database.cluster_beside(&receiver).await;
     database.insert_into("orders:a", 1..=10).await;
-    receiver.wait_until_refused(|body| body["gap"].is_object()).await;
+    receiver.wait_until_refused(|body| *body == json!({ "messages": [] })).await;
+    let failing = wait_until("a finding", async || finding(&cluster, "webhook_failing").await).await;
+    assert!(!failing["advice"].to_string().contains("skip"), "{failing}");
     // The webhook learns of that after its backoff.
     receiver.answer_with(|_| 204);
     database.insert_into("orders:b", 11..=1_000).await;
