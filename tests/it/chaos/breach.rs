@@ -47,8 +47,10 @@ pub(super) enum Breach {
     BadWebhookRequest(String),
     /// The webhook keeps posting messages of a topic that was deleted.
     PostedAfterDeletion { topic: String },
-    /// A receiver that was always quick missed rows, which had been safe in their table.
+    /// A receiver that was always quick missed rows, and not because its sender was new.
     RowsOutranWebhook,
+    /// Without a fault, a row waited long behind those of a topic that keeps one message.
+    LateRow,
     /// The rows that were published are not those that were committed, each once and in order. This is the first wrong one.
     WrongRow { expected: Option<u64>, found: Option<u64> },
     /// A row that can't be published is not in its table with the reason.

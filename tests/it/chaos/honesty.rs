@@ -53,7 +53,7 @@ impl Flow {
     fn is_named_by(self, finding: &str) -> bool {
         let is_own = match self {
             Self::Publishes => false,
-            Self::Rows => finding == "outbox_failing",
+            Self::Rows => ["outbox_failing", "outbox_held"].contains(&finding),
             Self::Webhook => finding == "webhook_failing",
             Self::Repair => finding == "store_damaged",
             Self::Space => finding.contains("backup"),

@@ -13,8 +13,10 @@ use super::breach::Breach;
 use super::caller::{Call, Caller};
 use super::honesty::Flow;
 use super::scene::{Actor, pass};
+use super::situation::Situation;
 use super::testbed::Testbed;
 use super::topics;
+use super::world::Retention;
 use crate::cli::repl;
 use crate::cluster::{Postgres, wait_until};
 
@@ -27,6 +29,16 @@ const TOPIC: &str = "rows:kept";
 /// Has the default retention, and gets the rows of statements that change a whole table.
 pub(super) const BULK_TOPIC: &str = "rows:bulk";
 const BULK_ROWS: usize = 2000;
+
+/// Keeps one message, and gets a row of each transaction. The webhook has it.
+pub(super) const LATEST_TOPIC: &str = "rows:latest";
+
+/// A transaction changes one record so often, and then inserts a row for a topic that the webhook doesn't have.
+const CHANGES: usize = 300;
+const UNRELATED_TOPIC: &str = "rows:unrelated";
+
+/// That row is late after so many pauses, each with a publish. So a machine that is busy gets more time.
+const LATE_AFTER_PAUSES: usize = 80;
 
 /// Between two transactions.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -59,6 +71,8 @@ pub(super) async fn database(url_file: &Path) -> Option<Postgres> {
 impl Application {
     pub(super) async fn start(mut caller: Caller, postgres: &Postgres) -> Self {
         topics::create(&mut caller, TOPIC, None).await;
+        topics::create(&mut caller, LATEST_TOPIC, Some(Retention::Messages(1))).await;
+        topics::create(&mut caller, UNRELATED_TOPIC, None).await;
         caller.insist(&Call::post("/topics", &json!({ "name": BULK_TOPIC })), &[200, 201]).await;
         postgres.query("insert into repl_outbox (topic, value) values ('no-such-topic', '0')").await;
         caller.scene.flows.expect(Flow::Rows, true);
@@ -80,6 +94,27 @@ impl Application {
         let values: Vec<u64> = published.iter().map(|message| message.value.as_u64().expect("a number")).collect();
         rows.check(&values).into_iter().for_each(|breach| testbed.journal.breach(breach));
     }
+}
+
+/// A topic that keeps one message delays no row behind it, however slow the receiver is. Call it while no fault lasts, and before
+/// any flood: after one, the receiver may be so far behind that rows rightly wait.
+pub(super) async fn check_delay(caller: &mut Caller, postgres: &Postgres) {
+    let unrelated = series(UNRELATED_TOPIC, 1, 1);
+    let waiting = format!("select id from repl_outbox where topic = '{UNRELATED_TOPIC}'");
+    let is_published = async || postgres.query(&waiting).await.is_empty();
+    postgres.query(&unrelated).await;
+    wait_until("the outbox is connected", async || is_published().await.then_some(())).await;
+
+    postgres.query(&(series(LATEST_TOPIC, 1, CHANGES as u64) + &unrelated)).await;
+    caller.scene.journal.count(Situation::RowBehindRetentionOfOne);
+    for _ in 0..LATE_AFTER_PAUSES {
+        pass(PAUSE).await;
+        caller.insist(&Call::post(&format!("/topics/{UNRELATED_TOPIC}"), &json!({ "value": 0 })), &[201]).await;
+        if is_published().await {
+            return;
+        }
+    }
+    caller.scene.journal.breach(Breach::LateRow);
 }
 
 impl Rows {
@@ -107,12 +142,7 @@ async fn insert(mut caller: Caller, url: String, stop: CancellationToken) -> Row
         };
         let values = next..next + caller.rng.u64(1..4);
         next = values.end;
-        let series = |topic, first, last| {
-            format!(
-                "insert into repl_outbox (topic, value) select '{topic}', to_json(generate_series({first}, {last}));"
-            )
-        };
-        let mut statements = series(TOPIC, values.start, values.end - 1);
+        let mut statements = series(TOPIC, values.start, values.end - 1) + &series(LATEST_TOPIC, next, next);
         if number % BULK_ONE_IN == 2 {
             statements += &series(BULK_TOPIC, 1, BULK_ROWS as u64);
         }
@@ -130,6 +160,10 @@ async fn insert(mut caller: Caller, url: String, stop: CancellationToken) -> Row
         }
     }
     rows
+}
+
+fn series(topic: &str, first: u64, last: u64) -> String {
+    format!("insert into repl_outbox (topic, value) select '{topic}', to_json(generate_series({first}, {last}));")
 }
 
 async fn connect(url: &str) -> Option<Client> {

@@ -18,7 +18,7 @@ use super::injector::Injector;
 use super::keys::{self, Keys, QuietKeys};
 use super::load::Load;
 use super::multitude::{Multitude, QuietMultitude};
-use super::outbox::Application;
+use super::outbox::{self, Application};
 use super::presence::Users;
 use super::scene::{Actor, Scene};
 use super::situation::Situation;
@@ -52,7 +52,12 @@ pub(super) async fn live(testbed: &mut Testbed) {
     let (world, mut run) = (testbed.world.clone(), Run::start(testbed, &testbed.scene()).await);
     let keys = world.key_limit.map(|limit| Keys::start(run.caller.fork(), limit));
     let multitude = OptionFuture::from((world.multitude > 0).then(|| Multitude::start(run.caller.fork()))).await;
+    let mut checks_delay = world.has(Feature::Webhook);
     for disturbance in &world.disturbances {
+        if let Some(postgres) = testbed.postgres.as_ref().filter(|_| checks_delay) {
+            outbox::check_delay(&mut run.caller, postgres).await;
+        }
+        checks_delay &= !disturbance.faults.contains(&Fault::Flood);
         run.disturb(testbed, disturbance).await;
     }
 

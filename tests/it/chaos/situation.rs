@@ -50,6 +50,8 @@ pub(super) enum Situation {
     RevokedWhileReading,
     /// A user whose page stayed open had no stream for longer than the grace.
     AwayBeyondGrace,
+    /// A row of another topic came after hundreds for a topic of the webhook that keeps one message.
+    RowBehindRetentionOfOne,
     WebhookGap,
     /// The receiver got a message again that it had acknowledged.
     WebhookRepeat,
@@ -89,6 +91,7 @@ impl Situation {
             Self::RivalRefusedWithoutKey,
             Self::RevokedWhileReading,
             Self::AwayBeyondGrace,
+            Self::RowBehindRetentionOfOne,
             Self::WebhookGap,
             Self::WebhookRepeat,
             Self::NodeRebuilt,

@@ -24,7 +24,7 @@ use super::fault::Fault;
 use super::history::{Seen, Subscriber};
 use super::honesty::{Flow, Flows};
 use super::journal::Journal;
-use super::outbox::BULK_TOPIC;
+use super::outbox::{BULK_TOPIC, LATEST_TOPIC};
 use super::rest::WEBHOOK_LOSS;
 use super::scene::pass;
 use super::situation::Situation;
@@ -87,6 +87,7 @@ struct Body {
 
 #[derive(Deserialize)]
 struct Gap {
+    reason: String,
     topics: BTreeSet<String>,
     #[serde(default)]
     truncated: bool,
@@ -110,7 +111,9 @@ impl Receiver {
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         fs::write(secret, format!("whsec_{}", STANDARD.encode(SECRET))).expect("written");
         let settings = ["--webhook-url", &url, "--webhook-secret-file", secret.to_str().expect("UTF-8")];
-        let patterns = [topics::PATTERN, DOOMED, BULK_TOPIC].into_iter().flat_map(|topics| ["--webhook-match", topics]);
+        let patterns = [topics::PATTERN, DOOMED, BULK_TOPIC, LATEST_TOPIC]
+            .into_iter()
+            .flat_map(|topics| ["--webhook-match", topics]);
         let arguments = settings.into_iter().chain(patterns).map(str::to_owned).collect();
         let server = axum::serve(listener, router.into_make_service_with_connect_info::<SocketAddr>());
         Self { arguments, state, _server: AbortOnDropHandle::new(tokio::spawn(server.into_future())) }
@@ -132,7 +135,7 @@ impl Receiver {
         let mut gaps = BTreeMap::<SocketAddr, BTreeSet<String>>::new();
         for Request { connection, body: Body { messages, gap }, .. } in state.acknowledged() {
             let missing = gaps.entry(*connection).or_default();
-            if let Some(Gap { topics: named, truncated }) = gap {
+            if let Some(Gap { topics: named, truncated, .. }) = gap {
                 missing.extend(if *truncated { topics.bounded_names() } else { named & &all });
             }
             seen.extend((!missing.is_empty()).then(|| Seen::Gap { topics: missing.clone() }));
@@ -162,16 +165,17 @@ impl Receiver {
         if let Some((topic, _)) = late.into_iter().find(|(_, count)| *count > POSTS_AFTER_DELETION_MAX) {
             state.journal.breach(Breach::PostedAfterDeletion { topic: topic.clone() });
         }
-        let gaps = state.acknowledged().filter_map(|request| request.body.gap.as_ref()).flat_map(|gap| &gap.topics);
-        let missed: BTreeSet<&String> = gaps.filter(|topic| !topic.starts_with("doomed:")).collect();
-        state.journal.count_if(!missed.is_empty(), Situation::WebhookGap);
+        let gaps = || state.acknowledged().filter_map(|request| request.body.gap.as_ref());
+        let has_missed = gaps().flat_map(|gap| &gap.topics).any(|topic| !topic.starts_with("doomed:"));
+        state.journal.count_if(has_missed, Situation::WebhookGap);
         // Older builds don't have the finding.
         let is_upgrade = world.faults().any(|fault| matches!(fault, Fault::Restart(_)));
         if !is_upgrade && state.has_gap_of_a_lasting_sender() && !findings.contains(WEBHOOK_LOSS) {
             state.journal.breach(Breach::SilentWebhookLoss);
         }
         let was_quick = world.receiver == Manner::Quick && world.faults().all(|fault| fault != Fault::ReceiverDown);
-        if was_quick && missed.iter().any(|topic| *topic == BULK_TOPIC) {
+        // What only a former leader had read is a gap with the reason `retention`.
+        if was_quick && gaps().any(|gap| gap.reason == "overrun" && gap.topics.contains(BULK_TOPIC)) {
             state.journal.breach(Breach::RowsOutranWebhook);
         }
     }
