@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::pem;
+use crate::text::PublicText;
 
 /// Enough for several issuers, each with a current and a next key.
 const KEYS_MAX: usize = 64;
@@ -30,7 +31,8 @@ pub enum KeyError {
     Private,
     /// A public key as a secret would let everybody sign tokens.
     #[error(
-        "this is a key or a document, not a secret, which has no spaces or line breaks: use --token-key-file for keys"
+        "this is not a secret, which is random and has no spaces or line breaks. If `openssl rand -base64` has broken it into \
+         lines, join them, also for those who sign. Keys go into --token-key-file"
     )]
     NotSecret,
     #[error(
@@ -94,7 +96,7 @@ impl KeySet {
     /// Parses a secret for HS256. Ignores surrounding whitespace.
     ///
     /// # Errors
-    /// It is too short, or is a key.
+    /// It is too short, or is a key or another public text.
     pub fn secret(text: &[u8]) -> Result<Self, KeyError> {
         secret_bytes(text).map(Self::hmac)
     }
@@ -103,7 +105,9 @@ impl KeySet {
     pub(crate) fn secret_or_keys(text: &[u8]) -> Result<Self, KeyError> {
         match secret_bytes(text) {
             Err(KeyError::NotSecret) if is_passphrase(text) => long_enough(text.trim_ascii()).map(Self::hmac),
-            Err(KeyError::NotSecret) => Self::parse(text),
+            Err(KeyError::NotSecret) => {
+                Self::parse(text).map_err(|error| if error == KeyError::Format { KeyError::NotSecret } else { error })
+            }
             secret => secret.map(Self::hmac),
         }
     }
@@ -213,21 +217,21 @@ pub(super) fn secret_bytes(text: &[u8]) -> Result<&[u8], KeyError> {
     let secret = text.trim_ascii();
     // Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
     let is_document = secret.iter().any(|byte| byte.is_ascii_whitespace()) || secret.starts_with(b"{");
-    if is_document || secret.starts_with(b"-----") || secret.starts_with(&[0x30, 0x82]) {
+    if is_document
+        || secret.starts_with(b"-----")
+        || secret.starts_with(&[0x30, 0x82])
+        || PublicText::find(secret).is_some()
+    {
         return Err(KeyError::NotSecret);
     }
     long_enough(secret)
 }
 
-/// Whether a text is one line of words, and no form of a public key: PEM, JSON, XML, OpenSSH, or DER in base64.
+/// Whether a text is one line of words, and neither public nor a document: JSON, XML or PEM.
 fn is_passphrase(text: &[u8]) -> bool {
-    const KEY_PREFIXES: [&str; 6] = ["{", "[", "<", "MII", "MFkw", "MCow"];
-    const KEY_MARKERS: [&str; 4] = ["----", "\"kty\"", " AAAA", "PUBLIC KEY"];
-    str::from_utf8(text.trim_ascii()).is_ok_and(|line| {
-        !line.contains(char::is_control)
-            && !KEY_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
-            && !KEY_MARKERS.iter().any(|marker| line.contains(marker))
-    })
+    let is_words =
+        |line: &str| !line.contains(char::is_control) && !line.starts_with(['{', '[', '<']) && !line.contains("----");
+    str::from_utf8(text.trim_ascii()).is_ok_and(is_words) && PublicText::find(text).is_none()
 }
 
 fn long_enough(secret: &[u8]) -> Result<&[u8], KeyError> {

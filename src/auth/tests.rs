@@ -474,6 +474,7 @@ fn a_passphrase_is_a_secret_of_the_hub_and_no_form_of_a_public_key_is() {
         &format!("{pem:?}"),
         &format!("key: {}", pem.replace(['\r', '\n'], " ")),
         &format!("'{}'", json!({ "kty": "OKP", "x": "a key with a space, of more than 32 bytes" })),
+        &pem.lines().filter(|line| !line.starts_with('-')).collect::<String>(),
         "two lines of text\nthat are longer than 32 bytes",
     ] {
         let is_secret = KeySet::secret_or_keys(text.as_bytes()).is_ok_and(|keys| keys.public().is_empty());

@@ -17,7 +17,7 @@ use crate::auth::{ClaimError, Credential, Principal, SigningKey, TokenPolicy, Un
 use crate::config::{self, Config, TOKEN_SECRET};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
 use crate::server;
-use crate::text::Input;
+use crate::text::{Input, PublicText};
 
 const AFTER_HELP: &str = "\
 To create a key pair, of which nodes need the public key (--token-key-file public.pem):
@@ -135,7 +135,11 @@ fn signing_key(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<Si
     if let Some(warning) = config::secret_warning(&secret, &content) {
         report::notice("token", &format!("warning: {warning}"));
     }
-    SigningKey::from_secret(&content).with_context(|| format!("can't use {secret}"))
+    let key = match PublicText::find(&content) {
+        Some(public) => Err(anyhow::Error::new(public)),
+        None => SigningKey::from_secret(&content).map_err(Into::into),
+    };
+    key.with_context(|| format!("can't use {secret}"))
 }
 
 fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {

@@ -85,7 +85,9 @@ impl Config {
 
 /// One of [`Config::secret_warnings`].
 pub(crate) fn secret_warning(file: &Input, content: &[u8]) -> Option<String> {
-    let debris = Debris::find(str::from_utf8(content).ok().filter(|text| !is_pem(text))?)?;
+    let debris = Debris::find(str::from_utf8(content).ok().filter(|text| !is_pem(text))?);
+    // That is an error of its own.
+    let debris = debris.filter(|debris| *debris != Debris::Reference)?;
     Some(format!(
         "the secret in {file} {debris}, which counts as a part of it: correct the file, unless all who share the secret use \
          these very bytes"

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
 
-use crate::text::Input;
+use crate::text::{Input, PublicText};
 
 /// The secret that nodes authenticate each other with. Never printed and never sent.
 #[derive(Clone, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl ClusterSecret {
     /// the file, logs a warning but uses it: it may be on a mount whose permissions can't be changed.
     ///
     /// # Errors
-    /// The file can't be read, or the secret is too short or too long.
+    /// The file can't be read, or the secret is too short, too long, or a public text.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
         Self::from_input(&Input::file(path))
     }
@@ -66,6 +66,9 @@ impl ClusterSecret {
         let secret = Self(bytes.trim_ascii().to_vec());
         if secret.0.len() < Self::LEN_BYTES_MIN {
             return Err(SecretError::Short { path: input.name(), len_bytes: secret.0.len() });
+        }
+        if let Some(public) = PublicText::find(&secret.0) {
+            return Err(unreadable(public.into()));
         }
         if file.is_some_and(|file| is_exposed(file.permissions().mode())) {
             warn!(file = %input, "the cluster secret is readable by every user of this machine: run chmod o-rwx on the file");

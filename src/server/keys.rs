@@ -18,7 +18,7 @@ use crate::domain::Timestamp;
 use crate::node::Node;
 use crate::proxy;
 use crate::task;
-use crate::text::{self, Input, TextError};
+use crate::text::{self, Input, PublicText, TextError};
 
 /// Interval between fetches from the issuer. Most issuers publish a key long before they use it.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
@@ -271,7 +271,13 @@ fn read(files: &[KeyFile]) -> Result<Vec<Vec<u8>>, KeysError> {
 
 fn parse(files: &[KeyFile], contents: &[Vec<u8>]) -> Result<KeySet, KeysError> {
     files.iter().zip(contents).try_fold(KeySet::default(), |keys, (KeyFile { input, setting, parse }, content)| {
-        let parsed = parse(content).map_err(|source| KeysError::File { path: input.name(), setting, source })?;
+        let parsed = parse(content).map_err(|source| match (source, PublicText::find(content)) {
+            // `KeyError` is released, and has no variants for these.
+            (KeyError::NotSecret, Some(public)) => {
+                KeysError::Unreadable { path: input.name(), setting, source: public.into() }
+            }
+            (source, _) => KeysError::File { path: input.name(), setting, source },
+        })?;
         Ok(keys.and(parsed)?)
     })
 }

@@ -5,6 +5,7 @@
 
 mod input;
 mod pasted;
+mod public;
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -14,6 +15,7 @@ use thiserror::Error;
 
 pub(crate) use self::input::{Input, is_file_name};
 pub(crate) use self::pasted::{Debris, Lookalike};
+pub(crate) use self::public::PublicText;
 
 /// What is shown in place of a secret.
 pub(crate) const HIDDEN: &str = "***";

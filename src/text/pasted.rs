@@ -2,7 +2,9 @@
 
 use thiserror::Error;
 
-const QUOTES: [char; 3] = ['"', '\'', '`'];
+use super::public::is_placeholder;
+
+pub(super) const QUOTES: [char; 3] = ['"', '\'', '`'];
 
 /// Something in a secret that is hardly meant to be a part of it. No message quotes the secret.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
@@ -25,8 +27,8 @@ impl Debris {
     pub(crate) fn find(secret: &str) -> Option<Self> {
         let secret = secret.trim_ascii();
         let kinds = [
-            (is_assignment(secret), Self::Assignment),
-            (is_reference(secret), Self::Reference),
+            (assigned_value(secret).is_some(), Self::Assignment),
+            (secret.starts_with('$') && is_placeholder(secret), Self::Reference),
             (secret.contains(" #") || secret.contains("\t#"), Self::Comment),
             (secret.starts_with(QUOTES) || secret.ends_with(QUOTES), Self::Quote),
             (secret.ends_with("\\n"), Self::EscapedNewline),
@@ -67,20 +69,17 @@ impl Lookalike {
     }
 }
 
-/// As in a shell, or in YAML.
-fn is_assignment(text: &str) -> bool {
+/// What follows the name of a variable, as in a shell or in YAML.
+pub(super) fn assigned_value(text: &str) -> Option<&str> {
     let text = text.trim_start_matches("export ");
     let mut splits = [text.split_once('='), text.split_once(": ")].into_iter().flatten();
     // Base64 and base32 end with `=`.
-    splits.any(|(name, value)| is_variable_name(name.trim_end()) && value.contains(|letter: char| letter != '='))
-}
-
-fn is_reference(text: &str) -> bool {
-    let is_bracketed = |rest: &str| rest.starts_with(['{', '(']) && rest.ends_with(['}', ')']);
-    text.strip_prefix('$').is_some_and(|rest| is_bracketed(rest) || is_variable_name(rest))
+    let is_assignment =
+        |(name, value): &(&str, &str)| is_variable_name(name.trim_end()) && value.contains(|it| it != '=');
+    splits.find(is_assignment).map(|(_, value)| value)
 }
 
 /// A random password may begin with a few capitals and `=`.
-fn is_variable_name(text: &str) -> bool {
+pub(super) fn is_variable_name(text: &str) -> bool {
     text.len() >= "SECRET".len() && text.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
 }

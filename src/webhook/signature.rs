@@ -8,7 +8,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use crate::text::{self, Debris, Input};
+use crate::text::{self, Debris, Input, PublicText};
 
 /// The least that the standard allows.
 const SECRET_BYTES_MIN: usize = 24;
@@ -27,11 +27,16 @@ pub(crate) enum SecretError {
     Invalid { input: Input },
     #[error("the secret in {input} (--webhook-secret-file) {debris}: paste it alone")]
     Pasted { input: Input, debris: Debris },
+    #[error("can't use {input} (--webhook-secret-file)")]
+    Public { input: Input, source: PublicText },
 }
 
 impl Secrets {
     pub(crate) fn read(input: &Input) -> Result<Self, SecretError> {
         let text = input.read_to_string().map_err(|source| SecretError::Unreadable { input: input.clone(), source })?;
+        if let Some(source) = text.lines().find_map(|line| PublicText::find(line.as_bytes())) {
+            return Err(SecretError::Public { input: input.clone(), source });
+        }
         Self::parse(&text).ok_or_else(|| match text.lines().map(text::unquoted).find_map(Debris::find) {
             Some(debris) => SecretError::Pasted { input: input.clone(), debris },
             None => SecretError::Invalid { input: input.clone() },

@@ -73,6 +73,32 @@ fn what_is_pasted_with_a_secret_is_dropped_or_named_in_every_variable() {
 }
 
 #[test]
+fn a_public_text_is_no_secret_in_any_variable_or_file() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (text, kind) in [
+        ("MCowBQYDK2VwAyEA11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaHunter2=", "a public key"),
+        ("op://production/Hunter2/the-secret-of-the-broker", "a reference to a vault"),
+        ("{{ .Values.Hunter2.secretOfTheBroker }}", "a placeholder"),
+    ] {
+        fs::write(&file, text).expect("written");
+        for (variable, _) in VARIABLES.into_iter().filter(|(_, secret)| *secret == SECRET) {
+            let flag = format!("--{}-file", variable[5..].to_lowercase().replace('_', "-"));
+            check(&["check"], &[(variable, text)], 2, kind);
+            check(&["check", &flag, file.path().to_str().expect("UTF-8")], &[], 2, kind);
+        }
+        let signed = repl(&["token", "create"]).env("REPL_TOKEN_SECRET", text).output().expect("it runs");
+        assert!(signed.stdout.is_empty() && String::from_utf8_lossy(&signed.stderr).contains(kind), "{signed:?}");
+    }
+}
+
+#[test]
+fn a_secret_that_was_broken_into_lines_is_refused_with_that_cause() {
+    for variable in ["REPL_TOKEN_SECRET", "REPL_MERCURE_PUBLISHER_KEY"] {
+        check(&["check"], &[(variable, &format!("{SECRET}\nHunter2=="))], 2, "join them");
+    }
+}
+
+#[test]
 fn an_invisible_character_in_the_file_of_the_outbox_or_the_webhook_is_named() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (flag, secret, code) in [("--outbox-url-file", URL, 0), ("--webhook-secret-file", SECRET, 2)] {

@@ -17,7 +17,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("diagnosis", &["domain"]),
     ("api", &["domain", "health"]),
     ("mercure", &["domain"]),
-    ("auth", &["domain", "mercure"]),
+    ("auth", &["domain", "text", "mercure"]),
     ("config", &["domain", "platform", "text"]),
     ("logging", &["trace", "config"]),
     ("state", &["domain"]),
