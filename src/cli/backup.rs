@@ -51,6 +51,9 @@ pub(super) fn command() -> Command {
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
     let config = Config::load_for_command(command::flags(matches), environment)?;
+    if name == "restore" {
+        config.check_paths()?;
+    }
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
     // `entry` is the last applied Raft index.

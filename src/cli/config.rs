@@ -47,7 +47,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         return Ok(config::template().into());
     }
     if name == "show" {
-        let sources = Config::load(command::flags(matches), environment)?.sources;
+        let sources = Config::load_to_show(command::flags(matches), environment)?;
         return Ok(show(matches, &sources).into());
     }
     let loaded = Config::load_reporting_all_errors(command::flags(matches), environment);

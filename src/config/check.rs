@@ -119,10 +119,11 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 }
 
 impl Config {
-    /// [`Self::warnings`], and those about what was pasted into values and files. Does blocking I/O.
+    /// [`Self::warnings`], and those about single values and files. Does blocking I/O.
     pub(crate) fn all_warnings(&self) -> Vec<String> {
         let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
-        self.warnings().into_iter().map(str::to_owned).chain(lookalikes).chain(self.secret_warnings()).collect()
+        let combinations = self.warnings().into_iter().map(str::to_owned);
+        combinations.chain(self.guard_warnings()).chain(lookalikes).chain(self.secret_warnings()).collect()
     }
 
     /// An audience or a pattern is valid with a no-break space, but then matches nothing.
@@ -138,6 +139,11 @@ impl Config {
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
         let accepts_any_audience = has_issuer && self.token_audience.is_none();
         let warnings = [
+            (
+                self.is_open_behind_proxy(),
+                "with --trusted-proxy but without authentication, everyone who reaches the proxy may read, publish and delete: \
+                 give the node a key for tokens, or use --insecure if that is meant",
+            ),
             (
                 accepts_any_audience,
                 "without --token-audience, tokens that the same issuer signs for other applications are accepted, too",

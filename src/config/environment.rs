@@ -2,6 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 
+use super::sources::Ignored;
 use super::{CONFIG, ConfigError, SETTINGS, Setting, inputs};
 use crate::text::{self, HIDDEN, Input};
 
@@ -15,6 +16,8 @@ pub(super) enum Variable {
     Text(String),
     /// The content of the file that its setting would name.
     Content(Input),
+    /// Nothing. This is its name.
+    Ignored(String, Ignored),
 }
 
 /// Reads the settings among the variables. Adds misspelt names and values that are not UTF-8 to `errors`. Platforms and
@@ -25,17 +28,22 @@ pub(super) fn read(
 ) -> Vec<(&'static Setting, Variable)> {
     let mut found = Vec::new();
     for (name, value) in variables {
-        let name = name.to_string_lossy();
-        if !name.starts_with("REPL_") || FOR_CLIENTS.contains(&&*name) || is_service_link(&name, &value) {
+        let whole_name = name.to_string_lossy();
+        let name = whole_name.trim_start_matches(|letter: char| !letter.is_ascii_graphic());
+        let is_misnamed = name != whole_name;
+        if !name.starts_with("REPL_") || FOR_CLIENTS.contains(&name) || is_service_link(name, &value) {
             continue;
         }
-        let is_named = |setting: &&Setting| setting.variable() == name || setting.content_variable() == Some(&name);
+        let is_named = |setting: &&Setting| setting.variable() == name || setting.content_variable() == Some(name);
         match SETTINGS.iter().chain([&CONFIG]).find(is_named) {
-            Some(setting) => match variable(setting, &name, &value) {
-                Ok(variable) => found.extend(variable.map(|variable| (setting, variable))),
+            Some(setting) if is_misnamed => {
+                found.push((setting, Variable::Ignored(name.to_owned(), Ignored::Misnamed)));
+            }
+            Some(setting) => match variable(setting, name, &value) {
+                Ok(variable) => found.push((setting, variable)),
                 Err(error) => errors.push(error),
             },
-            None if resembles_setting(&name) => errors.push(ConfigError::unknown_variable(&name)),
+            None if !is_misnamed && resembles_setting(name) => errors.push(ConfigError::unknown_variable(name)),
             None => {}
         }
     }
@@ -43,14 +51,13 @@ pub(super) fn read(
     found
 }
 
-/// `None` if it is empty: unit files and compose files can omit a variable in no other way.
-fn variable(setting: &Setting, name: &str, value: &OsStr) -> Result<Option<Variable>, ConfigError> {
+fn variable(setting: &Setting, name: &str, value: &OsStr) -> Result<Variable, ConfigError> {
     let value = value.to_str().ok_or_else(|| ConfigError::NotUnicode { name: name.to_owned() })?;
     let holds_content = |variable: &&str| *variable == name && (setting.variable() != name || inputs::is_pem(value));
     Ok(match (text::unquoted(value), setting.content_variable().filter(holds_content)) {
-        ("", _) => None,
-        (_, Some(variable)) => Some(Variable::Content(inputs::content(variable, value)?)),
-        (text, None) => Some(Variable::Text(text.to_owned())),
+        ("", _) => Variable::Ignored(name.to_owned(), Ignored::Empty),
+        (_, Some(variable)) => Variable::Content(inputs::content(variable, value)?),
+        (text, None) => Variable::Text(text.to_owned()),
     })
 }
 
@@ -149,6 +156,11 @@ mod tests {
         let variables = [("REPL_LOG_LEVEL", "\"debug\"\r"), ("REPL_DATA_DIR", "''"), ("REPL_JOIN", "a,b")];
         let found = read(variables.map(|(name, value)| (name.into(), value.into())), &mut Vec::new());
         let found: Vec<_> = found.into_iter().map(|(setting, value)| (setting.field, value)).collect();
-        assert_eq!(found, [("log_level", Variable::Text("debug".into())), ("join", Variable::Text("a,b".into()))]);
+        let expected = [
+            ("log_level", Variable::Text("debug".into())),
+            ("data_dir", Variable::Ignored("REPL_DATA_DIR".into(), Ignored::Empty)),
+            ("join", Variable::Text("a,b".into())),
+        ];
+        assert_eq!(found, expected);
     }
 }

@@ -29,7 +29,7 @@ pub enum ConfigError {
     /// No setting takes a value of this TOML type.
     #[error("{}, line {line}: `{name}` is a {kind}, not a string, a number, true, false, or a list of them", path.display())]
     ValueKind { path: PathBuf, line: usize, name: String, kind: &'static str },
-    #[error("{name}: `{text}` {reason}")]
+    #[error("{name}: {} {reason}", if text.is_empty() { "its value".to_owned() } else { format!("`{text}`") })]
     Value { name: String, text: String, reason: String },
     #[error(transparent)]
     Secret(#[from] SecretError),

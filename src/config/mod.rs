@@ -9,13 +9,14 @@
 //! Strings are parsed into types here, so that other modules need no checks.
 //!
 //! Other modules don't read [`Config`]: `server` passes each the few values that it needs. This module does not access the
-//! network or the data directory.
+//! network, and writes nothing.
 
 mod address;
 mod check;
 mod environment;
 mod error;
 mod file;
+mod guard;
 mod inputs;
 mod policies;
 mod redaction;
@@ -71,8 +72,17 @@ impl Config {
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Vec<ConfigError>> {
         let config = Self::load_values(flags, environment)?;
-        check::check(&config).map_err(|error| vec![error])?;
+        config.check_keys().and(config.check_paths()).and(check::check(&config)).map_err(|error| vec![error])?;
         Ok(config)
+    }
+
+    /// Like [`Self::load`], for `repl config show`, which has to work where the node's keys and its data are not.
+    pub(crate) fn load_to_show(
+        flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Sources, ConfigError> {
+        let config = Self::load_for_command(flags, environment)?;
+        check::check(&config).map(|()| config.sources)
     }
 
     /// Like [`Self::load`], for a command that starts no node. The settings need not be complete: an operator's shell has the
@@ -97,6 +107,7 @@ impl Config {
             match variable {
                 Variable::Text(text) => sources.add(setting, Origin::Environment, vec![text]),
                 Variable::Content(content) => sources.add_content(setting, content),
+                Variable::Ignored(name, why) => sources.add_ignored(setting, name, why),
             }
         }
         let file = sources.texts(&CONFIG).first().cloned();

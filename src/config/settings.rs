@@ -49,7 +49,7 @@ settings! {
         /// Origin of web pages and apps that may use the API from a browser. `https://*.app.example` allows all
         /// subdomains, `*` all origins.
         cors_origin: Vec<CorsOrigin> = Unset("pages served from localhost");
-        /// Accept clients from other machines without authentication.
+        /// Run without authentication on purpose: for other machines, behind a proxy, or although other settings are for tokens.
         insecure: bool = Unset("off");
         /// Address or network of a reverse proxy. Its connections are not limited by address. Limits and logs use the client
         /// that it names in X-Forwarded-For or Forwarded.
@@ -377,15 +377,18 @@ impl Config {
         !self.mercure_publisher_key_file.is_empty() || self.mercure_publisher_jwks_url.is_some()
     }
 
-    /// Whether clients are authenticated. If other machines can reach the Mercure hub, the rest of the API requires
-    /// tokens too, even if it has no token keys.
+    /// Whether clients are authenticated.
     pub(crate) fn requires_auth(&self) -> bool {
+        self.has_keys() || !self.anonymous_subscribe.is_empty() || !self.anonymous_publish.is_empty()
+    }
+
+    /// Whether keys or the application guard the API. If other machines can reach the Mercure hub, the rest of the API requires
+    /// tokens too, even if it has no token keys.
+    pub(super) fn has_keys(&self) -> bool {
         !self.token_key_file.is_empty()
             || !self.token_secret_file.is_empty()
             || self.token_jwks_url.is_some()
             || self.auth_url.is_some()
-            || !self.anonymous_subscribe.is_empty()
-            || !self.anonymous_publish.is_empty()
             || self.is_mercure_enabled() && self.is_exposed()
     }
 

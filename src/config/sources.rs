@@ -39,6 +39,17 @@ pub struct Sources {
     texts: BTreeMap<&'static str, (Origin, Vec<String>)>,
     /// The variables that hold the content of a setting's file. Its text is `***` then.
     contents: BTreeMap<&'static str, Input>,
+    /// The variables that count as absent: the field of each one's setting, and its name.
+    ignored: Vec<(&'static str, String, Ignored)>,
+}
+
+/// Why a variable counts as absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ignored {
+    /// Unit files and compose files can omit a variable in no other way.
+    Empty,
+    /// Its name begins with a byte-order mark, as the first of a file may. Honouring it could move a node off its data.
+    Misnamed,
 }
 
 impl Sources {
@@ -94,6 +105,14 @@ impl Sources {
             self.add(setting, Origin::Environment, vec![HIDDEN.to_owned()]);
             self.contents.insert(setting.field, content);
         }
+    }
+
+    pub(super) fn add_ignored(&mut self, setting: &Setting, variable: String, why: Ignored) {
+        self.ignored.push((setting.field, variable, why));
+    }
+
+    pub(super) fn ignored(&self) -> &[(&'static str, String, Ignored)] {
+        &self.ignored
     }
 
     pub(super) fn ignore_in_file(&mut self, is_ignored: impl Fn(&Setting) -> bool) {

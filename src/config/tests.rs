@@ -92,6 +92,50 @@ fn an_empty_variable_counts_as_absent() {
 }
 
 #[test]
+fn a_node_without_a_key_is_refused_if_tokens_were_meant() {
+    for (meant, fault) in [
+        ("REPL_TOKEN_SECRET=", "REPL_TOKEN_SECRET: its value is empty"),
+        ("REPL_TOKEN_KEY_FILE=''", "REPL_TOKEN_KEY_FILE: its value is empty"),
+        ("REPL_TOKEN_JWKS_URL= --anonymous-subscribe=news", "is empty"),
+        ("REPL_AUTH_URL=", "is empty"),
+        ("REPL_MERCURE_PUBLISHER_KEY=", "is empty"),
+        (
+            "\u{feff}REPL_TOKEN_SECRET=hunter2",
+            "REPL_TOKEN_SECRET: `***` is ignored, since its name begins with a byte-order",
+        ),
+        ("ï»¿REPL_CONFIG=repl.toml", "byte-order mark"),
+        ("--token-audience=events", "`events` is for tokens"),
+        ("REPL_TOKEN_ISSUER=shop", "is for tokens"),
+        ("--mercure-issuer=shop", "is for tokens"),
+    ] {
+        let error = try_load("", meant).expect_err(meant);
+        assert!(error.contains(fault) && error.contains("has no key"), "{error}");
+        for remedy in ["--insecure=true", "--temporary=true", "--token-key-file=k", "--auth-url=http://localhost"] {
+            try_load("", &format!("{meant} {remedy}")).expect(remedy);
+        }
+    }
+    for harmless in ["REPL_TOKEN_AUDIENCE=", "REPL_CONFIG=", "REPL_CLUSTER_SECRET=", "REPL_TOKEN=", "\u{feff}REPL_ID=1"]
+    {
+        assert_eq!(try_load("", harmless).expect(harmless).all_warnings(), [""; 0]);
+    }
+}
+
+#[test]
+fn the_keys_of_a_hub_stand_for_those_of_the_api_only_if_they_close_it() {
+    let hub = "--mercure-publisher-key-file=k --mercure-anonymous=true --mercure-issuer=a REPL_MERCURE_SUBSCRIBER_KEY=";
+    try_load("", hub).expect("a hub alone");
+    try_load("", &format!("{hub} REPL_TOKEN_SECRET=")).expect_err("the API is open");
+    try_load("", &format!("{hub} REPL_TOKEN_SECRET= --listen=0.0.0.0:7375")).expect("the API is closed");
+}
+
+#[test]
+fn a_variable_with_a_byte_order_mark_is_ignored_with_a_warning() {
+    let config = try_load("", "\u{feff}REPL_DATA_DIR=/data").expect("valid");
+    assert_eq!(config.data_dir, Config::default().data_dir);
+    assert!(config.all_warnings().concat().starts_with("REPL_DATA_DIR is ignored"));
+}
+
+#[test]
 fn the_default_settings_give_the_default_retention() {
     assert_eq!(Config::default().retention(), Retention::default());
 }

@@ -55,6 +55,7 @@ pub(crate) enum FindingCode {
     PoliciesNotSet,
     ClockSkew,
     RemovedNode,
+    OpenBehindProxy,
     #[serde(other)]
     Other,
 }
@@ -101,6 +102,7 @@ impl FindingCode {
             Self::PoliciesNotSet => "declared-policies-are-not-set",
             Self::ClockSkew => "a-clock-is-wrong",
             Self::RemovedNode => "a-removed-node-comes-back",
+            Self::OpenBehindProxy => "a-node-is-open-behind-a-proxy",
             Self::Other => "where-to-look-first",
         }
     }
@@ -282,6 +284,13 @@ impl Finding {
         })
     }
 
+    pub(crate) fn open_behind_proxy(node: NodeId) -> Self {
+        let text =
+            format!("Node {node} is behind a proxy, and lets everyone read, publish and delete without a token.");
+        let advice = "Give it a key for tokens, or `--insecure` if that is meant.";
+        Self::new(FindingCode::OpenBehindProxy, Some(node), text, advice)
+    }
+
     pub(crate) fn issuer_unreachable(node: NodeId, cause: String) -> Self {
         let text = format!("Node {node} can't fetch the keys of the token issuer, so tokens with new keys don't work.");
         let advice = "Check the issuer, and `--token-jwks-url`.";
@@ -432,6 +441,7 @@ impl Finding {
             | FindingCode::SettingsDiffer
             | FindingCode::PoliciesNotSet
             | FindingCode::RemovedNode
+            | FindingCode::OpenBehindProxy
             | FindingCode::Other => {
                 return None;
             }

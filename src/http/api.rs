@@ -28,7 +28,7 @@ use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
 use super::session::NewCookies;
-use super::{App, Code, Problem, TRACEPARENT, console, hub, manual, origin, path, retry_later};
+use super::{App, Code, Problem, TRACEPARENT, console, hub, limits, manual, origin, path, retry_later};
 use crate::domain::TraceContext;
 
 /// The API as a service. Cheap to clone.
@@ -83,6 +83,11 @@ impl Api {
         let timer = self.app.metrics.request(request.method(), self.route(request.uri().path()));
         let (method, route) = (timer.method(), timer.route());
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
+        // The hub has keys of its own, and a proxy may pass on nothing else.
+        let is_for_hub = route.starts_with("/.well-known/");
+        if self.app.options.auth.is_none() && !is_for_hub && limits::is_forwarded(request.headers()) {
+            self.app.metrics.forwarded_without_auth();
+        }
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let (uri, page) =
             (request.uri().clone(), origin::page_among_all(&self.app.options.cors_origins, request.headers()));
@@ -102,7 +107,7 @@ impl Api {
         {
             self.app.node.wait_until_new_tokens_are_valid(user.as_str().to_owned()).await;
         }
-        if route.starts_with("/.well-known/") {
+        if is_for_hub {
             hub::adapt_cors(method, is_preflight, &mut response);
         }
         retry_later::adapt_to_raw(&uri, &mut response);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
@@ -48,6 +49,7 @@ pub struct Metrics {
     tokens_refused: Family<ReasonLabels, Counter>,
     refusals: Family<LimitLabels, Counter>,
     recent_refusals: Arc<Refusals>,
+    was_forwarded_without_auth: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -116,6 +118,7 @@ impl Metrics {
             tokens_refused: Family::default(),
             refusals: Family::default(),
             recent_refusals: Arc::default(),
+            was_forwarded_without_auth: Arc::default(),
         };
         let help = "Messages published through this node, by outcome";
         registry.register("messages_published", help, metrics.messages.clone());
@@ -212,6 +215,15 @@ impl Metrics {
     /// The limits that have refused clients lately.
     pub(crate) fn refusing(&self) -> BTreeMap<Limit, Refusing> {
         self.recent_refusals.recent()
+    }
+
+    pub(super) fn forwarded_without_auth(&self) {
+        self.was_forwarded_without_auth.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a proxy has ever passed on a request while the API was open to all.
+    pub(crate) fn was_forwarded_without_auth(&self) -> bool {
+        self.was_forwarded_without_auth.load(Ordering::Relaxed)
     }
 
     pub(super) fn streams(&self) -> u64 {

@@ -22,6 +22,10 @@ pub(super) struct HealthChecks {
     pub(super) issuer_errors: Vec<watch::Receiver<Option<String>>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
     pub(super) outbox: Outbox,
+    /// The node has neither authentication nor `--insecure`.
+    pub(super) is_open_by_default: bool,
+    /// Its settings name a proxy, too.
+    pub(super) is_open_behind_proxy: bool,
 }
 
 impl HealthChecks {
@@ -39,7 +43,10 @@ impl HealthChecks {
             };
             let issuer_error = self.issuer_errors.iter().find_map(|error| error.borrow().clone());
             let auth_errors = self.forward_auth.as_deref().map(ForwardAuth::errors).unwrap_or_default();
+            let is_open =
+                self.is_open_behind_proxy || self.is_open_by_default && self.metrics.was_forwarded_without_auth();
             let findings = [
+                is_open.then(|| Finding::open_behind_proxy(id)),
                 certificate("--tls-cert", self.certificates.clients.as_ref().map(Acceptor::expires)),
                 certificate("--peer-tls-cert", self.certificates.peers.as_ref().map(MutualTls::expires)),
                 is_full.then(|| Finding::connection_limit(id)),

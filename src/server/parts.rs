@@ -74,6 +74,8 @@ impl<'a> Parts<'a> {
             issuer_errors: keys.iter().map(|(_, keys)| keys.issuer_error()).collect(),
             forward_auth: options.forward_auth.clone(),
             outbox: outbox.clone(),
+            is_open_by_default: config.is_open_by_default(),
+            is_open_behind_proxy: config.is_open_behind_proxy(),
         };
 
         tasks.spawn_until_stop(certificates.clone().watch(config.reload_interval, Arc::clone(reload)));

@@ -19,7 +19,7 @@ pub(crate) fn config(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>,
 fn an_invisible_character_in_a_valid_value_is_named() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (settings, warning) in [
-        ("token-audience = 'app\u{a0}'", "line 1: `token-audience` has a no-break space"),
+        ("token-subject-claim = 'id\u{a0}'", "line 1: `token-subject-claim` has a no-break space"),
         ("[policies.'\u{200b}room:*']", "line 1: `policies` has an invisible character"),
     ] {
         fs::write(&file, settings).expect("written");

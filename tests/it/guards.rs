@@ -1,10 +1,13 @@
 //! Guards that have to tell proxies, backends and monitors from strangers.
 
+use std::fs;
+
 use reqwest::Method;
 use serde_json::json;
 
 use crate::cli::{repl, run_command, stdout_of};
 use crate::cluster::{Cluster, wait_until};
+use crate::config::config;
 use crate::terminal::Terminal;
 
 #[tokio::test]
@@ -47,6 +50,58 @@ async fn clients_behind_proxies_that_write_different_headers_are_told_apart_by_t
             cluster.nodes[0].wait_for_log("--trusted-proxy-header").await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_node_without_authentication_warns_behind_a_proxy_unless_it_is_insecure() {
+    let trusted = ["--trusted-proxy", "10.0.0.1"];
+    for (more, warns) in [(&[][..], true), (&["--insecure"], false), (&["--anonymous-subscribe", "news"], false)] {
+        let (code, text) = config(&[&["check"], &trusted[..], more].concat(), &[]);
+        assert_eq!((code, text.contains("warning: with --trusted-proxy")), (Some(0), warns), "{text}");
+    }
+
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.add(&[&trusted[..], &["--bootstrap"]].concat()).await;
+    let first = cluster.nodes[0].startup_info().peer.clone();
+    for more in [&["--insecure"][..], &[], &[]] {
+        cluster.add(&[&["--join", &first, "--learner"], more].concat()).await;
+    }
+    for node in [1, 2] {
+        let request = cluster.client.request(Method::GET, &format!("{}/topics", cluster.url(node)));
+        cluster.client.send(request.header("x-forwarded-for", "192.0.2.1")).await.expect(200);
+    }
+    let at = crate::health::at(&cluster, 0);
+    at.wait_for_fault("open_behind_proxy", "warning", "Node 1 is behind a proxy", "--insecure").await;
+    at.wait_for_fault("open_behind_proxy", "warning", "Node 3 is behind a proxy", "--insecure").await;
+    let health = cluster.client.get(cluster.url(0), "/cluster").await.text;
+    assert_eq!(health.matches("open_behind_proxy").count(), 2, "{health}");
+}
+
+#[test]
+fn the_settings_are_shown_where_the_key_and_the_volume_are_missing() {
+    for setting in [("REPL_TOKEN_AUDIENCE", "events"), ("REPL_DATA_DIR", "${VOLUME}/repl")] {
+        assert_eq!(["check", "show"].map(|command| config(&[command], &[setting]).0), [Some(2), Some(0)]);
+    }
+}
+
+#[tokio::test]
+async fn an_unexpanded_path_is_refused_unless_a_node_has_its_data_there() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.client.ensure_topic(cluster.url(0), "orders").await;
+    let [path, backup] = ["${VOLUME}", "backup"].map(|name| cluster.path(name).display().to_string());
+    cluster.nodes[0].run(&["backup", "save", &backup]).await;
+    cluster.nodes[0].stop().await;
+
+    cluster.nodes[0].set_arguments(&["--data-dir", &path]);
+    let (code, error) = cluster.nodes[0].start_expecting_exit().await;
+    assert!(code == Some(2) && error.contains("nothing has expanded"), "{error}");
+    let restored = run_command(repl(&["backup", "restore", &backup, "--data-dir", &path])).await;
+    assert!(restored.status.code() == Some(2) && !fs::exists(&path).expect("known"), "{restored:?}");
+
+    fs::rename(cluster.nodes[0].data_dir(), &path).expect("moved");
+    cluster.nodes[0].start().await;
+    cluster.nodes[0].wait_for_log("move what the node has stored there").await;
+    cluster.client.get(cluster.url(0), "/topics/orders").await.expect(200);
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub(super) use self::client_ip::{ClientIp, Remote};
 pub(super) use self::concurrency::{ConcurrencyLimit, Permit};
-pub(crate) use self::proxies::Proxies;
+pub(crate) use self::proxies::{Proxies, is_forwarded};
 pub(crate) use self::refusals::{Limit, Refusals, Refusing};
 pub(super) use self::token_buckets::TokenBuckets;
 

@@ -64,8 +64,8 @@ impl Proxies {
             Named::Client(address) => Remote { is_proxied: true, ..self.remote(address) },
             Named::Nobody => {
                 // A request that has none of the usual ones either is the proxy's own, such as a health check.
-                let is_forwarded = || USUAL_HEADERS.into_iter().any(|name| headers.contains_key(name));
-                if let Some(header) = self.header.as_ref().filter(|_| is_forwarded()) {
+                let names_client = || USUAL_HEADERS.into_iter().any(|name| headers.contains_key(name));
+                if let Some(header) = self.header.as_ref().filter(|_| names_client()) {
                     MISSING.call_once(|| {
                         warn!(client = %peer, header, "a forwarded request lacks the --trusted-proxy-header: not limiting it by address");
                     });
@@ -115,6 +115,12 @@ impl Proxies {
     fn trusts(&self, address: SocketAddr) -> bool {
         self.trusted.iter().any(|network| network.contains(&address.ip().to_canonical()))
     }
+}
+
+/// Whether a request says that it has passed a proxy, trusted or not.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    let is_of_proxy = |name: &str| USUAL_HEADERS.contains(&name) || name == "via" || name.starts_with("x-forwarded-");
+    headers.keys().any(|name| is_of_proxy(name.as_str()))
 }
 
 /// The entries of a list, last first. Quotes don't protect commas: one that a client leaves open would hide a proxy's entry.
