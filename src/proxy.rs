@@ -8,9 +8,27 @@
 use std::env;
 
 use reqwest::{ClientBuilder, NoProxy, Proxy, Response, Url};
+use thiserror::Error;
 
 /// Loopback, and the wildcard addresses.
 const THIS_MACHINE: &str = "localhost,127.0.0.0/8,0.0.0.0,::1,::,::ffff:127.0.0.0/104";
+
+/// Why a request failed. Unlike `reqwest::Error`, it doesn't print the URL, which may hold a secret.
+#[derive(Debug, Error)]
+#[error(transparent)]
+pub(crate) struct RequestError(reqwest::Error);
+
+impl RequestError {
+    pub(crate) fn is_connect(&self) -> bool {
+        self.0.is_connect()
+    }
+}
+
+impl From<reqwest::Error> for RequestError {
+    fn from(error: reqwest::Error) -> Self {
+        Self(error.without_url())
+    }
+}
 
 /// An HTTP client that uses these proxies.
 pub(crate) fn client() -> ClientBuilder {
@@ -30,7 +48,7 @@ pub(crate) fn confidential_client(url: &Url) -> ClientBuilder {
 }
 
 /// Reads the body of a response. `None` if it is too large.
-pub(crate) async fn body(mut response: Response, bytes_max: usize) -> reqwest::Result<Option<Vec<u8>>> {
+pub(crate) async fn body(mut response: Response, bytes_max: usize) -> Result<Option<Vec<u8>>, RequestError> {
     let mut body = Vec::new();
     while let Some(bytes) = response.chunk().await? {
         body.extend_from_slice(&bytes);

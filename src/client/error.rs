@@ -8,6 +8,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 use super::{Idempotent, Server, TlsFault};
+use crate::text::SecretUrl;
 
 /// Why a request failed, or a stream ended.
 #[derive(Debug, Error)]
@@ -43,6 +44,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// The message names the server, and not the URL with its query.
+    pub(super) fn unanswered(server: &Server, source: reqwest::Error) -> Self {
+        Self::Unanswered { server: server.clone(), source: source.without_url() }
+    }
+
     /// The error in the head of a response. `None` if it is successful.
     pub(super) fn of(response: &Response) -> Option<Self> {
         let status = response.status();
@@ -51,7 +57,7 @@ impl ClientError {
         }
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = header(RETRY_AFTER).and_then(|seconds| seconds.parse().ok());
-        let detail = match header(LOCATION) {
+        let detail = match header(LOCATION).map(SecretUrl::new) {
             Some(location) => format!("The server redirects to {location:?}. Use that address instead."),
             None => "The server refused the request without a reason.".to_owned(),
         };

@@ -208,7 +208,7 @@ impl Client {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let response = customize(request).send().await;
-        let response = response.map_err(|source| ClientError::Unanswered { server, source })?;
+        let response = response.map_err(|source| ClientError::unanswered(&server, source))?;
         self.has_connected.store(true, Ordering::Relaxed);
         Ok(response)
     }
@@ -271,7 +271,7 @@ async fn read(server: Server, response: Response) -> Result<Value, ClientError> 
 
 async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, ClientError> {
     let mut body = Vec::new();
-    let transport_error = |source| ClientError::Unanswered { server: server.clone(), source };
+    let transport_error = |source| ClientError::unanswered(server, source);
     while let Some(bytes) = response.chunk().await.map_err(transport_error)? {
         body.extend_from_slice(&bytes);
         if body.len() > RESPONSE_BYTES_MAX {

@@ -10,7 +10,9 @@ use thiserror::Error;
 pub struct Server(Url);
 
 #[derive(Debug, Error, PartialEq, Eq)]
-#[error("is not the address of a server, such as http://127.0.0.1:7375 or https://repl.example.com")]
+#[error(
+    "is not the address of a server, such as http://127.0.0.1:7375 or https://repl.example.com, without a password or a query"
+)]
 pub struct ServerError;
 
 impl Server {

@@ -50,7 +50,7 @@ impl Stream {
                 let is_valid = self.parser.feed(&bytes, each);
                 if is_valid { Ok(()) } else { Err(Some(ClientError::Garbled(self.server.clone()))) }
             }
-            Ok(Err(source)) => Err(Some(ClientError::Unanswered { server: self.server.clone(), source })),
+            Ok(Err(source)) => Err(Some(ClientError::unanswered(&self.server, source))),
             Ok(Ok(None)) | Err(_) => Err(None),
         }
     }

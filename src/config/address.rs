@@ -10,6 +10,7 @@ use super::settings::is_loopback;
 use super::value::{InvalidText, ParseValue, Value};
 use super::{Kind, Setting};
 use crate::domain::OriginPattern;
+use crate::text::SecretUrl;
 
 /// A node's peer address: a host, and a port if it is not the default.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
@@ -161,12 +162,12 @@ impl ParseValue for CollectorUrl {
 /// The URL of a JWKS. Needs TLS unless it is on this machine: anyone who could change the keys in transit could create
 /// tokens.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct JwksUrl(String);
+pub struct JwksUrl(pub(crate) SecretUrl<String>);
 
 impl JwksUrl {
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        self.0.expose()
     }
 }
 
@@ -176,7 +177,7 @@ impl ParseValue for JwksUrl {
         "an https URL, such as https://id.example/.well-known/jwks.json; http is allowed for this machine only";
 
     fn parse(text: &str) -> Option<Self> {
-        http_url(text).filter(is_confidential).map(|_| Self(text.to_owned()))
+        http_url(text).filter(is_confidential).map(|_| Self(SecretUrl::new(text.to_owned())))
     }
 }
 
@@ -187,20 +188,16 @@ fn is_confidential(url: &Url) -> bool {
 
 /// The forward-auth URL: the application's endpoint that authenticates a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub struct AuthUrl(Url);
+pub struct AuthUrl(pub(crate) SecretUrl);
 
 impl AuthUrl {
     #[must_use]
     pub fn as_str(&self) -> &str {
-        self.0.as_str()
-    }
-
-    pub(crate) fn url(&self) -> &Url {
-        &self.0
+        self.0.expose().as_str()
     }
 
     pub(super) fn is_confidential(&self) -> bool {
-        is_confidential(&self.0)
+        is_confidential(self.0.expose())
     }
 }
 
@@ -209,20 +206,20 @@ impl ParseValue for AuthUrl {
     const EXPECTED: &str = "an http or https URL, such as http://127.0.0.1:8000/repl/auth";
 
     fn parse(text: &str) -> Option<Self> {
-        http_url(text).map(Self)
+        http_url(text).map(SecretUrl::new).map(Self)
     }
 }
 
 /// The application's endpoint that receives messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
-pub(crate) struct WebhookUrl(pub(crate) Url);
+pub(crate) struct WebhookUrl(pub(crate) SecretUrl);
 
 impl ParseValue for WebhookUrl {
     const NAME: &str = "URL";
     const EXPECTED: &str = "an http or https URL, such as https://app.example/repl/webhook";
 
     fn parse(text: &str) -> Option<Self> {
-        http_url(text).map(Self)
+        http_url(text).map(SecretUrl::new).map(Self)
     }
 }
 

@@ -4,20 +4,20 @@ use url::Url;
 
 use super::inputs::is_pem;
 use super::{Kind, Setting};
-use crate::text::{HIDDEN, is_file_name};
+use crate::text::{HIDDEN, SecretUrl, is_file_name};
 
 /// A text without the user, password, query and fragment that it has if it is a URL. Nothing is left of PEM.
 pub(crate) fn redacted(text: &str) -> String {
     if is_pem(text) {
         return HIDDEN.to_owned();
     }
-    if text.contains("://") { without_secrets(text) } else { text.to_owned() }
+    if text.contains("://") { SecretUrl::new(text).to_string() } else { text.to_owned() }
 }
 
 /// What to show of a valid value.
 pub(super) fn valid(setting: &Setting, text: &str) -> String {
     let may_be_secret = setting.content_variable().is_some() && !is_file_name(text.as_ref());
-    if may_be_secret { only_scheme(text) } else { redacted(text) }
+    if may_be_secret { SecretUrl::new(text).only_scheme() } else { redacted(text) }
 }
 
 /// What to show of an invalid value. `is_split`: it may be a piece of a password with a comma.
@@ -25,9 +25,9 @@ pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
     let is_url = matches!(setting.kind, Kind::One("URL") | Kind::Many("URL" | "ORIGIN"));
     // The path of a webhook is often its secret.
     if setting.field == "webhook_url" && text.contains(['/', ':']) || is_url && is_split {
-        return only_scheme(text);
+        return SecretUrl::new(text).only_scheme();
     }
-    if is_url { without_secrets(text) } else { valid(setting, text) }
+    if is_url { SecretUrl::new(text).to_string() } else { valid(setting, text) }
 }
 
 /// Why a text is no http or https URL, for those who can't see it.
@@ -46,22 +46,4 @@ pub(super) fn fault(text: &str) -> Option<String> {
         Ok(_) => return None,
     };
     Some(fault.to_owned())
-}
-
-fn without_secrets(text: &str) -> String {
-    let (base, rest) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));
-    // A password may have any character, and one whose `@` is missing looks like a port.
-    let has_bad_port = Url::parse(text) == Err(url::ParseError::InvalidPort);
-    match rest.chars().next() {
-        _ if text.contains('@') || has_bad_port => only_scheme(text),
-        Some(separator) => format!("{base}{separator}{HIDDEN}"),
-        None => text.to_owned(),
-    }
-}
-
-fn only_scheme(text: &str) -> String {
-    match text.split_once("://") {
-        Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) => format!("{scheme}://{HIDDEN}"),
-        _ => HIDDEN.to_owned(),
-    }
 }

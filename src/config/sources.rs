@@ -1,6 +1,7 @@
 //! Which values were configured, and where.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 
 use super::value::{self, Value};
@@ -34,13 +35,20 @@ impl Origin {
 }
 
 /// The settings that were configured, as text, each with its origin.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Sources {
     texts: BTreeMap<&'static str, (Origin, Vec<String>)>,
     /// The variables that hold the content of a setting's file. Its text is `***` then.
     contents: BTreeMap<&'static str, Input>,
     /// The variables that count as absent: the field of each one's setting, and its name.
     ignored: Vec<(&'static str, String, Ignored)>,
+}
+
+/// Without the texts, which may have secrets.
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.texts.iter().map(|(field, (origin, _))| (field, origin))).finish()
+    }
 }
 
 /// Why a variable counts as absent.

@@ -136,6 +136,14 @@ fn a_variable_with_a_byte_order_mark_is_ignored_with_a_warning() {
 }
 
 #[test]
+fn debug_output_has_no_query_of_a_url() {
+    let urls =
+        ["token-jwks-url", "auth-url", "webhook-url"].map(|name| format!("--{name}=https://localhost/?key=hunter2"));
+    let config = try_load("", &format!("{} --webhook-match=a --webhook-secret-file=s", urls.join(" "))).expect("valid");
+    assert!(!format!("{config:?}").contains("hunter2"), "{config:?}");
+}
+
+#[test]
 fn the_default_settings_give_the_default_retention() {
     assert_eq!(Config::default().retention(), Retention::default());
 }

@@ -20,14 +20,13 @@ use reqwest::{Client, redirect};
 use thiserror::Error;
 use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::time::{Instant, timeout};
-use url::Url;
 
 use self::response::StatusError;
 pub(crate) use self::site::Arrival;
 use crate::auth::{Cache, Credential, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
 use crate::domain::{OriginPattern, Timestamp};
-use crate::proxy;
-use crate::text::{self, TextError};
+use crate::proxy::{self, RequestError};
+use crate::text::{self, SecretUrl, TextError};
 
 /// Timeout of the wait for a permit. It is separate from the call's timeout: under overload, calls would otherwise
 /// start just before their deadline, and none would succeed.
@@ -54,7 +53,7 @@ pub(crate) struct Unavailable;
 #[derive(Debug, Error)]
 enum CallError {
     #[error("no response")]
-    Http(#[source] reqwest::Error),
+    Http(#[from] RequestError),
     #[error("more sessions are waiting than the application can check")]
     Overloaded,
     #[error(transparent)]
@@ -73,17 +72,10 @@ impl CallError {
     }
 }
 
-impl From<reqwest::Error> for CallError {
-    fn from(error: reqwest::Error) -> Self {
-        // The URL may hold a secret.
-        Self::Http(error.without_url())
-    }
-}
-
 /// The client of the auth URL, with its cache.
 #[derive(Debug)]
 pub struct ForwardAuth {
-    url: Url,
+    url: SecretUrl,
     /// The public sites of the application.
     sites: Vec<OriginPattern>,
     /// The headers that are forwarded.
@@ -123,7 +115,7 @@ pub(crate) struct Errors {
 impl ForwardAuth {
     /// Forwards `Cookie`, `Authorization`, and the headers named in `extra`.
     pub(crate) fn new<'a>(
-        url: Url,
+        url: SecretUrl,
         sites: Vec<OriginPattern>,
         extra: impl Iterator<Item = &'a str>,
         verifier: Arc<TokenVerifier>,
@@ -160,7 +152,7 @@ impl ForwardAuth {
         arrival: Arrival<'_>,
         is_revoked: impl Fn(&Principal) -> bool,
     ) -> (AuthResult, Vec<HeaderValue>) {
-        let site = site::headers(&self.sites, &self.url, arrival);
+        let site = site::headers(&self.sites, self.url.expose(), arrival);
         let client = arrival.client.filter(|_| !site.is_empty()).and_then(|ip| ip.to_string().parse().ok());
         headers.extend(site);
         let lines = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
@@ -227,12 +219,12 @@ impl ForwardAuth {
         let asked_at = Timestamp::now();
         // So that frameworks answer 401, and don't take the URL for the last page that the user has visited.
         let request = client
-            .get(self.url.clone())
+            .get(self.url.expose().clone())
             .header(ACCEPT, "application/json")
             .header("x-requested-with", "XMLHttpRequest");
-        let response = request.headers(headers).send().await?;
+        let response = request.headers(headers).send().await.map_err(RequestError::from)?;
         cookies.extend(response.headers().get_all(SET_COOKIE).iter().cloned());
-        if !response::has_claims(response.status(), response.headers(), &self.url)? {
+        if !response::has_claims(response.status(), response.headers(), self.url.expose())? {
             return Ok(None);
         }
         let fresh_until = response::max_age(response.headers()).map_or(Timestamp::MAX, |age| asked_at.plus(age));
@@ -245,8 +237,8 @@ impl ForwardAuth {
     }
 
     /// Neither a redirect nor a proxy may get to see a session.
-    fn build_client(&self) -> reqwest::Result<Client> {
-        proxy::confidential_client(&self.url).redirect(redirect::Policy::none()).timeout(TIMEOUT).build()
+    fn build_client(&self) -> Result<Client, RequestError> {
+        Ok(proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none()).timeout(TIMEOUT).build()?)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -7,6 +7,8 @@ use reqwest::header::{CACHE_CONTROL, HeaderMap, LOCATION};
 use thiserror::Error;
 use url::Url;
 
+use crate::text::SecretUrl;
+
 /// A response that says nothing about the user.
 #[derive(Debug, Error)]
 pub(super) enum StatusError {
@@ -19,7 +21,7 @@ pub(super) enum StatusError {
     #[error(
         "the response is {status} to {to}; correct --auth-url, or set --auth-site if the application demands https"
     )]
-    Moved { status: StatusCode, to: String },
+    Moved { status: StatusCode, to: SecretUrl<String> },
 }
 
 /// Whether the body has claims. If not, nobody is signed in.
@@ -34,8 +36,7 @@ pub(super) fn has_claims(status: StatusCode, headers: &HeaderMap, url: &Url) -> 
             let to = to.ok_or(StatusError::Unexpected(status))?;
             let is_permanent = matches!(status, StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT);
             if is_permanent || to.path().trim_end_matches('/') == url.path().trim_end_matches('/') {
-                // The query may hold a secret.
-                return Err(StatusError::Moved { status, to: to[..url::Position::AfterPath].to_owned() });
+                return Err(StatusError::Moved { status, to: SecretUrl::new(to.into()) });
             }
             // To the login page.
             Ok(false)

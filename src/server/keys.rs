@@ -16,7 +16,7 @@ use crate::auth::{KeyError, KeySet, Rights, TokenPolicy, TokenVerifier};
 use crate::config::{Config, JwksUrl, secret_warning};
 use crate::domain::Timestamp;
 use crate::node::Node;
-use crate::proxy;
+use crate::proxy::{self, RequestError};
 use crate::task;
 use crate::text::{self, Input, PublicText, TextError};
 
@@ -56,7 +56,7 @@ pub enum KeysError {
 #[derive(Debug, Error)]
 enum FetchError {
     #[error("no valid response")]
-    Http(#[from] reqwest::Error),
+    Http(#[from] RequestError),
     #[error("the response has more than {DOCUMENT_BYTES_MAX} bytes")]
     TooLarge,
     #[error("the response can't be read")]
@@ -164,7 +164,8 @@ impl Keys {
     /// Fetches the issuer's keys. Returns whether they have changed; `None` after an error, which health checks report.
     pub(super) async fn refresh(&mut self) -> Option<bool> {
         let fetched = self.fetch().await;
-        self.issuer_error.send_replace(fetched.as_ref().err().map(|error| text::with_causes(error)));
+        let failure = self.url.as_ref().zip(fetched.as_ref().err());
+        self.issuer_error.send_replace(failure.map(|(url, error)| format!("{}: {}", url.0, text::with_causes(error))));
         fetched.ok()
     }
 
@@ -283,9 +284,12 @@ fn parse(files: &[KeyFile], contents: &[Vec<u8>]) -> Result<KeySet, KeysError> {
 }
 
 async fn fetch(url: &JwksUrl) -> Result<Vec<u8>, FetchError> {
+    let content = proxy::body(request(url).await?, DOCUMENT_BYTES_MAX).await?.ok_or(FetchError::TooLarge)?;
+    Ok(text::strip_bom(&content)?.to_vec())
+}
+
+async fn request(url: &JwksUrl) -> Result<reqwest::Response, RequestError> {
     // A redirect could lead anywhere, such as to plain HTTP or an internal service.
     let client = proxy::client().redirect(reqwest::redirect::Policy::none()).timeout(FETCH_TIMEOUT).build()?;
-    let response = client.get(url.as_str()).send().await?.error_for_status()?;
-    let content = proxy::body(response, DOCUMENT_BYTES_MAX).await?.ok_or(FetchError::TooLarge)?;
-    Ok(text::strip_bom(&content)?.to_vec())
+    Ok(client.get(url.as_str()).send().await?.error_for_status()?)
 }

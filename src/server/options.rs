@@ -41,7 +41,7 @@ pub(super) fn http_options(
     let headers = config.auth_header.iter().map(HeaderName::as_str);
     let forward_auth = config.auth_url.as_ref().zip(auth.clone());
     let forward_auth = forward_auth
-        .map(|(url, auth)| Arc::new(ForwardAuth::new(url.url().clone(), config.auth_site.clone(), headers, auth)));
+        .map(|(url, auth)| Arc::new(ForwardAuth::new(url.0.clone(), config.auth_site.clone(), headers, auth)));
     Ok(http::Options {
         loopback_only: listen.ip().to_canonical().is_loopback(),
         cors_origins: origins.chain(own.map(Ok)).collect::<Result<_, _>>()?,

@@ -6,6 +6,7 @@
 mod input;
 mod pasted;
 mod public;
+mod secret_url;
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -16,6 +17,7 @@ use thiserror::Error;
 pub(crate) use self::input::{Input, is_file_name};
 pub(crate) use self::pasted::{Debris, Lookalike};
 pub(crate) use self::public::PublicText;
+pub(crate) use self::secret_url::SecretUrl;
 
 /// What is shown in place of a secret.
 pub(crate) const HIDDEN: &str = "***";

@@ -37,7 +37,6 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use url::Url;
 
 use self::courier::Courier;
 use self::intake::Intake;
@@ -48,7 +47,7 @@ pub(crate) use self::signature::Secrets;
 use crate::domain::{Cursor, Selection, Timestamp};
 use crate::node::Node;
 use crate::node::write::WriteError;
-use crate::text::{Input, with_causes};
+use crate::text::{Input, SecretUrl, with_causes};
 
 /// The least time between two writes of the position. What was acknowledged since the last is sent again by the next leader.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +56,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Options {
-    pub(crate) url: Url,
+    pub(crate) url: SecretUrl,
     pub(crate) selection: Selection,
     pub(crate) secrets: Input,
     /// If the cluster has never had a webhook, it starts with the messages since this time.

@@ -6,13 +6,12 @@ use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, StatusCode, redirect};
 use thiserror::Error;
-use url::Url;
 
 use super::signature::{self, SecretError, Secrets};
 use crate::domain::Timestamp;
-use crate::proxy;
+use crate::proxy::{self, RequestError};
 use crate::task;
-use crate::text::Input;
+use crate::text::{Input, SecretUrl};
 
 /// Standard Webhooks recommends 15 to 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -22,7 +21,7 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Receiver {
-    url: Url,
+    url: SecretUrl,
     secrets: Input,
     client: Option<Client>,
 }
@@ -32,7 +31,7 @@ pub(super) enum PostError {
     #[error(transparent)]
     Secret(#[from] SecretError),
     #[error("no response")]
-    Http(#[source] reqwest::Error),
+    Http(#[from] RequestError),
     #[error("the response is {0}, and redirects are not followed")]
     Redirect(StatusCode),
     #[error("the response is {status}")]
@@ -58,14 +57,8 @@ impl PostError {
     }
 }
 
-impl From<reqwest::Error> for PostError {
-    fn from(error: reqwest::Error) -> Self {
-        Self::Http(error.without_url())
-    }
-}
-
 impl Receiver {
-    pub(super) fn new(url: Url, secrets: Input) -> Self {
+    pub(super) fn new(url: SecretUrl, secrets: Input) -> Self {
         Self { url, secrets, client: None }
     }
 
@@ -74,12 +67,12 @@ impl Receiver {
         let input = self.secrets.clone();
         let secrets = task::spawn_blocking(move || Secrets::read(&input)).await.expect("reading never panics")?;
         let (id, timestamp) = (signature::id(body), Timestamp::now().as_millis() / 1_000);
-        let request = self.client()?.post(self.url.clone()).header(CONTENT_TYPE, "application/json");
+        let request = self.client()?.post(self.url.expose().clone()).header(CONTENT_TYPE, "application/json");
         let request = request
             .header("webhook-signature", secrets.sign(&id, timestamp, body))
             .header("webhook-id", id)
             .header("webhook-timestamp", timestamp);
-        let response = request.body(body.clone()).send().await?;
+        let response = request.body(body.clone()).send().await.map_err(RequestError::from)?;
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER).and_then(parse_retry_after).unwrap_or_default();
         let _ = proxy::body(response, RESPONSE_BYTES_MAX).await;
@@ -90,11 +83,11 @@ impl Receiver {
         }
     }
 
-    fn client(&mut self) -> reqwest::Result<Client> {
+    fn client(&mut self) -> Result<Client, RequestError> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        let builder = proxy::confidential_client(&self.url).redirect(redirect::Policy::none()).timeout(TIMEOUT);
+        let builder = proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none()).timeout(TIMEOUT);
         let client = builder.user_agent(concat!("repl/", env!("CARGO_PKG_VERSION"))).build()?;
         Ok(self.client.insert(client).clone())
     }

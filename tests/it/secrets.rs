@@ -175,3 +175,36 @@ async fn a_cluster_runs_with_all_its_secrets_and_certificates_in_variables() {
     receiver.wait_for(1).await;
     assert!(cluster.nodes.iter().all(|node| !node.log().contains("Hunter2") && !node.log().contains("PRIVATE KEY")));
 }
+
+#[tokio::test]
+async fn no_log_finding_or_metric_has_the_query_of_a_url_that_fails() {
+    // Another node responds with 404.
+    let mut cluster = Cluster::of(1).await;
+    let url = format!("{}/keys?apikey=Hunter2", cluster.url(0));
+    let node = cluster.prepare(&["--metrics-listen", "127.0.0.1:0", "--log-level", "debug", "--mercure-anonymous"]);
+    for variable in ["REPL_TOKEN_JWKS_URL", "REPL_MERCURE_PUBLISHER_JWKS_URL"] {
+        cluster.nodes[node].set_variable(variable, &url);
+    }
+    cluster.nodes[node].start().await;
+    cluster.nodes[node].wait_for_log("/keys?***: no valid response").await;
+    let log = cluster.nodes[node].log();
+    let port = log.split("metrics are at ").nth(1).and_then(|rest| rest.split("/metrics").next()).expect("a URL");
+    let [health, metrics] =
+        [cluster.client.get(port, "/cluster").await.text, cluster.client.get(port, "/metrics").await.text];
+    assert!(health.contains("issuer_unreachable"), "{health}");
+    for text in [&log, &health, &metrics] {
+        assert!(!text.contains("Hunter2"), "{text}");
+    }
+}
+
+#[test]
+fn no_command_echoes_the_password_or_the_query_of_a_server() {
+    let home = tempfile::tempdir().expect("a directory");
+    for server in ["http://ada:Hunter2@127.0.0.1", "ada:Hunter2@127.0.0.1", "http://127.0.0.1/?key=Hunter2"] {
+        for command in [&["topic", "list"][..], &["context", "add", "ours"]] {
+            let output = repl(command).args(["--server", server]).env("HOME", home.path()).output().expect("it runs");
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert!(error.contains("without a password or a query") && !error.contains("Hunter2"), "{error}");
+        }
+    }
+}

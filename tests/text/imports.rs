@@ -100,7 +100,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "peer",
         ],
     ),
-    ("client", &["tls", "proxy"]),
+    ("client", &["text", "tls", "proxy"]),
     (
         "cli",
         &[
@@ -165,7 +165,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("tower", &["http"]),
     ("tower_http", &["http"]),
     ("tracing_subscriber", &["logging"]),
-    ("url", &["mercure", "config", "forward_auth", "http", "webhook"]),
+    ("url", &["text", "mercure", "config", "forward_auth", "http"]),
     ("urlpattern", &["mercure"]),
     ("x509_cert", &["auth", "tls"]),
 ];

@@ -13,7 +13,6 @@ use super::arguments::{command_group, read_file, read_token, switch};
 use super::exit::UsageError;
 use super::output::{self, CommandOutput};
 use super::{EnvVars, columns, exit, remote};
-use crate::client::Server;
 
 const AFTER_HELP: &str = "\
 Commands that connect to a server (pub, sub, topic, presence, check, top) use the first of these that is set: --server, \
@@ -84,7 +83,7 @@ fn validate_name(name: &str) -> Result<&str, UsageError> {
 fn from_arguments(matches: &ArgMatches) -> anyhow::Result<Context> {
     let servers: Vec<String> = matches.get_many("server").unwrap_or_default().cloned().collect();
     for server in &servers {
-        Server::parse(server.trim()).map_err(|error| UsageError::new(format!("{server:?} {error}")))?;
+        remote::server(server)?;
     }
     // Made absolute, since later commands may run in another directory.
     let file = |name: &str| -> anyhow::Result<Option<PathBuf>> {

@@ -28,6 +28,7 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::runtime::Builder;
 
+pub(super) use self::target::server;
 use super::arguments::{file, option};
 use super::output::CommandOutput;
 use super::{EnvVars, exit};

@@ -10,7 +10,7 @@ use crate::cli::arguments::read_file;
 use crate::cli::context::{self, Context, Contexts, Environment};
 use crate::cli::exit::UsageError;
 use crate::client::{Options, Server};
-use crate::text;
+use crate::text::{self, SecretUrl};
 
 /// The default address of a node.
 const DEFAULT_SERVER: &str = "http://127.0.0.1:7375";
@@ -43,15 +43,18 @@ pub(super) fn options(matches: &ArgMatches, environment: EnvVars) -> anyhow::Res
         (None, None, None) => stored,
     };
     let ca_certificates = file("ca-file").or(ca_file.as_deref()).map(read_ca_certificates).transpose()?;
-    let parse =
-        |text: &String| Server::parse(text.trim()).map_err(|error| UsageError::new(format!("{text:?} {error}")));
     let retry_timeout = matches.get_one("retry-timeout").copied();
     Ok(Options {
-        servers: servers.iter().map(parse).collect::<Result<_, _>>()?,
+        servers: servers.iter().map(|text| server(text)).collect::<Result<_, _>>()?,
         token: token.map(|token| text::unquoted(&token).to_owned()),
         authorities: ca_certificates.unwrap_or_default(),
         patience: retry_timeout,
     })
+}
+
+/// Parses the address of a server.
+pub(in crate::cli) fn server(text: &str) -> Result<Server, UsageError> {
+    Server::parse(text.trim()).map_err(|error| UsageError::new(format!("{:?} {error}", SecretUrl::new(text))))
 }
 
 /// The value of a variable, without quotes left over from an `.env` file. An empty one counts as unset.
