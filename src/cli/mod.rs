@@ -111,11 +111,14 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
     }
 }
 
-/// A usage error quotes the argument, which may be a private key, or a URL with a password.
+/// A usage error quotes the argument, which may be a secret, a private key, or a URL with a password.
 fn without_secrets(mut error: clap::Error) -> clap::Error {
+    let is_stray =
+        matches!(error.kind(), clap::error::ErrorKind::UnknownArgument | clap::error::ErrorKind::InvalidSubcommand);
+    let show = if is_stray { crate::config::stray } else { crate::config::redacted };
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
         if let Some(ContextValue::String(text)) = error.get(kind)
-            && let shown = crate::config::redacted(text)
+            && let shown = show(text)
             && shown != *text
         {
             error.insert(kind, ContextValue::String(shown));

@@ -236,7 +236,8 @@ impl HeaderName {
 
 impl ParseValue for HeaderName {
     const NAME: &str = "NAME";
-    const EXPECTED: &str = "the name of one request header that proxies pass on, such as X-Forwarded-For";
+    const EXPECTED: &str =
+        "the name of one request header that proxies pass on, such as X-Forwarded-For, without its value";
 
     fn parse(text: &str) -> Option<Self> {
         let name = text.to_ascii_lowercase();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::{CONFIG, SETTINGS, SecretError, Setting, secret_advice};
+use super::{CONFIG, SETTINGS, SecretError, Setting, secret_advice, stray};
 
 /// Why settings are refused: where the error is, and what to do about it. `name` is the setting as it was given: a
 /// flag, a variable, or a line of the file.
@@ -84,7 +84,7 @@ impl ConfigError {
                 nearest(name, SETTINGS.iter().map(Setting::name)).map(|it| format!("did you mean `{it}`?"));
             secret_advice(name).or(suggestion).unwrap_or_else(|| NO_SUGGESTION.to_owned())
         };
-        Self::UnknownKey { path: path.to_owned(), line, name: name.to_owned(), advice }
+        Self::UnknownKey { path: path.to_owned(), line, name: stray(name), advice }
     }
 
     pub(super) fn unknown_variable(name: &str) -> Self {

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 use super::error::nearest;
 use super::file::{scalar, syntax_error};
 use super::value::{InvalidText, ParseValue, Value, at_most_one};
-use super::{Kind, SETTINGS, Setting, Size};
+use super::{Kind, SETTINGS, Setting, Size, stray};
 use crate::domain::topic_settings::{DeclaredPolicies, POLICIES_MAX, TopicPolicy};
 use crate::domain::{EndPermission, Ending, Expiry, Pattern, TopicName};
 use crate::text::{self, Lookalike};
@@ -100,7 +100,7 @@ fn set(TopicPolicy { settings, auto_create }: &mut TopicPolicy, key: &str, value
         "expire-after" => settings.expiry = Some(entry.read("`never`, or a duration from 1s, such as 7d", expiry)?),
         "end-after" => settings.end.after_seconds = Some(entry.read("`never`, or a duration from 1s to 1d", end)?),
         "end-permission" => settings.end.permission = Some(entry.read("`publish` or `manage`", permission)?),
-        _ => return Err(format!("has the unknown key `{key}`: {}", advice(key))),
+        _ => return Err(format!("has the unknown key `{}`: {}", stray(key), advice(key))),
     }
     Ok(())
 }

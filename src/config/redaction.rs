@@ -14,6 +14,20 @@ pub(crate) fn redacted(text: &str) -> String {
     if text.contains("://") { SecretUrl::new(text).to_string() } else { text.to_owned() }
 }
 
+/// What to show of a text that stands where a name belongs: it may be a secret in the wrong place.
+pub(crate) fn stray(text: &str) -> String {
+    // The shortest secret is that of the cluster. One of tokens is longer than any name.
+    const SECRET_BYTES_MIN: usize = 16;
+    const NAME_BYTES_MAX: usize = 31;
+
+    let has_only = |case: fn(&u8) -> bool| text.bytes().all(|byte| case(&byte) || b"-_. ".contains(&byte));
+    let is_name =
+        text.len() <= NAME_BYTES_MAX && (has_only(u8::is_ascii_lowercase) || has_only(u8::is_ascii_uppercase));
+    let is_short = text.len() < SECRET_BYTES_MIN && !text.contains(['=', '@']);
+    let is_shown = is_name || is_short || text.contains("://") || is_file_name(text.as_ref());
+    if is_shown { redacted(text) } else { HIDDEN.to_owned() }
+}
+
 /// What to show of a valid value.
 pub(super) fn valid(setting: &Setting, text: &str) -> String {
     let may_be_secret = setting.content_variable().is_some() && !is_file_name(text.as_ref());
@@ -27,7 +41,14 @@ pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
     if setting.field == "webhook_url" && text.contains(['/', ':']) || is_url && is_split {
         return SecretUrl::new(text).only_scheme();
     }
-    if is_url { SecretUrl::new(text).to_string() } else { valid(setting, text) }
+    match setting.kind {
+        _ if is_url => SecretUrl::new(text).to_string(),
+        // A header with its value.
+        Kind::One("NAME") | Kind::Many("NAME") if text.contains([':', ' ']) => HIDDEN.to_owned(),
+        // A switch takes the argument after it.
+        Kind::One("NAME") | Kind::Many("NAME") | Kind::Switch => stray(text),
+        Kind::One(_) | Kind::Many(_) => valid(setting, text),
+    }
 }
 
 /// Why a text is no http or https URL, for those who can't see it.

@@ -53,6 +53,21 @@ fn no_secret_is_shown_wherever_it_is_given() {
 }
 
 #[test]
+fn a_secret_in_place_of_a_name_is_not_echoed() {
+    check(&["check", SECRET], &[], 2, "unexpected argument '***'");
+    check(&[SECRET], &[], 2, "unrecognized subcommand '***'");
+    check(&["check", "--insecure", SECRET], &[], 2, "neither true nor false");
+    for header in ["X-Key: Hunter2", "X-Key=Hunter2", SECRET] {
+        check(&["check"], &[("REPL_AUTH_HEADER", header)], 2, "without its value");
+    }
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for table in ["", "[policies.news]\n"] {
+        fs::write(&file, format!("{table}'{SECRET}' = true")).expect("written");
+        check(&["check", "--config", file.path().to_str().expect("UTF-8")], &[], 2, "`***`");
+    }
+}
+
+#[test]
 fn what_is_pasted_with_a_secret_is_dropped_or_named_in_every_variable() {
     for (variable, secret) in VARIABLES {
         for (pasted, code, expected) in [
