@@ -123,7 +123,7 @@ fn object(setting: &Setting, sources: &Sources) -> Value {
     let mut values = sources.shown(setting);
     let value: Value = match setting.kind {
         Kind::Many(_) => values.into(),
-        Kind::Switch => matches!(values.pop().as_deref(), Some("true" | "1")).into(),
+        Kind::Switch => values.pop().and_then(|text| config::switch(&text)).unwrap_or(false).into(),
         Kind::One(_) => values.pop().into(),
     };
     let (origin, file, line) = match sources.origin(setting) {

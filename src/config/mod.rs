@@ -48,6 +48,7 @@ pub use sources::{Origin, Sources};
 pub(crate) use table_name::TableName;
 pub use template::template;
 pub use types::{LogFormat, Size, duration, size};
+pub(crate) use value::switch;
 
 pub use crate::compat::config::*;
 

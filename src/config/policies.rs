@@ -36,21 +36,30 @@ impl Value for DeclaredPolicies {
     fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
         let Some(given) = at_most_one(raw_values)? else { return Ok(Self::new()) };
         let no_table = |cause: &str| InvalidText::new(given, format!("is not a table such as {EXAMPLE}{cause}"));
-        let text = as_in_a_file(setting, text::without_outer_quotes(given).trim());
-        let file = DeTable::parse(&text).map_err(|error| no_table(&format!(": {}", syntax_error(&text, &error))))?;
+        let inner = text::without_outer_quotes(given).trim();
+        let json = serde_json::from_str::<toml::Value>(inner);
+        // A flag or a variable has an inline table, the same in JSON, or the lines of a file.
+        let text = match &json {
+            Ok(table) => format!("{} = {table}", setting.field),
+            Err(_) if inner.starts_with('{') => format!("{} = {inner}", setting.field),
+            Err(_) => inner.to_owned(),
+        };
+        let file = DeTable::parse(&text).map_err(|error| match &json {
+            Err(error) if is_meant_as_json(inner) => {
+                no_table(&format!(": invalid JSON: {error}{}", Lookalike::remark(inner)))
+            }
+            _ => no_table(&format!(": {}", syntax_error(&text, &error))),
+        })?;
         let only = file.get_ref().get(setting.field).filter(|_| file.get_ref().len() == 1);
         let table = only.and_then(|value| value.get_ref().as_table()).ok_or_else(|| no_table(""))?;
         parse(table).map_err(|mut faults| faults.swap_remove(0).into_inner())
     }
 }
 
-/// A flag or a variable has an inline table, the same in JSON, or the lines of a file.
-fn as_in_a_file(setting: &Setting, text: &str) -> String {
-    match serde_json::from_str::<toml::Value>(text) {
-        Ok(table) => format!("{} = {table}", setting.field),
-        Err(_) if text.starts_with('{') => format!("{} = {text}", setting.field),
-        Err(_) => text.to_owned(),
-    }
+/// Whether a table has a colon outside of quotes, and no equals sign.
+fn is_meant_as_json(text: &str) -> bool {
+    let unquoted: String = text.split(['"', '\'']).step_by(2).collect();
+    text.starts_with('{') && unquoted.contains(':') && !unquoted.contains('=')
 }
 
 /// # Errors

@@ -144,6 +144,24 @@ fn debug_output_has_no_query_of_a_url() {
 }
 
 #[test]
+fn a_switch_is_read_in_any_case() {
+    assert!(settings("", "REPL_AUTO_CREATE=True").auto_create);
+    assert!(!settings("auto-create = true", "REPL_AUTO_CREATE=FALSE").auto_create);
+}
+
+#[test]
+fn faulty_policies_get_the_error_of_their_own_syntax() {
+    for (policies, is_json) in [
+        (r#"{"a:*":{"presence":true,}}"#, true),
+        ("{'a:*':{'presence':True}}", true),
+        (r#"{"a:*"={presence=}}"#, false),
+    ] {
+        let error = try_load("", &format!("REPL_POLICIES={policies}")).expect_err(policies);
+        assert_eq!(error.contains("invalid JSON"), is_json, "{error}");
+    }
+}
+
+#[test]
 fn the_default_settings_give_the_default_retention() {
     assert_eq!(Config::default().retention(), Retention::default());
 }

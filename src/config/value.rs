@@ -99,10 +99,16 @@ impl Value for bool {
     const KIND: Kind = Kind::Switch;
 
     fn read(_: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
-        match at_most_one(raw_values)? {
-            Some("true" | "1") => Ok(true),
-            None | Some("false" | "0") => Ok(false),
-            Some(text) => Err(InvalidText::new(text, "is neither true nor false")),
-        }
+        let Some(text) = at_most_one(raw_values)? else { return Ok(false) };
+        switch(text).ok_or_else(|| InvalidText::new(text, "is neither true nor false"))
+    }
+}
+
+/// The value of a switch, in any case: Python and Ansible write `True`.
+pub(crate) fn switch(text: &str) -> Option<bool> {
+    match &*text.to_ascii_lowercase() {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
     }
 }

@@ -101,6 +101,11 @@ fn trimmed(value: &str) -> &str {
     value.trim_start_matches('\u{feff}').trim()
 }
 
+/// Removes the indentation that YAML or a script leaves in PEM.
+pub(crate) fn unindented(text: &[u8]) -> Vec<u8> {
+    text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_start).collect::<Vec<_>>().join(&b'\n')
+}
+
 /// An error and its causes, on one line.
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());

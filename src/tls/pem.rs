@@ -10,7 +10,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use super::TlsError;
-use crate::text::Input;
+use crate::text::{Input, unindented};
 
 /// The content of a PEM file.
 pub(super) struct Pem {
@@ -24,7 +24,7 @@ impl Pem {
     pub(super) fn read(input: &Input) -> Result<Self, TlsError> {
         let path = input.name();
         match input.read_non_empty() {
-            Ok(text) => Ok(Self { path, text }),
+            Ok(text) => Ok(Self { path, text: unindented(&text) }),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => Err(TlsError::TooLarge { path }),
             Err(source) => Err(TlsError::Unreadable { path, source }),
         }

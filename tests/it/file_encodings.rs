@@ -159,6 +159,17 @@ async fn settings_and_keys_may_have_a_byte_order_mark() {
 }
 
 #[tokio::test]
+async fn certificates_and_keys_may_be_indented() {
+    let (folder, ca) = (tempfile::tempdir().expect("a directory"), TestCa::new());
+    let Files { certificate, key } = ca.issue(folder.path(), "node", &["127.0.0.1"]);
+    let [certificate, key] =
+        [certificate, key].map(|path| fs::read_to_string(path).expect("read").replace('\n', "\n    "));
+    let variables = [("REPL_TLS_CERT", &*certificate), ("REPL_TLS_KEY", &key), ("REPL_TOKEN_KEY", &certificate)];
+    let (code, _, error) = run(&["config", "check"], &variables).await;
+    assert_eq!(code, Some(0), "{error}");
+}
+
+#[tokio::test]
 async fn a_token_may_have_a_byte_order_mark_or_quotes() {
     let (mut cluster, folder) = (Cluster::without_nodes(&[]), Folder::new());
     // The byte-order mark is not part of the secret: tokens are signed without it.

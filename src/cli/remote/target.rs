@@ -87,5 +87,5 @@ fn read_ca_certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
     if !text.windows(CERTIFICATE.len()).any(|part| part == CERTIFICATE) {
         return Err(UsageError::new(format!("{} has no certificate in PEM", path.display())).into());
     }
-    Ok(text)
+    Ok(text::unindented(&text))
 }
