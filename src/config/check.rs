@@ -1,7 +1,8 @@
 //! Checks that the settings are consistent with each other.
 
 use super::settings::is_loopback;
-use super::{Config, ConfigError, Origin, SETTINGS, Setting};
+use super::{Config, ConfigError, Kind, Origin, SETTINGS, Setting};
+use crate::domain::Pattern;
 use crate::platform::SOCKET_PATH_BYTES_MAX;
 use crate::text::Lookalike;
 
@@ -123,7 +124,15 @@ impl Config {
     pub(crate) fn all_warnings(&self) -> Vec<String> {
         let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
         let combinations = self.warnings().into_iter().map(str::to_owned);
-        combinations.chain(self.guard_warnings()).chain(lookalikes).chain(self.secret_warnings()).collect()
+        let patterns = SETTINGS.iter().filter_map(|setting| self.wildcard_warning(setting));
+        let of_values = lookalikes.chain(patterns).chain(self.policy_warnings()).chain(self.secret_warnings());
+        combinations.chain(self.guard_warnings()).chain(of_values).collect()
+    }
+
+    fn wildcard_warning(&self, setting: &Setting) -> Option<String> {
+        let patterns = self.sources.values(setting).into_iter().filter(|_| setting.kind == Kind::Many("PATTERN"));
+        let warning = patterns.filter_map(|text| Pattern::parse(&text).ok()).find_map(|it| it.wildcard_warning())?;
+        Some(format!("{}: {warning}", self.sources.name(setting)))
     }
 
     /// An audience or a pattern is valid with a no-break space, but then matches nothing.

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 use super::error::nearest;
 use super::file::{scalar, syntax_error};
 use super::value::{InvalidText, ParseValue, Value, at_most_one};
-use super::{Kind, SETTINGS, Setting, Size, stray};
+use super::{Config, Kind, SETTINGS, Setting, Size, stray};
 use crate::domain::topic_settings::{DeclaredPolicies, POLICIES_MAX, TopicPolicy};
 use crate::domain::{EndPermission, Ending, Expiry, Pattern, TopicName};
 use crate::text::{self, Lookalike};
@@ -53,6 +53,26 @@ impl Value for DeclaredPolicies {
         let only = file.get_ref().get(setting.field).filter(|_| file.get_ref().len() == 1);
         let table = only.and_then(|value| value.get_ref().as_table()).ok_or_else(|| no_table(""))?;
         parse(table).map_err(|mut faults| faults.swap_remove(0).into_inner())
+    }
+}
+
+impl Config {
+    /// What the API would say in the `warning` of each declared policy.
+    pub(super) fn policy_warnings(&self) -> impl Iterator<Item = String> {
+        self.policies.iter().flat_map(|(pattern, TopicPolicy { settings, .. })| {
+            let retention = settings.retention.applied_to(self.retention());
+            let is_log_idle = matches!(settings.presence_log, Some(Some(_)))
+                && !settings.presence.unwrap_or(!self.presence.is_empty());
+            let warnings = [
+                pattern.wildcard_warning(),
+                retention.age_warning(settings.expiry.unwrap_or_default(), "max-age"),
+                is_log_idle.then(|| "`presence-log` gets nothing while `presence` is off.".to_owned()),
+            ];
+            warnings
+                .into_iter()
+                .flatten()
+                .map(move |warning| format!("the policy for `{}`: {warning}", pattern.as_str()))
+        })
     }
 }
 

@@ -162,6 +162,22 @@ fn faulty_policies_get_the_error_of_their_own_syntax() {
 }
 
 #[test]
+fn a_policy_or_a_pattern_that_misleads_has_a_warning() {
+    for (file, warning) in [
+        ("[policies.'a:*']\nexpire-after = '30d'", "the policy for `a:*`: Messages are kept for 86400 s"),
+        ("[policies.'a:*']\npresence-log = 'log'", "`presence-log` gets nothing"),
+        ("[policies.'user:{sub}']", "`{sub}` matches only itself"),
+        ("[policies.'room:>']", "`>` matches only itself"),
+        ("presence = ['a', 'room/#']", "`presence`: `#` matches only itself"),
+    ] {
+        let warnings = try_load(file, "").expect(file).all_warnings();
+        assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{warnings:?}");
+    }
+    let sound = "max-age = '30d'\npresence = 'c++:*'\n[policies.'#rust:*']\nexpire-after = '30d'\npresence-log = 'log'";
+    assert_eq!(try_load(sound, "").expect("valid").all_warnings(), [""; 0]);
+}
+
+#[test]
 fn the_default_settings_give_the_default_retention() {
     assert_eq!(Config::default().retention(), Retention::default());
 }

@@ -57,6 +57,15 @@ impl Pattern {
         Self("**".into())
     }
 
+    /// Says so if it has what is a wildcard in a token, in MQTT or in NATS.
+    pub(crate) fn wildcard_warning(&self) -> Option<String> {
+        let is_foreign = |part: &&str| matches!(*part, "#" | "+" | ">") || part.contains('{') && part.contains('}');
+        let part = self.0.split([':', '/', '.']).find(is_foreign)?;
+        Some(format!(
+            "`{part}` matches only itself. The wildcards are `*` for one level and `**` for the rest, as in `room:*`."
+        ))
+    }
+
     /// The levels that aren't wildcards, each with its depth from 0.
     pub(crate) fn literal_levels(&self) -> impl Iterator<Item = (usize, &str)> {
         self.0.split(':').enumerate().filter(|(_, level)| !level.starts_with('*'))

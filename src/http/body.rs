@@ -15,8 +15,6 @@ use tokio::time::timeout;
 
 use super::{Code, Problem};
 use crate::api::Object;
-use crate::api::settings::expire_after_seconds;
-use crate::domain::{Expiry, Retention};
 use crate::text;
 
 /// Time allowed for reading a request body. Enough for 4 MiB over a bad connection, and a limit for slowloris
@@ -95,12 +93,4 @@ pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem>
 /// The error for a body, or a line, of more than `bytes_max`.
 pub(super) fn too_large(bytes_max: usize) -> Problem {
     Problem::new(Code::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
-}
-
-/// Says so if messages age out while their topic is still there. Whoever sets an expiry usually expects them to stay until then.
-pub(super) fn age_warning(retention: Retention, expiry: Expiry) -> Option<String> {
-    let (kept, expires) = (retention.max_age_seconds, expire_after_seconds(expiry)?);
-    (retention.max_messages > 0 && (1..expires).contains(&kept)).then(|| {
-        format!("Messages are kept for {kept} s, but a topic expires after {expires} s. To keep them until then, raise `maxAgeSeconds`.")
-    })
 }

@@ -17,7 +17,7 @@ use crate::api::topics::SettingsPatch;
 use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{Pattern, Selection};
 use crate::http::access::Admin;
-use crate::http::body::{self, Json};
+use crate::http::body::Json;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem, path};
 use crate::state::PolicyRow;
@@ -123,7 +123,9 @@ impl App {
         let SettingsChange { retention, presence, .. } = settings;
         let defaults = self.node.topic_defaults();
         let may_have_presence = presence.unwrap_or(!defaults.presence.is_empty());
-        let warning = body::age_warning(retention.applied_to(defaults.retention), expiry)
+        let warning = pattern
+            .wildcard_warning()
+            .or_else(|| retention.applied_to(defaults.retention).age_warning(expiry, "maxAgeSeconds"))
             .or_else(|| self.log_warning(presence_log.as_ref(), may_have_presence));
         PolicyBody {
             declared: self.node.declared_policy(&pattern).is_some(),

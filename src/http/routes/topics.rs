@@ -18,7 +18,7 @@ use crate::auth::Action;
 use crate::domain::topic_settings::{SettingsChange, TopicSettings};
 use crate::domain::{EndPermission, EndingChange, Pattern, Selection, TopicName};
 use crate::http::access::{self, Caller, Topic};
-use crate::http::body::{self, Json};
+use crate::http::body::Json;
 use crate::http::path::{self, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
@@ -207,7 +207,9 @@ impl App {
         let subscribers = self.node.local_stream_count(&info.name);
         let permission = if self.is_inbox(&info.name) { EndPermission::Manage } else { end.permission };
         TopicBody {
-            warning: body::age_warning(retention, expiry).or_else(|| self.log_warning(presence_log.as_ref(), presence)),
+            warning: retention
+                .age_warning(expiry, "maxAgeSeconds")
+                .or_else(|| self.log_warning(presence_log.as_ref(), presence)),
             end_permission: EndPermissionBody::unless_default(permission).map(Open::Known),
             end_after_seconds: end.after_seconds,
             presence_log: presence_log.map(Into::into),
