@@ -3,6 +3,13 @@
 use crate::config::reachable;
 use crate::server::StartupReport;
 
+const TOKEN: &str = "\
+Set a token in each terminal. This signs with REPL_TOKEN_SECRET, unless you add --secret-file or --key-file:
+
+  TOKEN=$(repl token create --subscribe hello --publish hello --manage hello)
+
+";
+
 /// Shows the addresses of a node, and what to try next.
 #[must_use]
 pub fn banner(started: &StartupReport) -> String {
@@ -23,13 +30,14 @@ pub fn banner(started: &StartupReport) -> String {
     } else {
         String::new()
     };
-    let (auth, header) = if *requires_auth {
+    let (auth, token, header) = if *requires_auth {
         (
             "token required, except where anonymous access is allowed (repl token --help)".to_owned(),
+            TOKEN,
             " -H \"Authorization: Bearer $TOKEN\"",
         )
     } else {
-        (format!("off: everyone who can reach {} can publish and read", started.listen), "")
+        (format!("off: everyone who can reach {} can publish and read", started.listen), "", "")
     };
     format!(
         "repl {version}, node {node} of cluster {cluster}
@@ -41,7 +49,7 @@ pub fn banner(started: &StartupReport) -> String {
   data     {data_dir}
   auth     {auth}
 
-To try it, subscribe to a topic:
+{token}To try it, subscribe to a topic:
 
   curl -N{header} '{example_url}/sse?topic=hello'
 
