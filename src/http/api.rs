@@ -24,6 +24,7 @@ use tower_http::cors::Cors;
 
 use super::path::HadUnescapedSlashes;
 use super::refusal::Attribution;
+use super::refused_origins::RefusedOrigins;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
@@ -38,6 +39,7 @@ pub struct Api {
     /// The path of each route, such as `/topics/{topic}`.
     paths: Arc<[&'static str]>,
     router: Cors<HostCheck>,
+    refused_origins: Arc<RefusedOrigins>,
 }
 
 impl Api {
@@ -62,7 +64,7 @@ impl Api {
             .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
         let router = origin::cors(&app.options).layer(HostCheck { app: Arc::clone(&app), router });
-        Self { app, paths: paths.into(), router }
+        Self { app, paths: paths.into(), router, refused_origins: Arc::default() }
     }
 
     pub(super) fn app(&self) -> &Arc<App> {
@@ -91,6 +93,7 @@ impl Api {
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let (uri, page) =
             (request.uri().clone(), origin::page_among_all(&self.app.options.cors_origins, request.headers()));
+        let foreign_page = origin::foreign_page(&uri, request.headers());
         let new_cookies = self.app.options.forward_auth.as_ref().map(|_| NewCookies::default());
         if let Some(new_cookies) = &new_cookies {
             request.extensions_mut().insert(new_cookies.clone());
@@ -112,6 +115,9 @@ impl Api {
         }
         retry_later::adapt_to_raw(&uri, &mut response);
         origin::allow_credentials(page, &mut response);
+        if let Some(page) = &foreign_page {
+            self.refused_origins.note(page, &response);
+        }
         if let Some(new_cookies) = new_cookies {
             new_cookies.add_to(&mut response);
         }

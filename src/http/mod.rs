@@ -33,6 +33,7 @@ mod path;
 mod problem;
 mod query;
 mod refusal;
+mod refused_origins;
 mod requester;
 mod retry_later;
 mod routes;

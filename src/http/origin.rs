@@ -161,7 +161,9 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
     let is_allowed = match (parts.headers.get(SEC_FETCH_SITE), parts.headers.get(ORIGIN)) {
         // The browser knows which URL it used, even if proxies have changed it.
         (Some(site), _) if site == "same-origin" => true,
-        (site, Some(origin)) => contains(&with_cookies(options), origin) || site.is_none() && is_same(origin, parts),
+        (site, Some(origin)) => {
+            contains(&with_cookies(options), origin) || site.is_none() && is_same(origin, &parts.uri, &parts.headers)
+        }
         (site, None) => site.is_none_or(|site| site == "none") && parts.method.is_safe(),
     };
     if is_allowed {
@@ -180,10 +182,18 @@ pub(super) fn check_session(options: &Options, parts: &Parts) -> Result<(), Prob
     if is_from_browser { check_cookie(options, parts) } else { Ok(()) }
 }
 
+/// The origin of the page, unless the request goes there too: then CORS doesn't apply.
+pub(super) fn foreign_page(uri: &Uri, headers: &HeaderMap) -> Option<HeaderValue> {
+    let is_own = |origin| {
+        headers.get(SEC_FETCH_SITE).map_or_else(|| is_same(origin, uri, headers), |site| site == "same-origin")
+    };
+    headers.get(ORIGIN).filter(|origin| !is_own(*origin)).cloned()
+}
+
 /// Whether the page has the origin that the request goes to.
-fn is_same(origin: &HeaderValue, parts: &Parts) -> bool {
+fn is_same(origin: &HeaderValue, uri: &Uri, headers: &HeaderMap) -> bool {
     let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-    page.is_some_and(|(_, page)| host(&parts.uri, &parts.headers) == Some(page))
+    page.is_some_and(|(_, page)| host(uri, headers) == Some(page))
 }
 
 /// Refuses a request for a host that this node doesn't serve.

@@ -105,6 +105,24 @@ async fn an_unexpanded_path_is_refused_unless_a_node_has_its_data_there() {
 }
 
 #[tokio::test]
+async fn a_refused_origin_is_logged_once() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.add(&["--cors-origin", "https://allowed.example"]).await;
+    for (page, site) in
+        [("allowed", "cross-site"), ("own", "same-origin"), ("a", "same-site"), ("a", "same-site"), ("b", "cross-site")]
+    {
+        let request = cluster.client.request(Method::GET, &format!("{}/topics", cluster.url(0)));
+        cluster
+            .client
+            .send(request.header("origin", format!("https://{page}.example")).header("sec-fetch-site", site))
+            .await;
+    }
+    cluster.nodes[0].wait_for_log("https://b.example").await;
+    let log = cluster.nodes[0].log();
+    assert!(log.matches("refused a web page").count() == 2 && log.contains("https://a.example"), "{log}");
+}
+
+#[tokio::test]
 async fn the_port_for_monitors_needs_no_token_and_has_nothing_else() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();

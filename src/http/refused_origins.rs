@@ -1,0 +1,60 @@
+//! Logs the pages that are refused for their origin. Otherwise only the user's browser would know.
+
+use std::time::Duration;
+
+use axum::http::HeaderValue;
+use axum::http::header::ACCESS_CONTROL_ALLOW_ORIGIN;
+use axum::response::Response;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::{Code, Problem};
+
+/// Each origin is logged once in this time, and only so many of them: anybody can make them up.
+const INTERVAL: Duration = Duration::from_secs(10 * 60);
+const ORIGINS_MAX: usize = 10;
+
+/// Enough for the longest host name.
+const ORIGIN_BYTES_MAX: usize = 300;
+
+/// The origins that were logged lately, and when.
+#[derive(Debug, Default)]
+pub(super) struct RefusedOrigins(Mutex<Vec<(String, Instant)>>);
+
+impl RefusedOrigins {
+    /// Does nothing if the page may read the response, and its cookie has not been refused.
+    pub(super) fn note(&self, page: &HeaderValue, response: &Response) {
+        let is_refused = !response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
+            || response.extensions().get::<Problem>().is_some_and(|problem| problem.code() == Code::OriginNotAllowed);
+        if is_refused
+            && let Ok(origin) = page.to_str()
+            && origin.len() <= ORIGIN_BYTES_MAX
+            && self.is_due(origin)
+        {
+            warn!(origin, "refused a web page: if it is yours, allow its origin with --cors-origin");
+        }
+    }
+
+    fn is_due(&self, origin: &str) -> bool {
+        let mut logged = self.0.lock();
+        logged.retain(|(_, at)| at.elapsed() < INTERVAL);
+        let is_due = logged.len() < ORIGINS_MAX && logged.iter().all(|(known, _)| known != origin);
+        logged.extend(is_due.then(|| (origin.to_owned(), Instant::now())));
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn strangers_can_not_fill_the_log() {
+        let origins = RefusedOrigins::default();
+        for _ in 0..2 {
+            assert_eq!((0..100).filter(|number| origins.is_due(&number.to_string())).count(), ORIGINS_MAX);
+            tokio::time::advance(INTERVAL).await;
+        }
+    }
+}
