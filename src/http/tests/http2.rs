@@ -230,6 +230,25 @@ async fn a_client_that_answers_no_ping_is_closed_with_goaway() {
 }
 
 #[tokio::test]
+async fn the_streams_of_a_client_that_answers_no_ping_have_stalled() {
+    let server = Server::with(Limits::default()).await;
+    let mut silent = silent_client(&server).await;
+    // The headers of a request on stream 3.
+    let request = b"\0\0\x22\x01\x05\0\0\0\x03\x82\x86\x04\x13/sse?topic=t&as=ada\x01\x09localhost";
+    silent.0.write_all(request).await.expect("written");
+    let mut read = Vec::new();
+    while !read.ends_with(b"repl.ready") {
+        read.push(silent.0.read_u8().await.expect("a byte"));
+    }
+    pause();
+    silent.0.read_to_end(&mut read).await.expect("closed without a reset");
+    resume();
+    server.wait_for_metric("repl_http_streams 0").await;
+    let report = server.api.get("/users/ada").await;
+    assert!(report.text().contains("because its connection stalled"), "{}", report.text());
+}
+
+#[tokio::test]
 async fn an_idle_connection_is_closed_with_goaway() {
     let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     check_goaway(silent_client(&server).await, Reason::NO_ERROR).await;

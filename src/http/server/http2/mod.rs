@@ -108,6 +108,7 @@ struct Client<'a, S> {
 impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         if self.keep_alive.poll_timed_out(cx, self.client.state).is_ready() {
+            self.client.state.write_stalled();
             return Poll::Ready(CloseReason::Stalled);
         }
         while let Some((request, respond)) = ready!(self.connection.poll_accept()) {

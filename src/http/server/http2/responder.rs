@@ -105,7 +105,7 @@ impl<I: Io> Responder<I> {
             let progress = poll_fn(|cx| {
                 self.unsent.task.register(cx.waker());
                 if self.unsent.is_discarded.load(Ordering::Acquire) {
-                    return Poll::Ready(Err(CloseReason::Client));
+                    return Poll::Ready(Err(self.connection.close_reason()));
                 }
                 if self.unsent_bytes() < before { Poll::Ready(Ok(())) } else { self.poll_closed(cx).map(Err) }
             });
@@ -134,7 +134,7 @@ impl<I: Io> Transport for Responder<I> {
     }
 
     fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        self.lock().poll_reset(cx).map(|_| CloseReason::Client)
+        self.lock().poll_reset(cx).map(|_| self.connection.close_reason())
     }
 
     fn end(&self) -> impl Future<Output = Result<(), CloseReason>> + Send {

@@ -13,6 +13,7 @@ use tokio::task::coop::unconstrained;
 
 use super::responder::Data;
 use super::{Io, log_failure};
+use crate::http::server::CloseReason;
 use crate::http::server::connection_state::ConnectionState;
 use crate::http::server::shared_socket::SharedSocket;
 
@@ -85,6 +86,11 @@ impl<I: Io> SharedConnection<I> {
     /// How many requests are being handled, or have a response in flight.
     pub(super) fn responses(self: &Arc<Self>) -> usize {
         Arc::strong_count(self) - 1
+    }
+
+    /// Why a response has ended that the node didn't end.
+    pub(super) fn close_reason(&self) -> CloseReason {
+        if self.state.is_stalled() { CloseReason::Stalled } else { CloseReason::Client }
     }
 
     /// Refuses new requests, and ends the connection after those in flight.
