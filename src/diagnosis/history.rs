@@ -1,7 +1,6 @@
 //! The recent records of all users of a node, within a fixed amount of memory.
 //!
-//! A user who needs more room loses their own oldest records. Only to give someone their first few, a full history forgets
-//! the user to whom nothing has happened for the longest time.
+//! A full history drops the oldest records, whoever they belong to. No user has more than a small part of it.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +10,14 @@ use crate::domain::{Timestamp, UserId};
 /// The starts and ends of about a hundred streams.
 pub(super) const USER_BYTES_MAX: usize = 32 * 1024;
 
-/// What a user may take from a history that is full.
-pub(super) const USER_BYTES_GUARANTEED: usize = 2 * 1024;
-
 /// A user's entries in both maps, whose nodes may be half empty.
 const USER_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct UserHistory {
     users: BTreeMap<UserId, User>,
-    /// By [`User::newest`].
-    by_activity: BTreeMap<u64, UserId>,
+    /// By the number of their oldest record.
+    by_age: BTreeMap<u64, UserId>,
     /// How many records were ever added.
     added: u64,
     bytes: usize,
@@ -32,10 +28,8 @@ pub(crate) struct UserHistory {
 
 #[derive(Debug)]
 struct User {
-    /// Oldest first, without spare capacity.
-    records: Vec<Record>,
-    /// The number of their newest record among all that were added.
-    newest: u64,
+    /// Each with its number among all that were added. Oldest first, without spare capacity.
+    records: Vec<(u64, Record)>,
     bytes: usize,
     horizon: Horizon,
 }
@@ -43,8 +37,8 @@ struct User {
 impl UserHistory {
     /// With 0 bytes it keeps nothing.
     pub(crate) fn new(bytes_max: usize, now: Timestamp) -> Self {
-        let horizon = if bytes_max == 0 { Horizon::Off } else { Horizon::Started(now) };
-        Self { users: BTreeMap::new(), by_activity: BTreeMap::new(), added: 0, bytes: 0, bytes_max, horizon }
+        let horizon = Horizon::new(bytes_max > 0, now);
+        Self { users: BTreeMap::new(), by_age: BTreeMap::new(), added: 0, bytes: 0, bytes_max, horizon }
     }
 
     pub(crate) fn add(&mut self, id: &UserId, record: Record) {
@@ -52,30 +46,42 @@ impl UserHistory {
             return;
         }
         let mut user = self.remove(id).unwrap_or_else(|| User::new(id, self.horizon));
-        user.push(record);
-        user.shrink_to((self.bytes_max - self.bytes).clamp(USER_BYTES_GUARANTEED, USER_BYTES_MAX));
         self.added += 1;
-        user.newest = self.added;
-        self.bytes += user.bytes;
-        self.by_activity.insert(user.newest, id.clone());
-        self.users.insert(id.clone(), user);
+        user.push(self.added, record);
+        while user.bytes > USER_BYTES_MAX && user.records.len() > 1 {
+            user.drop_oldest();
+        }
+        self.insert(id.clone(), user);
         while self.bytes > self.bytes_max
-            && let Some((_, idlest)) = self.by_activity.pop_first()
+            && let Some((_, id)) = self.by_age.pop_first()
+            && let Some(mut user) = self.remove(&id)
         {
-            if let Some(last) = self.remove(&idlest).and_then(|mut user| user.records.pop()) {
-                self.horizon = without(self.horizon, &last);
-            }
+            user.drop_oldest();
+            self.insert(id, user);
         }
     }
 
     /// A user's records, oldest first.
     pub(crate) fn of(&self, id: &UserId) -> (Vec<Record>, Horizon) {
-        self.users.get(id).map_or((Vec::new(), self.horizon), |user| (user.records.clone(), user.horizon))
+        let Some(user) = self.users.get(id) else { return (Vec::new(), self.horizon) };
+        (user.records.iter().map(|(_, record)| record.clone()).collect(), user.horizon)
+    }
+
+    /// Of a user without records, only the horizon stays.
+    fn insert(&mut self, id: UserId, mut user: User) {
+        let Some((oldest, _)) = user.records.first() else {
+            self.horizon = self.horizon.without(user.horizon.time().unwrap_or_default());
+            return;
+        };
+        self.by_age.insert(*oldest, id.clone());
+        self.bytes += user.bytes;
+        user.records.shrink_to_fit();
+        self.users.insert(id, user);
     }
 
     fn remove(&mut self, id: &UserId) -> Option<User> {
         let user = self.users.remove(id)?;
-        self.by_activity.remove(&user.newest);
+        self.by_age.remove(&user.records.first()?.0);
         self.bytes -= user.bytes;
         Some(user)
     }
@@ -83,41 +89,32 @@ impl UserHistory {
 
 impl User {
     fn new(id: &UserId, horizon: Horizon) -> Self {
-        Self { records: Vec::new(), newest: 0, bytes: USER_OVERHEAD_BYTES + id.as_str().len(), horizon }
+        Self { records: Vec::new(), bytes: USER_OVERHEAD_BYTES + id.as_str().len(), horizon }
     }
 
     /// A refusal takes the place of an equal one.
-    fn push(&mut self, mut record: Record) {
+    fn push(&mut self, number: u64, mut record: Record) {
         if let Event::Refused { refusal, count, first } = &mut record.event {
             let is_equal = |old: &Record| matches!(&old.event, Event::Refused { refusal: old, .. } if old == refusal);
-            if let Some(index) = self.records.iter().rposition(is_equal)
+            if let Some(index) = self.records.iter().rposition(|(_, old)| is_equal(old))
                 && let Event::Refused { count: before, first: since, .. } = self.take(index).event
             {
                 (*count, *first) = (before.saturating_add(*count), since);
             }
         }
-        self.bytes += record.bytes();
+        self.bytes += size_of::<u64>() + record.bytes();
         self.records.reserve_exact(1);
-        self.records.push(record);
+        self.records.push((number, record));
     }
 
-    /// Keeps the newest record, whatever its size.
-    fn shrink_to(&mut self, bytes_max: usize) {
-        while self.bytes > bytes_max && self.records.len() > 1 {
-            let oldest = self.take(0);
-            self.horizon = without(self.horizon, &oldest);
-        }
-        self.records.shrink_to_fit();
+    fn drop_oldest(&mut self) {
+        let oldest = self.take(0);
+        self.horizon = self.horizon.without(oldest.time);
     }
 
     fn take(&mut self, index: usize) -> Record {
-        let record = self.records.remove(index);
-        self.bytes -= record.bytes();
+        let (_, record) = self.records.remove(index);
+        self.bytes -= size_of::<u64>() + record.bytes();
         record
     }
-}
-
-/// The horizon once a record is dropped. It never moves back, even if the clock does.
-fn without(horizon: Horizon, dropped: &Record) -> Horizon {
-    Horizon::Dropped(dropped.time.max(horizon.time().unwrap_or_default()))
 }

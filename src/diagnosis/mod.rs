@@ -2,24 +2,32 @@
 //!
 //! Each node keeps a [`UserHistory`] of [`Record`]s. Nothing is recorded for a message: a stream sends its topics in the
 //! cluster's one order, so a few positions, its [`Coverage`], say which messages it has sent. To answer an operator, one node
-//! collects a [`NodeReport`] from each, and [`verdict()`] compares them with the message's position.
+//! collects a [`NodeReport`] from each, and [`Question::verdict`] compares them with the message's position. A
+//! publish that was refused has no position, so nodes also keep their [`RefusedPublishes`].
 //!
 //! Invariants:
 //! - A record holds no token, no address, and nothing of a message but its position.
 //! - "Sent" needs a stream that has written the message. "Not sent" needs records of all nodes that reach back to it.
 //!
-//! Reports travel between nodes as postcard, so a change of their types needs a new call.
+//! Reports travel between nodes as postcard, so a change of their types needs a new call, or a part that follows
+//! the others, as [`TopicReport`] does.
 
+mod evidence;
 mod history;
 mod names;
+mod publishes;
+mod question;
 mod record;
 mod report;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
 pub(crate) use self::history::UserHistory;
 pub(crate) use self::names::{Name, Names};
+pub(crate) use self::publishes::{PublishReport, RefusedPublish, RefusedPublishes, Source};
+pub(crate) use self::question::{Lookup, Newest, Premise, Published, Question};
 pub(crate) use self::record::{Coverage, EndReason, Event, Loss, Record, Refusal, RefusalReason};
-pub(crate) use self::report::{Horizon, NodeReport, OpenCoverage, Reports, describe_node};
-pub(crate) use self::verdict::{Lookup, Outcome, Premise, Published, Verdict, verdict};
+pub(crate) use self::report::{Horizon, NodeReport, OpenCoverage, Reports, TopicReport, describe_node};
+pub(crate) use self::verdict::{Cause, Outcome, Verdict};

@@ -1,4 +1,4 @@
-//! What a stream reads, or a request has asked for, cut to a size that a record can hold.
+//! What a stream reads, a token allows, or a request has asked for, cut to a size that a record can hold.
 
 use std::fmt;
 
@@ -40,7 +40,7 @@ impl Name {
         }
     }
 
-    fn includes(&self, topic: &TopicName) -> bool {
+    pub(super) fn includes(&self, topic: &TopicName) -> bool {
         match self {
             Self::Topic(name) => name == topic,
             Self::Pattern(pattern) => pattern.matches(topic),
@@ -55,7 +55,7 @@ impl Name {
 
 impl Names {
     /// `None` if it may be among the omitted ones.
-    pub(super) fn includes(&self, topic: &TopicName) -> Option<bool> {
+    pub(crate) fn includes(&self, topic: &TopicName) -> Option<bool> {
         let is_listed = self.listed.iter().any(|name| name.includes(topic));
         (is_listed || self.omitted == 0).then_some(is_listed)
     }

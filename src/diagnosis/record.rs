@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Name, Names};
+use super::stream::End;
+use super::{Name, Names, Reports};
 use crate::domain::{Cursor, Epoch, Position, Timestamp, TopicName};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -124,15 +125,26 @@ impl Event {
         }
     }
 
-    pub(crate) fn sentence(&self, epoch: Epoch) -> String {
+    /// Why the message at this position was lost, if this is a gap that includes it.
+    pub(super) fn loss_of(&self, topic: &TopicName, position: Position) -> Option<Loss> {
+        let Self::Gap { loss, topics, after, up_to, .. } = self else { return None };
+        let wanted = Name::Topic(topic.clone());
+        let (_, up_to) = topics.listed().iter().zip(up_to).find(|(name, _)| **name == wanted)?;
+        (*after < position && position <= *up_to).then_some(*loss)
+    }
+}
+
+impl Record {
+    /// `reports`: those that it is from.
+    pub(crate) fn sentence(&self, epoch: Epoch, reports: &Reports) -> String {
         let cursor = |position| Cursor { epoch, position };
-        match self {
-            Self::Opened { stream, asked, narrowed, after } => {
+        match &self.event {
+            Event::Opened { stream, asked, narrowed, after } => {
                 let start = after.map_or("with history".to_owned(), |after| format!("after {}", cursor(after)));
-                let narrowed = narrowed.as_ref().map(|reads| format!(" Its token allows only {reads}."));
+                let narrowed = narrowed.as_ref().map(|reads| format!(" Its token or ticket allows only {reads}."));
                 format!("Stream {stream} opened for {asked}, {start}.{}", narrowed.unwrap_or_default())
             }
-            Self::Gap { stream, loss, topics, after, .. } => {
+            Event::Gap { stream, loss, topics, after, .. } => {
                 let topics = if topics.is_empty() { String::new() } else { format!(" in {topics}") };
                 let why = match loss {
                     Loss::Expired => "messages were no longer kept",
@@ -146,29 +158,15 @@ impl Event {
                 };
                 format!("Stream {stream} reported a gap{topics} after {}: {why}.", cursor(*after))
             }
-            Self::Ended { coverage, reason } => {
-                format!("Stream {} ended at {}, because {reason}.", coverage.stream, cursor(coverage.written))
+            Event::Ended { coverage, reason } => {
+                let end = End::new(coverage, self.time, *reason, reports);
+                format!("Stream {} ended at {}, {end}.", coverage.stream, cursor(coverage.written))
             }
-            Self::Refused { refusal, count, first } => {
+            Event::Refused { refusal, count, first } => {
                 let times = if *count > 1 { format!(" {count} times since {}", Time(*first)) } else { String::new() };
                 format!("A {} was refused{times}, because {}.", refusal.request(), refusal.reason)
             }
         }
-    }
-
-    /// Why the message at this position was lost, if this is a gap that includes it.
-    pub(super) fn loss_of(&self, topic: &TopicName, position: Position) -> Option<Loss> {
-        let Self::Gap { loss, topics, after, up_to, .. } = self else { return None };
-        let wanted = Name::Topic(topic.clone());
-        let (_, up_to) = topics.listed().iter().zip(up_to).find(|(name, _)| **name == wanted)?;
-        (*after < position && position <= *up_to).then_some(*loss)
-    }
-}
-
-impl Record {
-    /// When it happened for the first time.
-    pub(super) fn first_time(&self) -> Timestamp {
-        if let Event::Refused { first, .. } = self.event { first } else { self.time }
     }
 
     /// The memory that it takes.
@@ -191,21 +189,14 @@ impl Refusal {
     }
 }
 
-impl RefusalReason {
-    /// Whether the client is told to try again.
-    pub(super) fn is_temporary(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::NotServing)
-    }
-}
-
 impl fmt::Display for EndReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Closed => "its connection was closed or lost",
             Self::Stalled => "its connection stalled",
-            Self::Expired => "its token had expired",
+            Self::Expired => "its token or ticket had expired",
             Self::Revoked => "its token was revoked",
-            Self::Moved => "it was told to move to another node",
+            Self::Moved => "it was told to reconnect, perhaps to another node",
             Self::TopicEnded => "its topic had ended",
             Self::ReplayLimit => "it reached the limit --replay-bytes-max",
             Self::Cut => "it has no other way to report that messages are missing",
@@ -218,9 +209,9 @@ impl fmt::Display for EndReason {
 impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Expired => f.write_str("the token had expired"),
+            Self::Expired => f.write_str("the token or ticket had expired"),
             Self::Revoked => f.write_str("the token was revoked"),
-            Self::Forbidden(name) => write!(f, "the token doesn't allow {}", name.as_str()),
+            Self::Forbidden(name) => write!(f, "the token or ticket doesn't allow {}", name.as_str()),
             Self::Limit(setting) => write!(f, "the limit --{setting} was reached"),
             Self::NotServing => f.write_str("the node couldn't serve it just then"),
             Self::Other(detail) => write!(f, "of the error \"{}\"", detail.trim_end_matches('.')),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::Time;
-use super::{Coverage, Record};
+use super::{Coverage, PublishReport, Record};
 use crate::domain::{NodeId, Timestamp};
 
 /// One for each member of the cluster: `None` if it didn't answer.
@@ -17,6 +17,17 @@ pub(crate) struct NodeReport {
     /// Oldest first.
     pub(crate) records: Vec<Record>,
     pub(crate) horizon: Horizon,
+    /// `None` without a topic in question, and from an older release.
+    #[serde(skip)]
+    pub(crate) topic: Option<TopicReport>,
+}
+
+/// What a node knows about the topic in question.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TopicReport {
+    /// Whether the token of any of the user's open streams allows it. `None` if that isn't known of any.
+    pub(crate) may_read: Option<bool>,
+    pub(crate) publishes: PublishReport,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,12 +49,25 @@ pub(crate) enum Horizon {
 }
 
 impl Horizon {
+    pub(super) fn new(is_on: bool, now: Timestamp) -> Self {
+        if is_on { Self::Started(now) } else { Self::Off }
+    }
+
+    /// Once a record of this time is dropped. It never moves back, even if the clock does.
+    pub(super) fn without(self, dropped: Timestamp) -> Self {
+        Self::Dropped(dropped.max(self.time().unwrap_or_default()))
+    }
+
     pub(crate) fn time(self) -> Option<Timestamp> {
         match self {
             Self::Started(time) | Self::Dropped(time) => Some(time),
             Self::Off => None,
         }
     }
+}
+
+pub(super) fn answered(reports: &Reports) -> impl Iterator<Item = (NodeId, &NodeReport)> {
+    reports.iter().filter_map(|(node, report)| Some((*node, report.as_ref()?)))
 }
 
 /// A sentence that says how much a node's report is worth.

@@ -1,6 +1,7 @@
-use super::history::{USER_BYTES_GUARANTEED, USER_BYTES_MAX};
+use super::history::USER_BYTES_MAX;
+use super::publishes::TOPICS_MAX;
 use super::*;
-use crate::domain::{NodeId, Position, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, NodeId, Position, Timestamp, TopicName, UserId};
 
 fn at(millis: u64) -> Timestamp {
     Timestamp::from_millis(millis)
@@ -18,31 +19,75 @@ fn names(numbers: impl IntoIterator<Item = u64>) -> Names {
     numbers.into_iter().map(topic).map(Name::Topic).collect()
 }
 
-fn refused(time: u64, topic: u64) -> Record {
-    let refusal = Refusal { is_for_ticket: false, asked: names([topic]), reason: RefusalReason::Expired };
+fn refused_for(reason: RefusalReason, time: u64, topic: u64) -> Record {
+    let refusal = Refusal { is_for_ticket: false, asked: names([topic]), reason };
     Record { time: at(time), event: Event::Refused { refusal, count: 1, first: at(time) } }
 }
 
-/// The verdict on message 10 of topic 7, from time 100, after a change to a stream that has sent 6 to 20 and was closed.
-fn judge(change: impl FnOnce(&mut Coverage, &mut Published, &mut NodeReport)) -> (Outcome, &'static str) {
-    let mut coverage = Coverage {
-        stream: 1,
-        opened: at(50),
-        reads: names([7]),
-        after: Some(5.into()),
-        written: 20.into(),
-        writing: 20.into(),
+fn refused(time: u64, topic: u64) -> Record {
+    refused_for(RefusalReason::Expired, time, topic)
+}
+
+fn forbidden(time: u64, number: u64) -> Record {
+    refused_for(RefusalReason::Forbidden(Name::Topic(topic(number))), time, number)
+}
+
+/// A stream of one topic, named after the time at which it opened, that has sent the messages from `after` to `written`.
+fn stream(topic: u64, opened: u64, after: u64, written: u64) -> Coverage {
+    Coverage {
+        stream: opened,
+        opened: at(opened),
+        reads: names([topic]),
+        after: Some(after.into()),
+        written: written.into(),
+        writing: written.into(),
         holes_until: Position::ZERO,
         skips: false,
-    };
-    let mut message =
-        Published { topic: topic(7), position: 10.into(), not_before: at(100), is_kept: true, premise: None };
-    let mut report =
-        NodeReport { open: Vec::new(), unlisted: 0, records: Vec::new(), horizon: Horizon::Started(at(0)) };
+    }
+}
+
+fn ended(time: u64, reason: EndReason, coverage: Coverage) -> Record {
+    Record { time: at(time), event: Event::Ended { coverage, reason } }
+}
+
+fn report(records: impl Into<Vec<Record>>, open: impl IntoIterator<Item = Coverage>) -> NodeReport {
+    let listed =
+        |coverage: Coverage| OpenCoverage { has_topic: coverage.reads == names([7]), coverage, is_stalled: false };
+    let publishes = RefusedPublishes::new(true, at(0)).of(&topic(7));
+    NodeReport {
+        open: open.into_iter().map(listed).collect(),
+        unlisted: 0,
+        records: records.into(),
+        horizon: Horizon::Started(at(0)),
+        topic: Some(TopicReport { may_read: None, publishes }),
+    }
+}
+
+fn message() -> Published {
+    Published { topic: topic(7), position: 10.into(), not_before: at(100), is_kept: true, premise: None }
+}
+
+fn by_id(message: Published) -> Question {
+    Question { lookup: Lookup::Found(message), newest: None }
+}
+
+fn numbered(reports: impl IntoIterator<Item = NodeReport>) -> Vec<(NodeId, Option<NodeReport>)> {
+    (1..).map(NodeId::new).zip(reports.into_iter().map(Some)).collect()
+}
+
+/// The verdict on [`message`], if one node has these records, and another one these open streams.
+fn with_present(records: impl Into<Vec<Record>>, open: impl IntoIterator<Item = Coverage>) -> Verdict {
+    by_id(message()).verdict(&numbered([report(records, []), report([], open)]), None)
+}
+
+/// The verdict on [`message`], after a change to a stream that has sent 6 to 20 and was closed.
+fn judge(change: impl FnOnce(&mut Coverage, &mut Published, &mut NodeReport)) -> (Outcome, &'static str) {
+    let (mut coverage, mut message, mut report) =
+        (Coverage { stream: 1, ..stream(7, 50, 5, 20) }, message(), report([], []));
     change(&mut coverage, &mut message, &mut report);
-    report.records.push(Record { time: at(200), event: Event::Ended { coverage, reason: EndReason::Closed } });
-    let verdict = verdict(&Lookup::Found(message), &[(NodeId::new(1), Some(report))], None);
-    (verdict.outcome, verdict.cause)
+    report.records.push(ended(200, EndReason::Closed, coverage));
+    let verdict = by_id(message).verdict(&numbered([report]), None);
+    (verdict.outcome, verdict.cause.as_str())
 }
 
 #[test]
@@ -73,35 +118,134 @@ fn a_gap_counts_only_for_its_stream_its_topic_and_its_positions() {
 }
 
 #[test]
-fn a_refusal_is_the_cause_only_if_it_kept_the_user_from_the_message() {
-    let before_a_late_stream = |time| {
-        judge(|stream, _, report| {
-            (stream.opened, stream.after) = (at(150), Some(15.into()));
-            report.records.push(refused(time, 7));
-        })
-    };
-    assert_eq!([90, 140].map(|time| before_a_late_stream(time).1), ["token-expired", "subscribed-later"]);
-
-    let (_, cause) = judge(|stream, _, report| {
-        stream.reads = names([8]);
-        let refusal = Refusal { is_for_ticket: true, asked: Names::default(), reason: RefusalReason::Expired };
-        report.records.push(Record { time: at(40), event: Event::Refused { refusal, count: 1, first: at(40) } });
-    });
-    assert_eq!(cause, "other-topic", "the user got a stream after the ticket was refused");
+fn open_streams_outrank_the_past_which_the_verdict_still_tells() {
+    let ends = [EndReason::Closed, EndReason::Revoked, EndReason::Expired, EndReason::Stalled];
+    let ends = ends.map(|reason| ended(40, reason, stream(7, 10, 1, 2)));
+    for past in ends.into_iter().chain([refused(40, 7), forbidden(40, 7)]) {
+        let alone = with_present([past.clone()], []);
+        for (open, cause) in
+            [(stream(8, 2_000, 15, 15), Cause::OtherTopic), (stream(7, 2_000, 15, 15), Cause::SubscribedLater)]
+        {
+            let verdict = with_present([past.clone()], [open]);
+            assert_eq!(verdict.cause, cause, "{past:?}");
+            assert!(verdict.text.ends_with(&format!(". Earlier, {}", alone.text)), "{verdict}");
+        }
+    }
 }
 
 #[test]
-fn a_narrowed_stream_is_the_cause_only_if_it_was_open_when_the_message_came() {
-    let before_a_late_stream = |end| {
-        judge(|stream, _, report| {
-            let opened = Event::Opened { stream: 2, asked: names([7, 8]), narrowed: Some(names([8])), after: None };
-            let coverage = Coverage { stream: 2, reads: names([8]), ..stream.clone() };
-            report.records.push(Record { time: at(50), event: opened });
-            report.records.push(Record { time: at(end), event: Event::Ended { coverage, reason: EndReason::Closed } });
-            (stream.opened, stream.after) = (at(150), Some(15.into()));
+fn a_refusal_holds_until_the_user_gets_another_stream() {
+    let visit = ended(60, EndReason::Closed, stream(8, 50, 5, 5));
+    for (time, cause) in [(40, Cause::OtherTopic), (70, Cause::TokenExpired)] {
+        assert_eq!(with_present([refused(time, 7)], [stream(8, 50, 5, 5)]).cause, cause);
+        assert_eq!(with_present([refused(time, 7), visit.clone()], []).cause, cause);
+    }
+    assert_eq!(with_present([refused(40, 7), refused(41, 8)], []).cause, Cause::TokenExpired);
+
+    let refusal = Refusal { is_for_ticket: true, asked: Names::default(), reason: RefusalReason::Expired };
+    let ticket = Record { time: at(40), event: Event::Refused { refusal, count: 1, first: at(40) } };
+    assert_eq!(with_present([ticket.clone()], []).cause, Cause::TokenExpired);
+    assert_eq!(with_present([ticket], [stream(8, 50, 5, 5)]).cause, Cause::OtherTopic);
+}
+
+#[test]
+fn a_topic_stays_forbidden_while_the_token_of_an_open_stream_lacks_it() {
+    let causes = [Some(false), Some(true), None].map(|may_read| {
+        let mut present = report([], [stream(8, 50, 5, 5)]);
+        present.topic.as_mut().expect("a report").may_read = may_read;
+        by_id(message()).verdict(&numbered([report([forbidden(40, 7)], []), present]), None).cause
+    });
+    assert_eq!(causes, [Cause::Forbidden, Cause::OtherTopic, Cause::OtherTopic]);
+}
+
+#[test]
+fn a_user_was_not_away_who_has_asked_for_other_topics_when_the_message_came() {
+    let after_a_visit = |record| with_present([ended(40, EndReason::Closed, stream(7, 10, 1, 2)), record], []).cause;
+    let until = |time| ended(time, EndReason::Closed, stream(8, 50, 5, 5));
+    assert_eq!([until(110), forbidden(50, 8)].map(after_a_visit), [Cause::OtherTopic; 2]);
+    assert_eq!([until(90), forbidden(30, 8)].map(after_a_visit), [Cause::Away; 2]);
+}
+
+#[test]
+fn a_narrowed_stream_is_the_cause_until_another_takes_its_place() {
+    let narrowed = Event::Opened { stream: 50, asked: names([7, 8]), narrowed: Some(names([8])), after: None };
+    let (opened, later) = (Record { time: at(50), event: narrowed }, stream(9, 60, 5, 5));
+    let beside = report([opened.clone()], [stream(8, 50, 5, 5), later.clone()]);
+    assert_eq!(by_id(message()).verdict(&numbered([beside]), None).cause, Cause::Narrowed);
+    let past = [opened, ended(70, EndReason::Closed, stream(8, 50, 5, 5))];
+    assert_eq!(with_present(past.clone(), []).cause, Cause::Narrowed);
+    assert_eq!(with_present(past, [later]).cause, Cause::OtherTopic);
+}
+
+#[test]
+fn a_stream_is_replaced_by_one_that_opens_around_its_end_on_any_node() {
+    let epoch = Cursor::parse("00000000-1").expect("a cursor").epoch;
+    let is_replaced = |reason, opened| {
+        let end = ended(5_000, reason, stream(7, 1_000, 1, 2));
+        let reports = numbered([report([end.clone()], []), report([], [stream(7, opened, 2, 2)])]);
+        end.sentence(epoch, &reports).contains("replaced")
+    };
+    let closed = [3_000, 4_900, 5_100, 7_000].map(|opened| is_replaced(EndReason::Closed, opened));
+    assert_eq!(closed, [false, true, true, false]);
+    assert!(!is_replaced(EndReason::Revoked, 5_100));
+}
+
+#[test]
+fn a_write_is_in_doubt_if_the_client_has_ignored_a_move() {
+    let moved = [ended(200, EndReason::Moved, stream(7, 50, 5, 20))];
+    assert_eq!(with_present(moved.clone(), []).outcome, Outcome::Unknown);
+    let back_at = |time| with_present(moved.clone(), [stream(7, time, 20, 20)]).outcome;
+    assert_eq!([3_000, 60_000].map(back_at), [Outcome::Sent, Outcome::Unknown]);
+}
+
+#[test]
+fn a_message_that_one_tab_has_got_may_be_missing_in_another() {
+    let names_another = |other| with_present([], [stream(7, 50, 5, 20), other]).text.contains("another tab");
+    assert_eq!([stream(7, 60, 5, 20), stream(8, 60, 5, 20)].map(names_another), [false, true]);
+}
+
+/// The verdict on the newest message of topic 7, which node 1 has sent, after a change to what node 2 has refused.
+fn by_topic(change: impl FnOnce(&mut RefusedPublishes, &mut Newest)) -> Verdict {
+    let mut newest = Newest { topic: topic(7), position: 10.into(), is_current: true, is_outbox_failing: false };
+    let mut publishes = RefusedPublishes::new(true, at(0));
+    change(&mut publishes, &mut newest);
+    let topic = Some(TopicReport { may_read: None, publishes: publishes.of(&topic(7)) });
+    let reports = numbered([report([], [stream(7, 50, 5, 20)]), NodeReport { topic, ..report([], []) }]);
+    Question { newest: Some(newest), ..by_id(message()) }.verdict(&reports, None)
+}
+
+fn refused_publish(time: u64, after: u64) -> RefusedPublish {
+    RefusedPublish { time: at(time), after: after.into(), source: Source::Request, reason: "of an error".to_owned() }
+}
+
+#[test]
+fn a_refused_publish_counts_if_it_came_after_the_newest_message() {
+    let outcome = |(number, time, after): (Option<u64>, _, _)| {
+        by_topic(|publishes, _| publishes.add(vec![number.map(topic)], refused_publish(time, after))).outcome
+    };
+    assert_eq!([(Some(7), 110, 10), (Some(7), 90, 10)].map(outcome), [Outcome::NotSent; 2]);
+    assert_eq!([(Some(7), 90, 9), (Some(8), 110, 10), (None, 90, 9)].map(outcome), [Outcome::Sent; 3]);
+    assert_eq!([(Some(7), 110, 9), (None, 110, 10)].map(outcome), [Outcome::Unknown; 2]);
+}
+
+#[test]
+fn the_newest_message_is_in_doubt_without_a_leader_or_while_the_outbox_fails() {
+    assert_eq!(by_topic(|_, newest| newest.is_current = false).outcome, Outcome::Unknown);
+    assert_eq!(by_topic(|_, newest| newest.is_outbox_failing = true).outcome, Outcome::Unknown);
+}
+
+#[test]
+fn a_node_keeps_so_many_refused_publishes_and_admits_that_it_has_dropped_others() {
+    let after_others = |count| {
+        by_topic(|publishes, _| {
+            publishes.add(vec![Some(topic(7))], refused_publish(110, 10));
+            let others: Vec<_> = (100..).take(count).map(|number| Some(topic(number))).collect();
+            publishes.add([others.clone(), others].concat(), refused_publish(120, 10));
         })
     };
-    assert_eq!([90, 110].map(|end| before_a_late_stream(end).1), ["subscribed-later", "narrowed"]);
+    assert_eq!(after_others(TOPICS_MAX - 1).cause, Cause::Refused);
+    assert!(after_others(TOPICS_MAX).text.ends_with("Node 2 can't tell whether it has refused a later publish"));
+    assert!(!by_topic(|_, _| {}).text.contains("can't tell"));
 }
 
 #[test]
@@ -130,10 +274,8 @@ fn a_stream_of_the_hub_that_outlasts_an_update_without_sending_it_was_not_away()
 
 #[test]
 fn a_removed_node_leaves_only_earlier_messages_in_doubt() {
-    let message = Published { topic: topic(7), position: 10.into(), not_before: at(100), is_kept: true, premise: None };
-    let message = Lookup::Found(message);
-    let causes = [99, 100].map(|time| verdict(&message, &[], Some((NodeId::new(3), at(time)))).cause);
-    assert_eq!(causes, ["never-connected", "removed"]);
+    let causes = [99, 100].map(|time| by_id(message()).verdict(&[], Some((NodeId::new(3), at(time)))).cause);
+    assert_eq!(causes, [Cause::NeverConnected, Cause::Removed]);
 }
 
 #[test]
@@ -158,20 +300,29 @@ fn not_sent_needs_records_that_reach_back_to_the_message() {
 
 #[test]
 fn a_busy_user_loses_their_own_records_and_not_those_of_others() {
-    for others in [10, 1_000] {
-        let mut history = UserHistory::new(4 * USER_BYTES_MAX, at(0));
-        (1..=others).for_each(|number| history.add(&user(number), refused(1, 7)));
-        let known =
-            |history: &UserHistory| (1..=others).filter(|number| !history.of(&user(*number)).0.is_empty()).count();
-        let before = known(&history);
-        (2..2_000).for_each(|time| history.add(&user(0), refused(time, time)));
+    let mut history = UserHistory::new(2 * USER_BYTES_MAX, at(0));
+    history.add(&user(1), refused(1, 7));
+    (2..2_000).for_each(|time| history.add(&user(0), refused(time, time)));
 
-        let displaced_max = if others == 10 { 0 } else { USER_BYTES_GUARANTEED / refused(1, 7).bytes() };
-        assert!(before - known(&history) <= displaced_max);
-        let (records, horizon) = history.of(&user(0));
-        assert!(records.iter().map(Record::bytes).sum::<usize>() <= USER_BYTES_MAX);
-        assert_eq!(horizon, Horizon::Dropped(at(records[0].time.as_millis() - 1)));
-    }
+    assert_eq!(history.of(&user(1)).0.len(), 1);
+    let (records, horizon) = history.of(&user(0));
+    assert!(records.iter().map(Record::bytes).sum::<usize>() <= USER_BYTES_MAX);
+    assert_eq!(horizon, Horizon::Dropped(at(records[0].time.as_millis() - 1)));
+}
+
+#[test]
+fn a_full_history_drops_the_oldest_records_whoever_they_belong_to() {
+    // User 0 has every fourth record, and each of the others has one.
+    let owner = |time: u64| if time.is_multiple_of(4) { 0 } else { time };
+    let mut history = UserHistory::new(USER_BYTES_MAX, at(0));
+    (1..1_000).for_each(|time| history.add(&user(owner(time)), refused(time, time)));
+
+    let records = (0..1_000).flat_map(|number| history.of(&user(number)).0);
+    let mut kept: Vec<_> = records.map(|record| record.time.as_millis()).collect();
+    kept.sort_unstable();
+    assert!(kept[0] > 4);
+    assert_eq!(kept, Vec::from_iter(kept[0]..1_000));
+    assert_eq!(history.of(&user(0)).1, Horizon::Dropped(at((kept[0] - 1) / 4 * 4)));
 }
 
 #[test]

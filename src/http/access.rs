@@ -138,6 +138,14 @@ impl Caller {
         }
     }
 
+    /// Notes that the token lacks a topic, since the client may only be told that there is no such topic.
+    pub(super) fn attribute_denial(&self, parts: &Parts, topic: TopicName) {
+        if let Self::Authenticated(credential) = self {
+            let reason = RefusalReason::Forbidden(Name::Topic(topic));
+            Attribution::set(parts, credential.principal.bearer.subject.as_deref(), Some(reason));
+        }
+    }
+
     /// Whether the caller may create a topic. The result is the same if it exists.
     pub(super) fn check_creation(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
@@ -367,13 +375,7 @@ impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let name = path::parameter(parts, TopicName::parse, Code::InvalidTopicName).await?;
         let caller = Caller::from_request_parts(parts, app).await?;
-        caller.check(R::ACTION, &name).inspect_err(|_| {
-            // The client may only be told that there is no such topic.
-            if let Caller::Authenticated(credential) = &caller {
-                let reason = RefusalReason::Forbidden(Name::Topic(name.clone()));
-                Attribution::set(parts, credential.principal.bearer.subject.as_deref(), Some(reason));
-            }
-        })?;
+        caller.check(R::ACTION, &name).inspect_err(|_| caller.attribute_denial(parts, name.clone()))?;
         Ok(Self { name, permission: PhantomData })
     }
 }

@@ -17,7 +17,7 @@ use crate::api::settings::{EndPermissionBody, RetentionBody};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{
-    CursorError, EventTypeError, Expiry, HeadersError, IdempotencyKeyError, JsonError, NodeId, PatternError,
+    CursorError, EventTypeError, Expiry, HeadersError, IdempotencyKeyError, JsonError, NodeId, PatternError, TopicName,
     TopicNameError, UserIdError, json_error,
 };
 use crate::mercure::{SelectorError, UpdateError};
@@ -211,6 +211,11 @@ impl Problem {
     /// A text that was added [with](Self::with) this name.
     pub(super) fn member(&self, name: &str) -> Option<&str> {
         self.extras.iter().find(|(found, _)| *found == name)?.1.as_str()
+    }
+
+    /// The topic that it names, if that is valid.
+    pub(super) fn topic(&self) -> Option<TopicName> {
+        TopicName::parse(self.member("topic")?).ok()
     }
 
     #[must_use]

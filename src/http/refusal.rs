@@ -1,11 +1,11 @@
-//! Logs each refused request with its user and topics, and remembers those for streams and tickets in the user's history.
+//! Logs each refused request with its user and topics, and remembers those for streams, tickets and publishes.
 //!
 //! This looks at responses, so no route can forget it. Whoever verifies a credential leaves an [`Attribution`] for it.
 
 use std::sync::Arc;
 
-use axum::http::Uri;
 use axum::http::request::Parts;
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
@@ -14,7 +14,7 @@ use tracing::debug;
 use super::retry_later::RetryLater;
 use super::routes::events::StreamRoute;
 use super::{App, Code, Limit, Problem, ProblemType};
-use crate::diagnosis::{Event, Name, Names, Refusal, RefusalReason};
+use crate::diagnosis::{Event, Name, Names, Refusal, RefusalReason, Source};
 use crate::domain::{Pattern, Timestamp, TopicName, UserId};
 
 /// How much of an error's text is remembered. It may quote the request.
@@ -37,6 +37,10 @@ impl Attribution {
     }
 }
 
+/// A response extension: the topic of each line of a refused publish to many topics. `None` if a line names no valid one.
+#[derive(Clone, Debug)]
+pub(super) struct RefusedLines(pub(super) Vec<Option<TopicName>>);
+
 impl App {
     /// Does nothing unless the response is a refusal.
     pub(super) fn note_refusal(&self, method: &str, route: &str, uri: &Uri, by: &Attribution, response: &Response) {
@@ -46,6 +50,9 @@ impl App {
             (None, None) => return,
         };
         let (user, unstated) = by.0.lock().clone();
+        if method == "POST" {
+            self.note_refused_publish(route, uri, unstated.as_ref(), response);
+        }
         let stream = StreamRoute::of(route).filter(|_| method == "GET");
         let trusts_names = self.options.auth.is_none() && stream.is_some_and(|stream| stream != StreamRoute::Hub);
         let user = user.or_else(|| stated_user(uri).filter(|_| trusts_names));
@@ -69,6 +76,32 @@ impl App {
             self.node.remember(&user, Event::Refused { refusal, count: 1, first: Timestamp::now() });
         }
     }
+
+    /// An admin may read no message, and the detail of a problem may quote one. So only its type is remembered.
+    fn note_refused_publish(&self, route: &str, uri: &Uri, unstated: Option<&RefusalReason>, response: &Response) {
+        let extensions = response.extensions();
+        let topics = match route {
+            "/topics/{topic}" => topic_in_path(uri).into_iter().map(Some).collect(),
+            "/messages" => extensions.get().map_or_else(|| vec![None], |RefusedLines(topics)| topics.clone()),
+            _ => return,
+        };
+        let Some((kind, problem)) = extensions.get::<ProblemType>().zip(extensions.get::<Problem>()) else { return };
+        let is_denied = matches!(kind.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
+        let reason = unstated.filter(|_| is_denied).map_or_else(
+            || {
+                let line = problem.topic().map(|topic| format!(" in a line for {topic}"));
+                format!("of the error \"{}: {}\"{}", kind.code, kind.title, line.unwrap_or_default())
+            },
+            ToString::to_string,
+        );
+        let is_unverified = kind.status == StatusCode::UNAUTHORIZED && unstated.is_none();
+        let is_doubtful = is_unverified || matches!(problem.code(), Code::OutcomeUnknown | Code::Internal);
+        self.node.remember_refused_publish(
+            topics,
+            if is_doubtful { Source::Doubtful } else { Source::Request },
+            reason,
+        );
+    }
 }
 
 fn reason(problem: &Problem) -> RefusalReason {
@@ -88,14 +121,17 @@ fn limited(limit: Limit) -> RefusalReason {
 /// The valid topics, patterns or selectors in a URL.
 fn asked(route: &str, uri: &Uri) -> Names {
     if route.starts_with("/topics/") {
-        let topic = uri.path().split('/').nth(2).unwrap_or_default();
-        return name("topic", &percent_decode_str(topic).decode_utf8_lossy()).into_iter().collect();
+        return topic_in_path(uri).into_iter().map(Name::Topic).collect();
     }
     if route == StreamRoute::Hub.path() {
         let selectors = parameters(uri).filter(|(parameter, _)| parameter == "topic" || parameter.starts_with("match"));
         return selectors.map(|(_, text)| Name::Selector(one_line(&text).collect())).collect();
     }
     parameters(uri).filter_map(|(parameter, text)| name(&parameter, &text)).collect()
+}
+
+fn topic_in_path(uri: &Uri) -> Option<TopicName> {
+    TopicName::parse(&percent_decode_str(uri.path().split('/').nth(2)?).decode_utf8_lossy()).ok()
 }
 
 fn name(parameter: &str, text: &str) -> Option<Name> {

@@ -11,6 +11,7 @@ use super::limits::{Limit, RateLimitKey, Remote};
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem};
 use crate::auth::{Grants, Principal, Rights};
+use crate::diagnosis::{Name, Names};
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
 use crate::node::stream::Subscriber;
 use crate::node::write::WriteError;
@@ -64,7 +65,14 @@ impl Requester {
 
     pub(super) fn subscriber(&self) -> Subscriber {
         let address = self.remote.map(|remote| remote.address);
-        Subscriber { auth: self.caller.stream_auth(), key: self.caller.key(), address, payer: self.payer() }
+        let (auth, key) = (self.caller.stream_auth(), self.caller.key());
+        Subscriber { auth, key, allowed: self.allowed(), address, payer: self.payer() }
+    }
+
+    fn allowed(&self) -> Option<Box<Names>> {
+        let Principal { bearer, rights, .. } = &*self.caller.credential()?.principal;
+        let patterns = rights.subscribe.iter().cloned().map(Name::Pattern);
+        (bearer.subject.is_some() && bearer.ticket.is_none()).then(|| Box::new(patterns.collect()))
     }
 
     fn subject(&self) -> Option<&String> {

@@ -100,7 +100,7 @@ pub use crate::consensus::{
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
-use crate::diagnosis::UserHistory;
+use crate::diagnosis::{RefusedPublishes, UserHistory};
 use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
 use crate::histogram::DurationHistogram;
 use crate::rpc::Endpoint;
@@ -124,6 +124,7 @@ struct Inner {
     broker: Broker,
     streams: Arc<StreamRegistry>,
     user_history: parking_lot::Mutex<UserHistory>,
+    refused_publishes: parking_lot::Mutex<RefusedPublishes>,
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
     peer_health: PeerHealth,

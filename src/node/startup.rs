@@ -29,7 +29,7 @@ use super::write::forward::Forwarder;
 use super::{Inner, Node, NodeSettings};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, recover};
-use crate::diagnosis::UserHistory;
+use crate::diagnosis::{RefusedPublishes, UserHistory};
 use crate::domain::{Epoch, NodeId, TemporaryCluster, Timestamp};
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space};
@@ -260,6 +260,7 @@ impl Startup {
         let inner = Inner {
             streams: Arc::default(),
             user_history: UserHistory::new(settings.user_history_bytes, Timestamp::now()).into(),
+            refused_publishes: RefusedPublishes::new(settings.user_history_bytes > 0, Timestamp::now()).into(),
             frame_cache: FrameCache::default(),
             declarations: Declarations::new(&settings.policies),
             settings,

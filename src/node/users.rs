@@ -1,20 +1,33 @@
 //! Collects what the nodes know about one user, and about a message that they miss, for a [diagnosis](crate::diagnosis).
 
+use std::net::SocketAddr;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::Node;
 use super::stream::{LEADER_TIMEOUT, StreamSummary};
-use crate::diagnosis::{Event, Lookup, NodeReport, OpenCoverage, Premise, Published, Record};
+use crate::consensus::call::Body;
+use crate::consensus::wire::{CodecError, decode, decode_first, encode};
+use crate::diagnosis::{
+    Event, Lookup, Newest, NodeReport, OpenCoverage, Premise, Published, Question, Record, RefusedPublish, Source,
+    TopicReport,
+};
 use crate::domain::{Cursor, Epoch, NodeId, Pattern, Position, Timestamp, TopicName, UserId};
+use crate::health::FindingCode;
 use crate::mercure::event_id;
 use crate::state::{Machine, Missed, Search};
+use crate::{platform, task};
 
 /// Open streams of one user that a node reports.
 const OPEN_STREAMS_MAX: usize = 100;
+
+/// How long a report waits for clients to acknowledge what was written. The kernel's first timeout comes after about half a second.
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(800);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AskUser {
@@ -23,10 +36,23 @@ pub(crate) struct AskUser {
     topic: Option<TopicName>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct UserReply {
     streams: Vec<StreamSummary>,
     report: NodeReport,
+}
+
+impl Body for UserReply {
+    /// The report on the topic comes last, since older versions neither send nor read it.
+    fn encode(&self) -> Bytes {
+        encode(&(&self.streams, &self.report, &self.report.topic))
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
+        let ((streams, report), rest) = decode_first(bytes)?;
+        let topic = if rest.is_empty() { None } else { decode(rest)? };
+        Ok(Self { streams, report: NodeReport { topic, ..report } })
+    }
 }
 
 /// What all nodes know about a user.
@@ -41,10 +67,21 @@ impl Node {
         self.inner.user_history.lock().add(user, Record { time: Timestamp::now(), event });
     }
 
-    pub(crate) async fn user_reports(&self, user: UserId, message: Option<&Lookup>) -> UserReports {
-        let topic = if let Some(Lookup::Found(message)) = message { Some(message.topic.clone()) } else { None };
-        let (ask, mut all) = (AskUser { user, topic }, UserReports::default());
-        for (node, reply) in self.ask_all(&ask, async { self.local_user_report(&ask) }).await {
+    /// `None` among the topics stands for those that weren't read.
+    pub(crate) fn remember_refused_publish(&self, topics: Vec<Option<TopicName>>, source: Source, reason: String) {
+        let refused = RefusedPublish { time: Timestamp::now(), after: self.cursor().position, source, reason };
+        self.inner.refused_publishes.lock().add(topics, refused);
+    }
+
+    pub(crate) fn remember_refused_row(&self, topic: TopicName, id: i64, reason: &str) {
+        let reason = format!("of the error \"{reason}\" in row {id}");
+        self.remember_refused_publish(vec![Some(topic)], Source::Outbox, reason);
+    }
+
+    pub(crate) async fn user_reports(&self, user: UserId, question: Option<&Question>) -> UserReports {
+        let (ask, mut all) =
+            (AskUser { user, topic: question.and_then(Question::topic).cloned() }, UserReports::default());
+        for (node, reply) in self.ask_all(&ask, self.local_user_report(&ask)).await {
             let (streams, report) = reply.map(|reply| (reply.streams, reply.report)).unzip();
             all.streams.extend(streams.into_iter().flatten().map(|stream| (node, stream)));
             all.reports.push((node, report));
@@ -52,32 +89,50 @@ impl Node {
         all
     }
 
-    pub(crate) fn local_user_report(&self, AskUser { user, topic }: &AskUser) -> UserReply {
+    pub(crate) async fn local_user_report(&self, AskUser { user, topic }: &AskUser) -> UserReply {
         let (now, position) = (Instant::now(), self.inner.broker.position());
         let tracked = self.inner.streams.of_user(user, 0);
-        let (mut streams, mut open) = (Vec::new(), Vec::new());
+        let (mut streams, mut open) = (Vec::<StreamSummary>::new(), Vec::new());
         for (id, stream) in tracked.iter().take(OPEN_STREAMS_MAX) {
             let has_topic = topic.as_ref().is_some_and(|topic| stream.metadata.selection.contains(topic));
             open.push(OpenCoverage { coverage: stream.coverage(*id), has_topic, is_stalled: stream.is_stalled() });
             streams.push(stream.view(*id, position, now).into());
         }
-        // Last, so that a stream that ends meanwhile isn't missed.
+        // Afterwards, so that a stream that ends meanwhile isn't missed.
         let (records, horizon) = self.inner.user_history.lock().of(user);
-        UserReply { streams, report: NodeReport { unlisted: tracked.len() - open.len(), open, records, horizon } }
+        let readers = streams.iter().zip(&open).filter(|(_, open)| open.has_topic);
+        let stalled = stalled_clients(readers.filter_map(|(stream, _)| stream.address).collect()).await;
+        for (stream, open) in streams.iter().zip(&mut open) {
+            open.is_stalled |= stream.address.is_some_and(|address| stalled.contains(&address));
+        }
+        let topic = topic.as_ref().filter(|topic| !topic.is_hub()).map(|topic| TopicReport {
+            may_read: tracked.iter().filter_map(|(_, stream)| stream.allowed.as_ref()?.includes(topic)).max(),
+            publishes: self.inner.refused_publishes.lock().of(topic),
+        });
+        UserReply {
+            streams,
+            report: NodeReport { unlisted: tracked.len() - open.len(), open, records, horizon, topic },
+        }
     }
 
     /// The message with an id, or else the newest of a topic. `None` without either.
-    pub(crate) async fn look_up(&self, id: Option<&str>, topic: Option<&TopicName>) -> Option<Lookup> {
+    pub(crate) async fn look_up(&self, id: Option<&str>, topic: Option<&TopicName>) -> Option<Question> {
         if id.is_none() && topic.is_none() {
             return None;
         }
         let is_current = self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.is_ok();
-        let lookup = match id {
-            Some(id) => self.look_up_id(id, topic).await,
-            None => topic
-                .map(|topic| self.inner.consensus.replica().read(|machine| newest(machine, topic, self.epoch())))?,
+        let (lookup, newest) = if let Some(id) = id {
+            (self.look_up_id(id, topic).await, None)
+        } else {
+            let topic = topic?.clone();
+            let (lookup, position) =
+                self.inner.consensus.replica().read(|machine| newest(machine, &topic, self.epoch()));
+            let findings = self.health(&self.cluster()).findings;
+            let is_outbox_failing = findings.iter().any(|finding| finding.code == FindingCode::OutboxFailing);
+            (lookup, Some(Newest { topic, position, is_current, is_outbox_failing }))
         };
-        Some(if is_current || matches!(lookup, Lookup::Found(_)) { lookup } else { Lookup::OutOfDate })
+        let lookup = if is_current || matches!(lookup, Lookup::Found(_)) { lookup } else { Lookup::OutOfDate };
+        Some(Question { lookup, newest })
     }
 
     async fn look_up_id(&self, id: &str, topic: Option<&TopicName>) -> Lookup {
@@ -115,15 +170,30 @@ impl Node {
     }
 }
 
-fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> Lookup {
+/// A write succeeds while the kernel has room for it, also if the client has lost its network.
+async fn stalled_clients(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    // The node has no connection to a client that a proxy has named.
+    addresses.retain(|address| address.port() != 0);
+    if addresses.is_empty() {
+        return addresses;
+    }
+    task::spawn_blocking(move || platform::stalled_peers(addresses, ACKNOWLEDGEMENT_TIMEOUT)).await.unwrap_or_default()
+}
+
+/// With the position of the topic's last message.
+fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Position) {
     let last_of = |topic: &TopicName| {
         machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO)
     };
-    match last_of(topic) {
-        Some(position) => in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))),
-        None if machine.loss(topic, Position::ZERO).is_some() => Lookup::DeletedTopic(topic.clone()),
-        None if last_of(&TopicName::hub()).is_some() => Lookup::EmptyBesideHub(topic.clone()),
-        None => Lookup::EmptyTopic(topic.clone()),
+    match (last_of(topic), machine.loss(topic, Position::ZERO)) {
+        (Some(position), _) => {
+            (in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))), position)
+        }
+        (None, Some(Missed::Evicted { up_to } | Missed::Deleted { up_to })) => {
+            (Lookup::DeletedTopic(topic.clone()), up_to)
+        }
+        (None, None) if last_of(&TopicName::hub()).is_some() => (Lookup::EmptyBesideHub(topic.clone()), Position::ZERO),
+        (None, None) => (Lookup::EmptyTopic(topic.clone()), Position::ZERO),
     }
 }
 
@@ -139,4 +209,21 @@ fn in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: O
     };
     let premise = if time.is_some() { premise } else { Some(Premise::Topic) };
     Lookup::Found(Published { topic: topic.clone(), position, not_before, is_kept: loss.is_none(), premise })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::{Horizon, RefusedPublishes};
+
+    #[test]
+    fn versions_that_know_no_report_on_the_topic_read_and_send_the_rest() {
+        let publishes = RefusedPublishes::new(false, Timestamp::default()).of(&TopicName::hub());
+        let topic = Some(TopicReport { may_read: Some(true), publishes });
+        let report = NodeReport { open: Vec::new(), unlisted: 7, records: Vec::new(), horizon: Horizon::Off, topic };
+        let (new, old) = (UserReply { streams: Vec::new(), report }.encode(), Bytes::from_static(&[0, 0, 7, 0, 2]));
+        assert!(new.starts_with(&old));
+        let read = |bytes| UserReply::decode(&bytes).expect("a reply").report.topic.map(|topic| topic.may_read);
+        assert_eq!([new, old].map(read), [Some(Some(true)), None]);
+    }
 }

@@ -23,6 +23,7 @@
 //! | `schema`, `table` | the tables, and the statements |
 //! | `owner` | which cluster reads the table |
 //! | `row` | from a row to a message, or to the reason why not |
+//! | `refusals` | what `repl user` learns of refused rows |
 //! | `connection` | a connection, with timeouts |
 //! | `target` | the URL, and when to use TLS |
 
@@ -31,6 +32,7 @@ mod floor;
 mod hold;
 mod owner;
 mod reader;
+mod refusals;
 mod relay;
 mod row;
 mod schema;

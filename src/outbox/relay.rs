@@ -142,6 +142,7 @@ impl Relay {
         let admitted = self.hold.admit(&self.node, &lines);
         let held = lines.drain(admitted..).next().filter(|_| admitted == 0);
         let fed = self.node.feed(settled.number, rows, lines, deadline).await;
+        super::refusals::remember(&self.node, waiting, &invalid);
         let taken = fed.map_err(|error| match error {
             FeedError::NoRoom(NoRoom::Disks(_)) => OutboxError::DisksFull,
             FeedError::NoRoom(NoRoom::Total(_)) => OutboxError::TotalLimit,

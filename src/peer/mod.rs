@@ -209,7 +209,7 @@ impl Service {
             NodeCall::CountSubscribers(request, respond) => respond(&(node.local_stream_count(&request.topic) as u64)),
             NodeCall::CountStreams(request, respond) => respond(&node.local_stream_counts(&request)),
             NodeCall::ListStreams(request, respond) => respond(&node.local_streams(&request).await),
-            NodeCall::AskUser(request, respond) => respond(&node.local_user_report(&request)),
+            NodeCall::AskUser(request, respond) => respond(&node.local_user_report(&request).await),
             NodeCall::GetStatus(_, respond) => respond(&node.status_reply()),
             NodeCall::Failed(failed, respond) => {
                 node.record_fault(failed);

@@ -40,6 +40,11 @@ pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, _timeo
     SockRef::from(socket).set_send_buffer_size(unsent_bytes_max as usize)
 }
 
+/// A stalled connection shows only once its buffer is full.
+pub(crate) fn stalled_peers(_peers: Vec<std::net::SocketAddr>, _timeout: Duration) -> Vec<std::net::SocketAddr> {
+    Vec::new()
+}
+
 pub(crate) fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(ErrorKind::Unsupported, "only Linux has abstract sockets"))
 }

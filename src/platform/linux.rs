@@ -1,11 +1,13 @@
 //! The calls and limits of Linux.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead, BufReader};
+use std::net::{self, IpAddr};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
@@ -44,6 +46,45 @@ pub(crate) fn limit_send_queue(socket: &TcpStream, unsent_bytes_max: u32, timeou
     let socket = SockRef::from(socket);
     socket.set_tcp_notsent_lowat(unsent_bytes_max)?;
     socket.set_tcp_user_timeout(Some(timeout))
+}
+
+/// Those of these peers that take no data: the kernel is sending it again, or their window is closed. It waits while one has
+/// yet to acknowledge something, but no longer than `timeout`, which also bounds the reading of a long table.
+///
+/// `TCP_INFO` would need `unsafe`, and a service may not be allowed to use netlink.
+#[expect(clippy::disallowed_methods, reason = "the kernel has no event for an acknowledgement")]
+pub(crate) fn stalled_peers(mut peers: Vec<net::SocketAddr>, timeout: Duration) -> Vec<net::SocketAddr> {
+    const PAUSE: Duration = Duration::from_millis(50);
+    let (deadline, mut stalled) = (Instant::now() + timeout, Vec::new());
+    loop {
+        let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().filter_map(|path| File::open(path).ok());
+        let lines = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
+        let mut undecided = Vec::new();
+        for (remote, is_stalled) in lines.take_while(|_| Instant::now() < deadline).filter_map(|line| sending(&line)) {
+            let found = peers.iter().filter(|peer| (peer.ip().to_canonical(), peer.port()) == remote);
+            let list = if is_stalled { &mut stalled } else { &mut undecided };
+            list.extend(found.copied());
+        }
+        if undecided.is_empty() {
+            return stalled;
+        }
+        peers = undecided;
+        thread::sleep(PAUSE);
+    }
+}
+
+/// The peer of a connection with unacknowledged data, and whether it has stalled. The kernel's `proc_net_tcp.rst` has the columns.
+fn sending(line: &str) -> Option<((IpAddr, u16), bool)> {
+    const ZERO_WINDOW_TIMER: &str = "04:";
+    let mut columns = line.split_ascii_whitespace();
+    let (remote, queues, timer, timeouts) = (columns.nth(2)?, columns.nth(1)?, columns.next()?, columns.next()?);
+    let (words, port) = remote.split_once(':').filter(|_| !queues.starts_with("00000000:"))?;
+    let word = |at| Some(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes: Vec<u8> = (0..words.len()).step_by(8).filter_map(word).flatten().collect();
+    let ip =
+        <[u8; 4]>::try_from(&*bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(&*bytes).map(IpAddr::from));
+    let is_stalled = timeouts != "00000000" || timer.starts_with(ZERO_WINDOW_TIMER);
+    Some(((ip.ok()?.to_canonical(), u16::from_str_radix(port, 16).ok()?), is_stalled))
 }
 
 /// The address of a Unix socket that is not in the file system.

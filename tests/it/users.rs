@@ -135,14 +135,20 @@ async fn the_command_names_each_cause_on_three_nodes_behind_a_proxy() {
     let _late = open(url, orders, &token("late", "**")).await;
 
     for (user, verdict) in [
-        ("lacking", "Not sent: node … refused a stream for orders:8 at …, because the token doesn't allow orders:8."),
-        ("hidden", "Not sent: node … refused a stream for orders:8 at …, because the token doesn't allow orders:8."),
-        ("expired", "Not sent: node … refused a stream for orders:8 at …, because the token had expired."),
+        (
+            "lacking",
+            "Not sent: node … refused a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.",
+        ),
+        (
+            "hidden",
+            "Not sent: node … refused a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.",
+        ),
+        ("expired", "Not sent: node … refused a stream for orders:8 at …, because the token or ticket had expired."),
         ("revoked", "Not sent: the user's last stream with the topic ended at …, because its token was revoked."),
-        ("narrowed", "Not sent: the stream asked for orders:*, but its token allows only orders:7."),
+        ("narrowed", "Not sent: the stream asked for orders:*, but its token or ticket allows only orders:7."),
         ("limited", "Not sent: node … refused …, because the limit --max-streams-per-subject was reached."),
         ("late", "Not sent: the stream that the user opened at … began after the message."),
-        ("stranger", "Not sent: no node remembers a connection that it could attribute to this user."),
+        ("stranger", "Not sent: no node remembers a connection that it could attribute to this user. …"),
         ("served", "Sent: node … wrote it to the stream that the user opened at …."),
     ] {
         site.expect(&format!("user {user} --message {id}"), verdict).await;
@@ -152,7 +158,7 @@ async fn the_command_names_each_cause_on_three_nodes_behind_a_proxy() {
         site.admin.get(url, path).await.expect(400);
     }
     site.expect("user revoked", "The tokens that revoked got until … are revoked").await;
-    let elsewhere = "Not sent: the message went to order:8, but the user asked for orders:8.";
+    let elsewhere = "Not sent: the message went to order:8, but the user now asks for orders:8.";
     site.expect(&format!("user served --message {misspelt}"), elsewhere).await;
     site.expect("user limited --topic news", "Not sent: nothing was published to news, ….").await;
     expire_while_away(&site).await;
@@ -196,6 +202,81 @@ async fn stall(site: &Site) {
 }
 
 #[tokio::test]
+async fn the_verdict_begins_with_the_present_on_any_node() {
+    let site = Site::start(3, &[]).await;
+    let (one, other) = (site.cluster.url(0), site.cluster.url(1));
+    let mut streams = Vec::new();
+    for (user, allowed) in [("lacking", "order:*"), ("allowed", "**")] {
+        assert_eq!(get(one, "/sse?topic=orders:8", &token(user, "news")).await.status(), 403);
+        site.expect(&format!("user {user}"), "…was refused…").await;
+        streams.push(open(other, "/sse?topic=order:8", &token(user, allowed)).await);
+    }
+    drop(open(one, "/sse?topic=orders:8", &token("reloaded", "**")).await);
+    site.expect("user reloaded", "…Stream … ended …").await;
+    streams.push(open(other, "/sse?topic=order:8", &token("reloaded", "**")).await);
+
+    let id = site.publish("orders:8").await;
+    let misspelt = "Not sent: the message went to orders:8, but the user now asks for order:8. Earlier, …";
+    let lacking =
+        "Not sent: node 1 refused a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.";
+    for (user, verdict) in [("lacking", lacking), ("allowed", misspelt), ("reloaded", misspelt)] {
+        site.expect(&format!("user {user} --message {id}"), verdict).await;
+    }
+    refuse_publishes(&site).await;
+}
+
+async fn refuse_publishes(site: &Site) {
+    let _stream = open(&site.url, "/sse?match=to:*", &token("ada", "**")).await;
+    let backend = sign(SECRET, json!({ "sub": "the-backend", "repl": { "publish": ["to:*"] } }));
+    let (expired, reader) = (expired_token("the-backend"), token("the-backend", "news"));
+    let (good, quoted) = (r#"{"value": 1}"#, r#"{"value": 1, "end": "the content"}"#);
+    let lines = "{\"topic\": \"to:ada\", \"value\": 1}\n{\"topic\": \"news\", \"value\": 1}";
+    let last = "Not sent: node 3 refused the last publish to to:ada at …";
+    let (forged, doubtful) = (sign("a-secret-of-nobody", json!({})), "Unknown: node 3 refused what may be the last …");
+    let unread = "Unknown: node 3 refused a publish to many topics, perhaps also to to:ada, at …";
+    for (path, token, body, verdict, reason) in [
+        ("/topics/to%3Aada", &backend, quoted, last, "of the error \"invalid-body: …\""),
+        ("/topics/to:ada", &expired, good, last, "the token or ticket had expired"),
+        ("/topics/to:ada", &reader, good, last, "the token or ticket doesn't allow to:ada"),
+        ("/topics/to:ada", &forged, good, doubtful, "of the error \"invalid-token: …\""),
+        ("/messages", &backend, lines, last, "the token or ticket doesn't allow news"),
+        ("/messages", &expired, lines, unread, "the token or ticket had expired"),
+    ] {
+        let id = site.publish("to:ada").await;
+        site.expect("user ada --topic to:ada", &format!("Sent: the newest message is {id} …")).await;
+        let media_type = if path == "/messages" { "application/x-ndjson" } else { "application/json" };
+        let request = Client::new().request(Method::POST, &format!("{}{path}", site.cluster.url(2)));
+        let response = request.bearer_auth(token).header("content-type", media_type).body(body).send().await;
+        assert!(response.expect("a response").status().is_client_error());
+
+        let stored = format!("Of those that were stored, the newest message is {id} …");
+        let output = site.expect("user ada --topic to:ada", &format!("{verdict}, because {reason}. {stored}")).await;
+        assert!(!output.contains("the content") && !output.contains("the-backend"), "{output}");
+        site.expect(&format!("user ada --topic to:ada --message {id}"), "Sent: …").await;
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_write_to_a_phone_that_has_lost_its_network_is_not_called_sent() {
+    const DROP_ALL: socket2::SockFilter = socket2::SockFilter::new(0x06, 0, 0, 0);
+    let cluster = Cluster::with(1, &["--auto-create"]).await;
+    let (client, url) = (&cluster.client, cluster.url(0));
+    let phone = StalledSubscriber::open(url, "/sse?topic=a&as=ada").await;
+    let wait_for = async |outcome: &str, cause: &str| {
+        let verdict = async || client.get(url, "/users/ada?topic=a").await.json()["verdict"].take();
+        let is_wanted = |verdict: &Value| verdict["outcome"] == outcome && verdict["cause"] == cause;
+        wait_until(cause, async || Some(verdict().await).filter(is_wanted)).await;
+    };
+    socket2::SockRef::from(&phone.socket).attach_filter(&[DROP_ALL]).expect("a filter");
+    client.publish(url, "a", json!(1)).await;
+    wait_for("unknown", "stalled").await;
+    // The stream is still open, and gets the message when the kernel sends it again.
+    socket2::SockRef::from(&phone.socket).detach_filter().expect("it is attached");
+    wait_for("sent", "sent").await;
+}
+
+#[tokio::test]
 async fn counts_lists_and_verdicts_are_the_clusters_or_name_the_node_that_is_missing() {
     let mut site = Site::start(3, &[]).await;
     let mut streams = Vec::new();
@@ -223,7 +304,7 @@ async fn counts_lists_and_verdicts_are_the_clusters_or_name_the_node_that_is_mis
     site.expect("streams", "…node 3 didn't answer…").await;
     site.expect("topic list", "…SUBSCRIBERS may be of one node only…").await;
     site.expect("user eve --topic room:1", "Unknown: … node 3 didn't answer.").await;
-    site.expect("user ada --topic room:1", "Sent: …").await;
+    site.expect("user ada --topic room:1", "Sent: … Node 3 can't tell whether it has refused a later publish.").await;
     site.cluster.nodes[2].start().await;
     site.expect("user eve --topic room:1", "Unknown: … node 3 has restarted or joined since then.").await;
     site.cluster.nodes[0].admin(&["remove", "3"]).await;
@@ -246,7 +327,7 @@ async fn only_verified_names_are_remembered_and_logged_and_only_admins_see_them(
     }
     site.expect("user ada", "…A stream for b was refused 2 times since …").await;
     get(&site.url, &format!("{PATH}?topic=a%0ASent:"), &expired_token("ada")).await;
-    site.expect("user ada", "…A stream for a\u{fffd}Sent: was refused, because the token had expired.").await;
+    site.expect("user ada", "…A stream for a\u{fffd}Sent: was refused, because the token or ticket had expired.").await;
     drop(open(&site.url, &format!("{PATH}?topic=/books/1&repl=events"), &ada).await);
     site.expect("user ada", "…Stream 1 opened for /books/1, after …").await;
 

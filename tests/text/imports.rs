@@ -33,6 +33,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "domain",
             "task",
+            "platform",
             "text",
             "diagnosis",
             "health",

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -17,8 +19,10 @@ use crate::api::messages::{BatchMessage, LinesBody, StoredLine};
 use crate::api::topics::TopicNameSchema;
 use crate::auth::Action;
 use crate::domain::{NewMessage, TopicName};
+use crate::http::access::Caller;
 use crate::http::body::{self, Json};
 use crate::http::limits::Limit;
+use crate::http::refusal::RefusedLines;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::node::{LinesError, Stored};
@@ -85,16 +89,37 @@ pub(crate) async fn publish(
     }
     let text = publish::read_batch(&head.headers, body).await?;
     let lines = publish::numbered_lines(&text)?;
-    app.check_publish_rate(&requester, lines.len())?;
-    let stored = store(&app, &requester, &lines, age).await;
-    app.settle_publish_rate(&requester, lines.len(), stored.as_deref());
-    let mut stored = stored?;
+    let mut stored = match store_within_rate(&app, &requester, &lines, age).await {
+        Ok(stored) => stored,
+        Err(problem) => return Ok(refuse(&requester.caller, &head, &lines, problem)),
+    };
     let status = app.conclude_publish(&requester.caller, &mut stored);
     let messages = stored.into_iter().map(|stored| {
         let BatchMessage { id, seq, repeated } = app.batch_message(&stored);
         StoredLine { topic: stored.message.topic.into(), id, seq, repeated }
     });
     Ok((status, Json(LinesBody { messages: messages.collect() })).into_response())
+}
+
+/// No line is stored, so the refusal is remembered for the topics of all.
+fn refuse(caller: &Caller, head: &Parts, lines: &[(usize, &[u8])], problem: Problem) -> Response {
+    if let Some(topic) = problem.topic().filter(|topic| caller.check(Some(Action::Publish), topic).is_err()) {
+        caller.attribute_denial(head, topic);
+    }
+    let topics = lines.iter().map(|(_, text)| TopicName::parse(&topic_of(text)?).ok());
+    (Extension(RefusedLines(topics.collect())), problem).into_response()
+}
+
+async fn store_within_rate(
+    app: &App,
+    requester: &Requester,
+    lines: &[(usize, &[u8])],
+    age: Age,
+) -> Result<Vec<Stored>, Problem> {
+    app.check_publish_rate(requester, lines.len())?;
+    let stored = store(app, requester, lines, age).await;
+    app.settle_publish_rate(requester, lines.len(), stored.as_deref());
+    stored
 }
 
 async fn store(
@@ -151,14 +176,18 @@ pub(crate) fn line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, 
 
 /// Adds the topic of a bad line to its problem, if it names one.
 fn with_topic_of(text: &[u8], problem: Problem) -> Problem {
+    match topic_of(text) {
+        Some(topic) if topic.len() <= TopicName::LEN_BYTES_MAX => problem.with("topic", topic),
+        Some(_) | None => problem,
+    }
+}
+
+fn topic_of(line: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Named {
         topic: String,
     }
-    match serde_json::from_slice(text) {
-        Ok(Object(Named { topic })) if topic.len() <= TopicName::LEN_BYTES_MAX => problem.with("topic", topic),
-        Ok(_) | Err(_) => problem,
-    }
+    serde_json::from_slice(line).ok().map(|Object(Named { topic })| topic)
 }
 
 impl App {

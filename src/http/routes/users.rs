@@ -56,8 +56,8 @@ pub(crate) async fn get(
 ) -> Result<Json<UserReport>, Problem> {
     let user = path::parameter(&mut parts, UserId::parse, Code::InvalidUser).await?;
     streams::check_topic(&app, query.topic.as_ref())?;
-    let message = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
-    let UserReports { streams, reports } = app.node.user_reports(user.clone(), message.as_ref()).await;
+    let question = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
+    let UserReports { streams, reports } = app.node.user_reports(user.clone(), question.as_ref()).await;
     Ok(Json(UserReport {
         id: user.to_string(),
         streams: streams.into_iter().map(streams::with_node).collect(),
@@ -67,7 +67,7 @@ pub(crate) async fn get(
         presence: presence::of_user(&app, &Caller::Unrestricted, user),
         history: history(&reports, app.node.epoch()),
         nodes: reports.iter().map(|(node, report)| asked_node(*node, report.as_ref())).collect(),
-        verdict: message.map(|message| diagnosis::verdict(&message, &reports, app.node.last_removal()).into()),
+        verdict: question.map(|question| question.verdict(&reports, app.node.last_removal()).into()),
     }))
 }
 
@@ -77,12 +77,12 @@ fn history(reports: &Reports, epoch: Epoch) -> Vec<UserRecord> {
         records.extend(report.iter().flat_map(|report| &report.records).map(|record| (*node, record)));
     }
     records.sort_by_key(|(_, record)| record.time);
-    let body = |(node, Record { time, event }): (NodeId, &Record)| UserRecord {
-        time: time.to_string(),
+    let body = |(node, record): (NodeId, &Record)| UserRecord {
+        time: record.time.to_string(),
         node: node.get(),
-        kind: event.kind().to_owned(),
-        stream: event.stream(),
-        text: event.sentence(epoch),
+        kind: record.event.kind().to_owned(),
+        stream: record.event.stream(),
+        text: record.sentence(epoch, reports),
     };
     records.into_iter().map(body).collect()
 }
@@ -103,6 +103,6 @@ impl From<Verdict> for VerdictBody {
             Outcome::NotSent => "not-sent",
             Outcome::Unknown => "unknown",
         };
-        Self { outcome: outcome.to_owned(), cause: verdict.cause.to_owned(), text: verdict.to_string() }
+        Self { outcome: outcome.to_owned(), cause: verdict.cause.as_str().to_owned(), text: verdict.to_string() }
     }
 }

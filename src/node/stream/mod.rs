@@ -173,7 +173,7 @@ impl Node {
             gap_topics_max,
             subscriber,
         } = request;
-        let Subscriber { auth, key, address, payer } = subscriber;
+        let Subscriber { auth, key, allowed, address, payer } = subscriber;
         let from = subscription.start_position();
         let selection = Arc::new(selection);
         let subject = || UserId::parse(auth.as_ref()?.bearer.subject.as_ref()?).ok();
@@ -183,7 +183,7 @@ impl Node {
             selection: Arc::clone(&selection),
             watched: presence_targets.topics.len() + presence_targets.users.len(),
         };
-        let registration = self.inner.streams.register(metadata, from);
+        let registration = self.inner.streams.register(metadata, allowed, from);
         let presence = presence_user.map(|presence_user| Box::new(self.join_topics(presence_user, &selection)));
         let last_sent = Instant::now();
         let mut stream = Stream {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::diagnosis::Coverage;
+use crate::diagnosis::{Coverage, Names};
 use crate::domain::{Position, Selection, Timestamp, UserId, lookup_hash};
 use crate::node::Node;
 
@@ -46,6 +46,8 @@ struct Entries {
 #[derive(Debug)]
 pub(in crate::node) struct TrackedStream {
     pub(in crate::node) metadata: StreamMetadata,
+    /// What its token allows, if that is known.
+    pub(in crate::node) allowed: Option<Box<Names>>,
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
@@ -144,9 +146,15 @@ impl Node {
 
 impl StreamRegistry {
     /// Registers a stream until the result is dropped.
-    pub(super) fn register(self: &Arc<Self>, metadata: StreamMetadata, position: Position) -> Registration {
+    pub(super) fn register(
+        self: &Arc<Self>,
+        metadata: StreamMetadata,
+        allowed: Option<Box<Names>>,
+        position: Position,
+    ) -> Registration {
         let record = Arc::new(TrackedStream {
             metadata,
+            allowed,
             since: Timestamp::now(),
             opened: Instant::now(),
             phase: AtomicU8::new(StreamPhase::Live as u8),
@@ -340,7 +348,7 @@ mod tests {
 
     fn register(registry: &Arc<StreamRegistry>) -> Registration {
         let metadata = StreamMetadata { address: None, user: None, selection: Arc::default(), watched: 0 };
-        registry.register(metadata, Position::new(3))
+        registry.register(metadata, None, Position::new(3))
     }
 
     /// Whether the only stream is slow, and how far it is behind, with the cluster at 10.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use super::StreamAuth;
 use crate::broker::Encoding;
+use crate::diagnosis::Names;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
 use crate::node::{Payer, PresenceTargets, PresenceUser};
 
@@ -52,6 +53,8 @@ pub(crate) struct Subscriber {
     pub(crate) auth: Option<StreamAuth>,
     /// The key that has signed the credential. The stream ends when it is removed.
     pub(crate) key: Option<TokenKey>,
+    /// What the user's token allows them to read. `None` for a ticket, which doesn't show that.
+    pub(crate) allowed: Option<Box<Names>>,
     pub(crate) address: Option<SocketAddr>,
     /// Is charged for the stream's searches.
     pub(crate) payer: Payer,

@@ -14,7 +14,7 @@ const RECEIVE_BUFFER_BYTES: u32 = 4 * 1024;
 /// An open stream that is read only when a method is called.
 #[derive(Debug)]
 pub(crate) struct StalledSubscriber {
-    socket: TcpStream,
+    pub(crate) socket: TcpStream,
     parser: Parser,
 }
 

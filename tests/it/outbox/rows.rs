@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Database, finding, wait_for_orders, wait_until_resolved};
-use crate::cluster::wait_until;
+use crate::cluster::{Subscriber, wait_until};
 
 /// The columns `topic`, `value`, `type` and `headers`, and how the reason starts.
 const REFUSED: [(&str, &str); 13] = [
@@ -66,6 +66,34 @@ async fn a_refused_row_stays_with_its_reason_and_delays_no_other() {
     database.wait_until_no_row_waits().await;
     assert_eq!(client.messages(&node, "app:new").await.expect("messages").len(), 1);
     wait_until_resolved(&cluster, "outbox_rows_refused").await;
+}
+
+#[tokio::test]
+async fn a_verdict_on_a_topic_says_that_its_last_row_was_refused_or_that_rows_wait() {
+    let Some(mut database) = Database::new().await else { return };
+    let cluster = database.cluster(1, &[]).await;
+    let (client, node) = (&cluster.client, cluster.url(0));
+    for topic in ["late", "early"] {
+        client.ensure_topic(node, topic).await;
+    }
+    let _stream = Subscriber::live(client, node, "/sse?match=*&as=ada").await;
+    let expect = async |topic: &str, start: &str, part: &str| {
+        wait_until(&format!("{topic}: {start} … {part}"), async || {
+            let report = client.get(node, &format!("/users/ada?topic={topic}")).await.json();
+            report["verdict"]["text"].as_str().filter(|text| text.starts_with(start) && text.contains(part)).map(drop)
+        })
+        .await;
+    };
+    let rows =
+        "('late', '1', null), ('late', '2', '[]'), ('early', '1', '[]'), ('early', '2', null), ('missing', '1', null)";
+    database.postgres.query(&format!("insert into repl_outbox (topic, value, headers) values {rows}")).await;
+    let refused = "Not sent: node 1 refused the last row of the outbox for";
+    expect("late", refused, "headers must be an object whose values are strings\" in row 2").await;
+    expect("missing", refused, "topic-not-found").await;
+    expect("early", "Sent", "wrote it").await;
+
+    database.postgres.kill();
+    expect("early", "Unknown: the outbox fails", "wrote it").await;
 }
 
 #[tokio::test]

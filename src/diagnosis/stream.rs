@@ -1,0 +1,144 @@
+//! One of a user's streams, open or ended, as the reports of all nodes show it.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::record::Time;
+use super::report::answered;
+use super::{Cause, Coverage, EndReason, Event, Loss, NodeReport, Published, Record, Reports, Verdict};
+use crate::domain::{NodeId, Timestamp, TopicName};
+
+/// A client opens the replacement of a stream just before or after it closes that. After a loss, an `EventSource` waits longer.
+const REPLACED_WITHIN: Duration = Duration::from_secs(1);
+
+/// A client that is told to reconnect has done so by then, even after a failed attempt.
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(30);
+
+pub(super) struct Stream<'a> {
+    pub(super) node: NodeId,
+    pub(super) coverage: &'a Coverage,
+    /// All that its node has of the user.
+    records: &'a [Record],
+    /// `None` if that is forgotten.
+    pub(super) has_topic: Option<bool>,
+    pub(super) is_stalled: bool,
+    pub(super) end: Option<End>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct End {
+    pub(super) time: Timestamp,
+    pub(super) reason: EndReason,
+    /// Whether a later stream of the user was open after it, or soon afterwards.
+    is_followed: bool,
+    is_replaced: bool,
+}
+
+impl<'a> Stream<'a> {
+    /// In the order in which they opened.
+    pub(super) fn all(reports: &'a Reports, topic: &TopicName) -> Vec<Self> {
+        let mut streams = Vec::new();
+        for (node, NodeReport { open, records, .. }) in answered(reports) {
+            for open in open {
+                let (coverage, has_topic) = (&open.coverage, Some(open.has_topic));
+                streams.push(Self { node, coverage, records, has_topic, is_stalled: open.is_stalled, end: None });
+            }
+            for Record { time, event } in records {
+                let Event::Ended { coverage, reason } = event else { continue };
+                let (has_topic, is_stalled) = (coverage.reads.includes(topic), *reason == EndReason::Stalled);
+                let end = Some(End::new(coverage, *time, *reason, reports));
+                streams.push(Self { node, coverage, records, has_topic, is_stalled, end });
+            }
+        }
+        streams.sort_by_key(|stream| stream.coverage.opened);
+        streams
+    }
+
+    /// `None` if it has certainly not written the message.
+    pub(super) fn written(&self, message: &Published) -> Option<Verdict> {
+        let Coverage { after, written, writing, holes_until, skips, .. } = *self.coverage;
+        let (node, position) = (self.node, message.position);
+        if self.has_topic == Some(false) || position <= after? || position > writing || self.loss(message).is_some() {
+            return None;
+        }
+        let uncertain = |why| {
+            Verdict::unknown(Cause::Uncertain, format!("{self} on node {node} got as far as the message, but {why}"))
+        };
+        Some(if self.has_topic.is_none() {
+            uncertain("had too many topics to remember them all")
+        } else if message.topic.is_hub() {
+            uncertain("has sent it only if its selectors and its token match the update")
+        } else if position <= holes_until && (skips || !message.is_kept) {
+            uncertain("has left out some messages, and this may be one of them")
+        } else if self.is_stalled {
+            let text =
+                format!("node {node} began to send it, but {self} stalled, perhaps with the message in a buffer");
+            Verdict::unknown(Cause::Stalled, text).and(Some("The client doesn't read, or has lost its network"))
+        } else if position > written {
+            uncertain("the write has not completed")
+        } else if self.end.is_some_and(|end| end.reason == EndReason::Moved && !end.is_followed) {
+            uncertain("its client didn't reconnect when it was told to, and may have been gone already")
+        } else {
+            let end = self.end.map(|end| format!(", which ended at {}, {end}", Time(end.time)));
+            Verdict::sent(format!("node {node} wrote it to {self}{}", end.unwrap_or_default()))
+        })
+    }
+
+    /// A stream of the hub passes the updates that aren't for it only with its next write.
+    pub(super) fn unmatched(&self) -> Verdict {
+        let text = format!("the selectors or the token of {self} don't match the update, unless it lagged behind");
+        Verdict::not_sent(Cause::Unmatched, text)
+    }
+
+    pub(super) fn starts_after(&self, message: &Published) -> bool {
+        self.coverage.after.is_some_and(|after| after >= message.position)
+    }
+
+    /// Whether it had certainly not ended when the message was published.
+    pub(super) fn outlasts(&self, message: &Published) -> bool {
+        self.end.is_none_or(|end| message.is_kept && end.time > message.not_before)
+    }
+
+    pub(super) fn loss(&self, message: &Published) -> Option<Loss> {
+        self.events().find_map(|event| event.loss_of(&message.topic, message.position))
+    }
+
+    pub(super) fn events(&self) -> impl Iterator<Item = &'a Event> {
+        self.records.iter().map(|record| &record.event).filter(|event| event.stream() == Some(self.coverage.stream))
+    }
+}
+
+impl End {
+    /// A node doesn't see why a client closes a connection, and the next one may go to another node.
+    pub(super) fn new(ended: &Coverage, time: Timestamp, reason: EndReason, reports: &Reports) -> Self {
+        let outlasting = answered(reports).flat_map(|(_, report)| {
+            let ended_later = report.records.iter().filter_map(move |record| match &record.event {
+                Event::Ended { coverage, .. } => (record.time > time).then_some(coverage),
+                Event::Opened { .. } | Event::Gap { .. } | Event::Refused { .. } => None,
+            });
+            report.open.iter().map(|open| &open.coverage).chain(ended_later)
+        });
+        let later: Vec<_> = outlasting.map(|other| other.opened).filter(|opened| *opened >= ended.opened).collect();
+        let is_near = |opened: &Timestamp| opened.since(time).max(time.since(*opened)) < REPLACED_WITHIN;
+        let is_replaced = reason == EndReason::Closed && later.iter().any(is_near);
+        let is_followed = later.iter().any(|opened| opened.since(time) < FOLLOWED_WITHIN);
+        Self { time, reason, is_followed, is_replaced }
+    }
+}
+
+impl fmt::Display for Stream<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the stream that the user opened at {}", Time(self.coverage.opened))
+    }
+}
+
+/// Why, as a clause.
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_replaced {
+            f.write_str("when another stream replaced it")
+        } else {
+            write!(f, "because {}", self.reason)
+        }
+    }
+}

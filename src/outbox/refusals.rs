@@ -1,0 +1,27 @@
+//! Tells the node for which topics the last row was refused, so that a diagnosis can say so.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::row::Reason;
+use super::table::Waiting;
+use crate::domain::TopicName;
+use crate::node::Node;
+use crate::state::OutboxRow;
+
+/// Call it once the rows are fed, since a message that is stored later hides a refusal. `invalid`: those that were left out.
+pub(super) fn remember(node: &Node, waiting: &Waiting, invalid: &[(OutboxRow, Option<Reason>)]) {
+    let batch = node.outbox_batch();
+    let fed =
+        batch.rows.iter().filter_map(|(row, refusal)| Some((row.id, Reason::from(refusal.as_ref()?).to_string())));
+    let invalid = invalid.iter().filter_map(|(row, reason)| Some((row.id, reason.as_ref()?.to_string())));
+    let reasons: HashMap<_, _> = fed.chain(invalid).collect();
+    if reasons.is_empty() {
+        return;
+    }
+    let last_rows: BTreeMap<_, _> = waiting.rows().flatten().map(|(row, content)| (content.topic, row.id)).collect();
+    for (topic, id) in last_rows {
+        if let (Ok(topic), Some(reason)) = (TopicName::parse(topic), reasons.get(&id)) {
+            node.remember_refused_row(topic, id, reason);
+        }
+    }
+}
