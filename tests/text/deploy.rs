@@ -45,6 +45,15 @@ fn every_alert_has_a_section_in_the_operations_guide() {
 }
 
 #[test]
+fn systemd_never_gives_up_restarting_a_node() {
+    let file = read("deploy/systemd/repl.service");
+    // In the other section, systemd ignores the limit.
+    let (unit, service) = file.split_once("\n[Service]\n").expect("two sections");
+    assert!(unit.lines().any(|line| line == "StartLimitIntervalSec=0"));
+    assert!(service.lines().any(|line| line == "Restart=always"));
+}
+
+#[test]
 fn the_build_context_has_every_tracked_file() {
     let ignored = read(".dockerignore");
     let ignored: Vec<&str> = ignored.lines().filter(|line| !line.starts_with('#')).collect();
