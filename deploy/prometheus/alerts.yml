@@ -32,6 +32,22 @@ groups:
           summary: '{{ $labels.instance }} has no leader that can commit: nothing can be written; bring back the other nodes, or the network'
           runbook: docs/operations.md#no-leader
 
+      - alert: ReplTwoClusters
+        expr: max by (instance) (repl_health_finding{code="two_clusters"})
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} is a cluster of its own, but another one calls it as a member: `repl check` says what to do'
+          runbook: docs/operations.md#two-clusters-at-one-address
+
+      - alert: ReplRolloutHeld
+        expr: max by (node) (repl_health_finding{code="rollout_held"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the new node {{ $labels.node }} stays unready while a voter is down: bring that one back, or remove it'
+          runbook: docs/operations.md#a-new-node-stays-unready
+
       - alert: ReplNodeBehind
         expr: max by (node) (repl_health_finding{code="node_lags"})
         for: 1m
@@ -78,6 +94,14 @@ groups:
         annotations:
           summary: 'node {{ $labels.node }} has replaced a damaged store: check its disk'
           runbook: docs/operations.md#a-damaged-store-was-replaced
+
+      # The finding lasts less than a minute, since the node then ends the backup.
+      - alert: ReplBackupStalled
+        expr: max by (node) (max_over_time(repl_health_finding{code="backup_stalled"}[15m]))
+        labels: {severity: warning}
+        annotations:
+          summary: 'a backup of node {{ $labels.node }} was not read, and may have failed: check the job that saves it'
+          runbook: docs/operations.md#a-backup-stalls
 
       - alert: ReplEraseOverdue
         expr: max by (node) (repl_health_finding{code="erase_overdue"})

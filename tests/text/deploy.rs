@@ -45,6 +45,28 @@ fn every_alert_has_a_section_in_the_operations_guide() {
 }
 
 #[test]
+fn every_finding_has_an_alert() {
+    // These alerts read the metric that the finding comes from.
+    let by_metric = [
+        ("no_quorum", "ReplNoLeader"),
+        ("no_leader", "ReplNoLeader"),
+        ("node_cut_off", "ReplNoLeader"),
+        ("node_down", "ReplMemberDown"),
+        ("certificate_expires", "ReplCertificateExpires"),
+        ("certificate_expired", "ReplCertificateExpires"),
+        ("clock_skew", "ReplClockWrong"),
+    ];
+    let (alerts, api) = (read("deploy/prometheus/alerts.yml"), read("docs/reference/openapi.json"));
+    let selectors = alerts.split("repl_health_finding{code=").skip(1).filter_map(|rest| rest.split('"').nth(1));
+    let mut alerted: BTreeSet<&str> = selectors.flat_map(|codes| codes.split('|')).collect();
+    alerted.extend(by_metric.iter().filter(|(_, alert)| alerts.contains(alert)).map(|(code, _)| code));
+    let (_, schema) = api.split_once(r#""FindingCode": {"#).expect("the schema");
+    let list = schema.split(['[', ']']).nth(1).expect("its values");
+    let codes: BTreeSet<&str> = list.split('"').skip(1).step_by(2).filter(|code| *code != "other").collect();
+    assert_eq!(Vec::from_iter(codes.symmetric_difference(&alerted)), Vec::<&&str>::new());
+}
+
+#[test]
 fn systemd_never_gives_up_restarting_a_node() {
     let file = read("deploy/systemd/repl.service");
     // In the other section, systemd ignores the limit.
