@@ -71,7 +71,14 @@ export function dateTime(at) {
   return new Date(at).toDateString() === new Date().toDateString() ? timeOfDay(at) : `${day.format(at)} ${timeOfDay(at)}`
 }
 
-/** A message from a node, with its times as the rest of the page shows them. @param {string} text */
-export function inLocalTime(text) {
-  return text.replace(/\d{4}-\d\d-\d\dT[\d:]{8}Z/g, (time) => dateTime(Date.parse(time)))
+/** A time as a word of a node's sentence. Names of topics may contain times too. */
+const TIME_IN_SENTENCE = /(?<= (?:at|since|until|before|after|from|to|of) )\d{4}-\d\d-\d\dT[\d:]{8}Z(?=[.,:;]?(?: |$))/g
+
+/**
+ * A message from a node, with its times as the rest of the page shows them.
+ *
+ * @param {string} text @param {string} [names] Names that it may quote. A time in one of them stays as it is.
+ */
+export function inLocalTime(text, names = '') {
+  return text.replace(TIME_IN_SENTENCE, (time) => (names.includes(time) ? time : dateTime(Date.parse(time))))
 }

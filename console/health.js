@@ -19,6 +19,9 @@ export const STATUSES = {
   critical: {label: 'Critical', icon: 'critical', emoji: '🔴', path: 'm8 8 8 8m0-8-8 8'},
 }
 
+/** A node's address in the text of a finding. */
+const ADDRESS = / \((\w+:\/\/\S+)\)/
+
 const [banner, state, icon] = ['#health', '#state', '[rel=icon]'].map((selector) => document.querySelector(selector))
 const [bannerIcon, summary, list] = [h('span'), h('p', {role: 'alert'}), h('ul')]
 const findings = new Rows(list, () => ({element: h('li')}), ({element}, finding) => setChildren(element, ...renderFinding(finding)))
@@ -41,8 +44,12 @@ export function showHealth(health, title, now) {
   if (!health) return
   setChildren(state, style.label)
   setChildren(bannerIcon, statusIcon(health.status))
-  setChildren(summary, ...withInlineCode(headline(health)))
-  findings.show(health.findings.map((finding, n) => ({...finding, now, n})), ({n}) => n)
+  // The news first, then what it means for writes. The list doesn't repeat it, and has only its address.
+  const [worst] = health.findings
+  const news = health.writable && worst?.code !== 'publishes_refused' ? worst : undefined
+  setChildren(summary, ...withInlineCode(news ? `${news.text.replace(ADDRESS, '')} ${health.summary}` : health.summary))
+  const titleOf = (finding) => (finding === news ? ADDRESS.exec(news.text)?.[1] ?? '' : finding.text)
+  findings.show(health.findings.map((finding, n) => ({...finding, text: titleOf(finding), now, n})), ({n}) => n)
 }
 
 /**
@@ -68,19 +75,9 @@ export function unreachable(nodes, since, cause) {
   }
 }
 
-/**
- * The news first, then what it means for writes. Addresses are left to the list below.
- *
- * @param {Health} health @returns {string}
- */
-function headline({writable, summary, findings: [worst]}) {
-  const isNews = writable && worst && worst.code !== 'publishes_refused'
-  return isNews ? `${worst.text.replace(/ \(\S+\)/, '')} ${summary}` : summary
-}
-
 function renderFinding({text, advice, cause, since, now, help, links = help ? [['Read more', `${session.url}/docs/${help}`]] : []}) {
   return [
-    h('strong', {}, ...withInlineCode(text)),
+    text && h('strong', {}, ...withInlineCode(text)),
     h('span', {}, since && `for ${age((now - since) / 1000)}`),
     h('p', {}, ...withInlineCode(advice), ...links.flatMap(([name, href]) => [' ', h('a', {href}, name)])),
     cause && h('p', {}, h('code', {}, cause)),

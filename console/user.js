@@ -63,7 +63,7 @@ export function userView() {
     if (asked !== question) return
     refreshAt = performance.now() + REFRESH_MS
     setChildren(feedback, response instanceof Error && response.message)
-    if (!(response instanceof Error)) report.show(response, now)
+    if (!(response instanceof Error)) report.show(response, now, [...asked.values()].join())
   }
 
   return {
@@ -89,17 +89,17 @@ function reportPanels() {
   return {
     element,
     hide: () => setAttributes(element, {hidden: true}),
-    /** @param {Report} report @param {number} now */
-    show(report, now) {
+    /** @param {Report} report @param {number} now @param {string} names Those in the question. */
+    show(report, now, names) {
       const {verdict, moreStreams} = report
       setAttributes(element, {hidden: false})
       setAttributes(answer, {hidden: !verdict, class: verdict && `panel verdict ${OUTCOMES[verdict.outcome]}`})
-      if (verdict) setChildren(answer, statusIcon(OUTCOMES[verdict.outcome]), h('p', {}, inLocalTime(verdict.text)))
+      if (verdict) setChildren(answer, statusIcon(OUTCOMES[verdict.outcome]), h('p', {}, inLocalTime(verdict.text, names)))
       setChildren(summary, h('h2', {}, report.id), ...badgesOf(report), revokeButton(report.id))
       setChildren(streamCount, moreStreams && `and ${plural(moreStreams, 'more stream')}`)
       streams.show(report.streams, now, 'No node that answered has a stream of this user.')
       setChildren(presence, presenceText(report.presence))
-      setChildren(timeline, ...report.history.toReversed().map(entryOf))
+      setChildren(timeline, ...report.history.toReversed().map((entry) => entryOf(entry, names)))
       setChildren(reach, ...report.nodes.map(({text}) => h('li', {}, inLocalTime(text))))
     },
   }
@@ -121,9 +121,9 @@ function presenceText({online, topics}) {
   return `Presence: a member of ${online ? names : 'no topic'}.`
 }
 
-/** @param {Entry} entry */
-function entryOf({time, node, kind, text}) {
+/** @param {Entry} entry @param {string} names */
+function entryOf({time, node, kind, text}, names) {
   return h('li', {},
     h('time', {datetime: time}, dateTime(Date.parse(time))), h('small', {}, `Node ${node}`), badge(kind, KINDS[kind]),
-    h('p', {}, inLocalTime(text)))
+    h('p', {}, inLocalTime(text, names)))
 }

@@ -22,6 +22,8 @@ const RED = {colour: 'rgb(200, 24, 42)', icon: 'critical.svg', title: '🔴'}
 const HEALTHY = 'Healthy. Can lose 1 more node.'
 const NO_REDUNDANCY = "Writes work. Can't lose another node."
 
+const PHONE = {width: 390, height: 844}
+
 const WITH_COMPILER = {skip: skip || skipWithout('cc')}
 
 test('a killed follower is amber, a killed majority is red, and both stay in the event list', {skip}, async (t) => {
@@ -29,10 +31,14 @@ test('a killed follower is amber, a killed majority is red, and both stay in the
   const page = await open(t, leader)
   await expectBanner(page, GREEN, HEALTHY)
   await first.kill()
-  await expectBanner(page, AMBER, NO_REDUNDANCY, `${first.name} is down.`, `Start it again. If it is lost for good, run repl cluster remove ${first.id}.`)
+  await expectBanner(page, AMBER, NO_REDUNDANCY, first.url, `Start it again. If it is lost for good, run repl cluster remove ${first.id}.`)
   await untilEqual('the headline', () => page.locator('#health .headline').innerText(), `Node ${first.id} is down. ${NO_REDUNDANCY}`)
+  assert.equal((await page.locator('#health').innerText()).match(/is down/g).length, 1)
   await page.locator('.topology .down', {hasText: `Node ${first.id}`}).waitFor()
   await page.getByRole('row', {name: /down no response for \d+ (s|min) – – –/}).waitFor()
+  await page.setViewportSize(PHONE)
+  const bottom = () => page.locator('#health').evaluate((banner) => banner.getBoundingClientRect().bottom)
+  await until('header and banner to leave 70 % of a phone', async () => (await bottom()) < 0.3 * PHONE.height)
   await checkAccessibility(page, 'a warning')
 
   await second.kill()
@@ -62,7 +68,7 @@ test('the page of a killed leader goes on with another node, and names the succe
   await page.getByText('live', {exact: true}).waitFor()
   await leader.kill()
   await page.getByText('Now connected to node').waitFor()
-  await expectBanner(page, AMBER, NO_REDUNDANCY, `${leader.name} is down.`, 'Start it again.')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `Node ${leader.id} is down.`, 'Start it again.')
   const {id} = await other.publish('news', {value: 'after'})
   await page.locator(`[data-id="${id}"]`).waitFor()
   await page.getByRole('link', {name: 'Cluster'}).click()
@@ -84,7 +90,7 @@ test('a node that is cut off is distinguished from one that is down', {skip}, as
   const page = await open(t, leader)
   // To the others, a frozen process is like a network that drops everything.
   process.kill(follower.pid, 'SIGSTOP')
-  await expectBanner(page, AMBER, NO_REDUNDANCY, `${follower.name} is unreachable.`, 'Check its machine, and the network')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `Node ${follower.id} is unreachable.`, 'Check its machine, and the network')
 })
 
 test('a full disk is amber until there is space', WITH_COMPILER, async (t) => {
@@ -105,7 +111,7 @@ test('a node that lags is amber', WITH_COMPILER, async (t) => {
 test('a disk that fails is amber, with its error', WITH_COMPILER, async (t) => {
   const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE')
   writeFileSync(control, 'fail')
-  await expectBanner(page, AMBER, NO_REDUNDANCY, `${faulty.name} has stopped after a storage error.`, 'Repair or replace its disk', 'Input/output error')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `Node ${faulty.id} has stopped after a storage error.`, 'Repair or replace its disk', 'Input/output error')
 })
 
 test('clock skew is amber', WITH_COMPILER, async (t) => {
@@ -168,7 +174,7 @@ test('a removed node that comes back is amber', {skip}, async (t) => {
   await leader.clusterCommand('remove', String(removed.id))
   await page.getByText(/^2 of 2 nodes up .* data format 6, for repl 0\.1\.0 and later$/).waitFor()
   removed.spawn()
-  await expectBanner(page, AMBER, `${removed.name} was removed from the cluster, and has tried to come back.`, 'start it with an empty data directory')
+  await expectBanner(page, AMBER, `Node ${removed.id} was removed from the cluster, and has tried to come back.`, 'start it with an empty data directory')
 })
 
 /** Waits until the banner has all these sentences, while it and the browser's tab have this colour, icon and title. */

@@ -8,6 +8,17 @@ import {open, press, tempDir, TIME_ZONE} from './support/console.js'
 import {skip} from './support/page.js'
 import {until} from './support/until.js'
 
+test('a time in the name of a topic is not shown as a local time', {skip}, async (t) => {
+  const node = await Broker.start(t, '--auto-create')
+  const [slot, due] = ['slot:2026-03-01T09:00:00Z', 'due at 2026-03-02T09:00:00Z']
+  const stream = await fetch(`${node.url}/sse?${new URLSearchParams([['topic', slot], ['topic', due], ['as', 'ada']])}`)
+  await stream.body.cancel()
+  await node.publish(due, {value: 1})
+  const page = await open(t, node, `#/users?${new URLSearchParams({user: 'ada', topic: due})}`)
+  await page.locator('.history li', {hasText: slot}).filter({hasText: due}).first().waitFor()
+  await page.getByText(/^Node 1 remembers since it started at [^Z]+$/).waitFor()
+})
+
 test('topics are created, found and deleted', {skip}, async (t) => {
   const node = await Broker.start(t)
   for (const name of ['news', 'orders:1042', 'orders:1043']) await node.create(name)
