@@ -102,8 +102,9 @@ impl App {
         self.metrics.refused(Limit::PublishRate, requester);
         Err(Problem::new(
             Code::PublishRate,
-            "Nothing was written. Publish more slowly: this exceeds the limit for one user (`--max-publish-rate`), which \
-             counts each message of earlier batches, too. A backend needs a token with `repl.service`.",
+            "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. Publish more slowly: \
+             this exceeds the limit for one user (`--max-publish-rate`), which counts each message of earlier batches, too. A \
+             backend needs a token with `repl.service`.",
         )
         .retry_after(self.options.publish_rates.wait(requester.limit_key(), messages)))
     }

@@ -131,6 +131,21 @@ async fn a_batch_beyond_the_burst_leaves_a_debt_for_what_it_has_stored() {
 }
 
 #[tokio::test]
+async fn under_its_own_debt_the_retry_of_a_batch_is_told_that_it_may_be_stored() {
+    let api = Api::with(Options { publish_rates: RateLimiter::for_publishes(1), ..Options::default() }).await;
+    api.post("/topics", r#"{"name":"t"}"#).await;
+    let publish = async || {
+        let mut request =
+            ndjson("/topics/t", lines((0..1_000).map(|key| json!({ "value": 1, "key": key.to_string() }))));
+        request.extensions_mut().insert(remote([192, 0, 2, 1]));
+        api.send(request).await
+    };
+    assert_eq!(publish().await.status, StatusCode::CREATED);
+    let retry = publish().await;
+    assert!(retry.code() == "publish-rate" && retry.text().contains("an earlier one may have"), "{}", retry.text());
+}
+
+#[tokio::test]
 async fn the_total_limit_counts_the_lines_of_a_topic_together() {
     let api = Api::with_node(Options::default(), |node| node.total_bytes_max = Some(25_000)).await;
     let large = |topic| json!({ "topic": topic, "value": "x".repeat(10_000) });
