@@ -7,6 +7,9 @@ use crate::domain::NodeId;
 /// The header of a backup that says how many messages it lacks, because the store is damaged.
 pub(crate) const MISSING_MESSAGES: &str = "repl-missing-messages";
 
+/// The header of a backup that says whether its node had caught up with a leader: `true` or `false`. Older nodes send none.
+pub(crate) const RECENT: &str = "repl-recent";
+
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TransferBody {

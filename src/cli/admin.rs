@@ -1,5 +1,6 @@
 //! Client of a node's admin socket.
 
+use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,10 @@ use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-use crate::api::admin::MISSING_MESSAGES;
+use super::output::pluralize;
+use super::progress::{self, Progress};
+use crate::api::admin::{MISSING_MESSAGES, RECENT};
+use crate::api::cluster::ClusterBody;
 
 /// Longer than a node takes to give up on a request and say so.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -25,8 +29,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A node searches for a minute where two nodes differ.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(80);
 
-/// For a backup of several gigabytes.
+/// For a node that catches up, and then prepares a backup of several gigabytes.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+pub(super) const SAVING: &str = "saving";
 
 /// Why a request to a node failed.
 #[derive(Debug, Error)]
@@ -74,6 +80,15 @@ pub(super) struct ResponseBody {
     pub(super) text: String,
 }
 
+/// What a node says about its backup.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BackupReport {
+    /// The messages that it lacks, because the store is damaged.
+    pub(super) missing_messages: u64,
+    /// Whether the node had caught up with a leader. `None`: its release doesn't tell.
+    pub(super) is_recent: Option<bool>,
+}
+
 impl ResponseBody {
     pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, AdminError> {
         serde_json::from_str(&self.text).map_err(AdminError::Unreadable)
@@ -107,23 +122,46 @@ impl Admin {
         self.runtime.block_on(async { sleep(time).await });
     }
 
-    /// Streams a backup to `out`. Returns how many messages it lacks.
-    pub(super) fn download_backup(&self, out: &mut impl Write) -> anyhow::Result<u64> {
+    /// Streams a backup to `out`, and shows how far its node is.
+    pub(super) fn download_backup(&self, out: impl Write, progress: &Progress) -> anyhow::Result<BackupReport> {
         self.runtime.block_on(async {
-            let sent = timeout(EXPORT_TIMEOUT, self.request(Method::GET, "/backup", Bytes::new())).await;
+            let sent = tokio::select! {
+                sent = timeout(EXPORT_TIMEOUT, self.request(Method::GET, "/backup", Bytes::new())) => sent,
+                never = self.show_lag(progress), if progress.is_shown() => match never {},
+            };
             let response = sent.map_err(|_| AdminError::Timeout(EXPORT_TIMEOUT))??;
             if !response.status().is_success() {
-                return read(response).await.map(|_| 0).map_err(Into::into);
+                return Err(read(response).await.expect_err("the status is no success").into());
             }
-            let missing = response.headers().get(MISSING_MESSAGES).and_then(|value| value.to_str().ok()?.parse().ok());
-            let mut body = response.into_body();
+            let header = |name| response.headers().get(name)?.to_str().ok();
+            let report = BackupReport {
+                missing_messages: header(MISSING_MESSAGES).and_then(|count| count.parse().ok()).unwrap_or(0),
+                is_recent: header(RECENT).map(|recent| recent == "true"),
+            };
+            progress.describe(SAVING);
+            let (mut body, mut out) = (response.into_body(), progress.counting(out));
             while let Some(frame) = body.frame().await {
                 if let Ok(chunk) = frame.map_err(AdminError::Incomplete)?.into_data() {
                     out.write_all(&chunk)?;
                 }
             }
-            Ok(missing.unwrap_or(0))
+            Ok(report)
         })
+    }
+
+    async fn show_lag(&self, progress: &Progress) -> Infallible {
+        let lag = async || {
+            let response = self.request(Method::GET, "/cluster", Bytes::new()).await.ok()?;
+            let cluster: ClusterBody = read(response).await.ok()?.read().ok()?;
+            cluster.nodes.iter().find(|node| node.id == cluster.node)?.lag.filter(|lag| *lag > 0)
+        };
+        loop {
+            sleep(progress::INTERVAL).await;
+            match lag().await {
+                Some(lag) => progress.describe(&format!("the node is {} behind", pluralize(lag, "message"))),
+                None => progress.describe(SAVING),
+            }
+        }
     }
 
     fn send(&self, method: Method, route: &str, body: Bytes, patience: Duration) -> Result<ResponseBody, AdminError> {

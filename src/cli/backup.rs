@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::admin::Admin;
+use super::admin::{Admin, BackupReport, SAVING};
 use super::arguments::{command_group, switch};
 use super::exit::UsageError;
 use super::output::{self, CommandOutput, pluralize};
@@ -23,7 +23,8 @@ use crate::server::{self, BackupSummary};
 
 const AFTER_HELP: &str = "\
 A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
-meanwhile, and needs no disk space for it. Restoring it creates a new cluster, with a new id and a \
+meanwhile, and needs no disk space for it. It first catches up with the leader; without one it saves what it has, with a \
+warning. Restoring it creates a new cluster, with a new id and a \
 single node that others can join. Clients that resume with a cursor of the old cluster are told that \
 messages may be missing (repl.gap).";
 
@@ -37,7 +38,11 @@ pub(super) fn command() -> Command {
             Command::new("save")
                 .about("Save the data of a running node (--data-dir)")
                 .arg(file("File to write; - for standard output"))
-                .arg(switch("force", "Replace an existing file, once the backup is complete")),
+                .arg(switch("force", "Replace an existing file, once the backup is complete"))
+                .arg(switch(
+                    "force-stale",
+                    "As --force, even if there is no leader, and the backup may be out of date",
+                )),
         )
         .subcommand(Command::new("verify").about("Check a backup, and show what it contains").arg(file("Backup file")))
         .subcommand(
@@ -56,27 +61,19 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     }
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
-    // `entry` is the last applied Raft index.
-    let done = |BackupSummary { entry, position, time, topics, messages }: &BackupSummary, missing: u64, text| {
-        let mut document = json!({
-            "topics": topics, "messages": messages, "position": position.get(), "entry": entry.get(), "time": time.to_string(),
-        });
-        if let Some(fields) = document.as_object_mut().filter(|_| missing > 0) {
-            fields.insert("missingMessages".to_owned(), missing.into());
-        }
-        output::choose(matches, &document, || text).into()
-    };
+    let done =
+        |summary: &BackupSummary, report, text| output::choose(matches, &document(summary, report), || text).into();
     let path = file.display();
     match name {
         "save" if file == Path::new("-") => {
-            let mut out = io::stdout().lock();
+            let out = io::stdout().lock();
             if out.is_terminal() {
                 bail!("a backup is binary data: redirect it to a file or another program");
             }
-            let progress = Progress::start("saving");
-            let missing = admin()?.download_backup(&mut progress.counting(&mut out))?;
+            let progress = Progress::start(SAVING);
+            let report = admin()?.download_backup(out, &progress)?;
             drop(progress);
-            warn_of(missing);
+            warn_of(report);
             Ok(String::new().into())
         }
         // Replacing /dev/null with a file would break it for everybody.
@@ -85,12 +82,13 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
                 "{path} is not a regular file: choose another name, or - for standard output"
             )))
         }
-        "save" if file.exists() && !matches.get_flag("force") => {
+        "save" if file.exists() && !matches.get_flag("force") && !matches.get_flag("force-stale") => {
             bail!(UsageError::new(format!("{path} already exists: choose another name, or use --force to replace it")))
         }
         "save" => {
-            let (summary, missing) = save(&admin()?, file).with_context(|| format!("can't write {path}"))?;
-            Ok(done(&summary, missing, format!("saved {}\n", describe(&summary))))
+            let saved = save(&admin()?, file, matches.get_flag("force-stale"));
+            let (summary, report) = saved.with_context(|| format!("can't write {path}"))?;
+            Ok(done(&summary, Some(report), format!("saved {}\n", describe(&summary))))
         }
         "restore" => {
             let progress = Progress::start("restoring");
@@ -102,40 +100,42 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
                 describe(&summary),
                 start_command(matches, &config)
             );
-            Ok(done(&summary, 0, text))
+            Ok(done(&summary, None, text))
         }
         _ => {
             let progress = Progress::start("verifying");
             let summary = server::inspect_backup(file)?;
             drop(progress);
-            Ok(done(&summary, 0, format!("valid backup: {}\n", describe(&summary))))
+            Ok(done(&summary, None, format!("valid backup: {}\n", describe(&summary))))
         }
     }
 }
 
-/// Writes to a temporary name first, so that a file with the final name is always complete. Also returns how many
-/// messages the backup lacks.
-fn save(admin: &Admin, file: &Path) -> anyhow::Result<(BackupSummary, u64)> {
+/// Writes to a temporary name first, so that a file with the final name is always complete.
+fn save(admin: &Admin, file: &Path, may_be_stale: bool) -> anyhow::Result<(BackupSummary, BackupReport)> {
     let mut unfinished = OsString::from(file);
     unfinished.push(".unfinished");
     let unfinished = PathBuf::from(unfinished);
     let written = (|| {
         // As private as the data directory, since it contains the same messages.
         let out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-        let progress = Progress::start("saving");
-        let missing = admin.download_backup(&mut progress.counting(&mut SyncingWriter::new(&out)))?;
+        let progress = Progress::start(SAVING);
+        let report = admin.download_backup(SyncingWriter::new(&out), &progress)?;
         out.sync_all()?;
         drop(progress);
-        warn_of(missing);
-        if missing > 0 && file.exists() {
+        warn_of(report);
+        if report.missing_messages > 0 && file.exists() {
             bail!("it may have the messages that this backup lacks, so it is not replaced: choose another name");
+        }
+        if report.is_recent == Some(false) && !may_be_stale && file.exists() {
+            bail!("it may be newer than this backup, so it is not replaced: choose another name, or use --force-stale");
         }
         let _progress = Progress::start("verifying");
         let summary = server::inspect_backup(&unfinished)?;
         fs::rename(&unfinished, file)?;
         let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         File::open(directory)?.sync_all()?;
-        Ok((summary, missing))
+        Ok((summary, report))
     })();
     if written.is_err() {
         // The first error is the one to report.
@@ -144,7 +144,10 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<(BackupSummary, u64)> {
     written
 }
 
-fn warn_of(missing_messages: u64) {
+fn warn_of(BackupReport { missing_messages, is_recent }: BackupReport) {
+    if let Some(text) = age_warning(is_recent) {
+        report::notice("backup", text);
+    }
     if missing_messages > 0 {
         let text = format!(
             "the node's store is damaged, and this backup lacks {}: each damaged topic begins after its last lost one. The \
@@ -153,6 +156,32 @@ fn warn_of(missing_messages: u64) {
         );
         report::notice("backup", &text);
     }
+}
+
+fn age_warning(is_recent: Option<bool>) -> Option<&'static str> {
+    match is_recent {
+        Some(true) => None,
+        Some(false) => Some(
+            "the node reaches no leader, so this backup may be out of date: it may lack acknowledged messages, and have deleted \
+             ones",
+        ),
+        None => Some(
+            "the node runs an older release, which doesn't wait until it has caught up: this backup may be out of date",
+        ),
+    }
+}
+
+/// `entry` is the last applied Raft index.
+fn document(summary: &BackupSummary, report: Option<BackupReport>) -> Value {
+    let BackupSummary { entry, position, time, topics, messages } = summary;
+    let mut document = json!({
+        "topics": topics, "messages": messages, "position": position.get(), "entry": entry.get(), "time": time.to_string(),
+    });
+    if let Some((fields, BackupReport { missing_messages, is_recent })) = document.as_object_mut().zip(report) {
+        fields.extend((missing_messages > 0).then(|| ("missingMessages".to_owned(), missing_messages.into())));
+        fields.extend(age_warning(is_recent).map(|text| ("warning".to_owned(), text.into())));
+    }
+    document
 }
 
 fn describe(BackupSummary { entry, position, time, topics, messages }: &BackupSummary) -> String {

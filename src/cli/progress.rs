@@ -1,40 +1,53 @@
 //! Progress of long operations, shown on standard error if it is a terminal.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Also the time before the first line, so that short operations show nothing.
-const INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Moves to the start of the line, and clears it (ECMA-48).
 const CLEAR_LINE: &str = "\r\x1b[K";
 
+const LOCK: &str = "nothing panics under this lock";
+
 /// Shows the progress of an operation until it is dropped, and then clears the line.
 #[derive(Debug)]
 pub(super) struct Progress {
+    what: Arc<Mutex<String>>,
     bytes: Arc<AtomicU64>,
     display: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl Progress {
-    pub(super) fn start(what: &'static str) -> Self {
-        let bytes = Arc::new(AtomicU64::new(0));
+    pub(super) fn start(what: &str) -> Self {
+        let (what, bytes) = (Arc::new(Mutex::new(what.to_owned())), Arc::new(AtomicU64::new(0)));
         let display = io::stderr().is_terminal().then(|| {
             let (end, ended) = mpsc::channel();
-            let (bytes, begun) = (Arc::clone(&bytes), Instant::now());
+            let (what, bytes, begun) = (Arc::clone(&what), Arc::clone(&bytes), Instant::now());
             let show = move || {
                 while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    write(&format!("{CLEAR_LINE}{}", line(what, begun.elapsed(), bytes.load(Ordering::Relaxed))));
+                    let line = line(&what.lock().expect(LOCK), begun.elapsed(), bytes.load(Ordering::Relaxed));
+                    write(&format!("{CLEAR_LINE}{line}"));
                 }
                 write(CLEAR_LINE);
             };
             (end, thread::spawn(show))
         });
-        Self { bytes, display }
+        Self { what, bytes, display }
+    }
+
+    pub(super) fn is_shown(&self) -> bool {
+        self.display.is_some()
+    }
+
+    /// Says what the operation does now.
+    pub(super) fn describe(&self, what: &str) {
+        what.clone_into(&mut self.what.lock().expect(LOCK));
     }
 
     /// Wraps a writer to count its bytes.

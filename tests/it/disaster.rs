@@ -10,7 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
 use crate::cli::{self, run_command};
-use crate::cluster::{Client, Cluster, Message, Observation, Subscriber, Subscription};
+use crate::cluster::{Client, Cluster, Message, Observation, Proxy, ReservedAddress, Subscriber, Subscription};
+use crate::storage::{delete, save_backup};
 use crate::terminal::Terminal;
 
 /// Runs `repl` with these arguments. Returns its exit code and its output.
@@ -93,6 +94,61 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     client.wait_for_view(cluster.url(joined), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
     client.wait_until_stored(cluster.url(joined), "orders", &kept).await;
     cluster.nodes[joined].admin(&["verify"]).await;
+}
+
+/// A leader, and a learner that it can't reach until the proxy is restored. The learner lacks a message and a deletion.
+async fn with_node_behind(arguments: &[&str]) -> (Cluster, Proxy) {
+    let mut cluster = Cluster::with(1, &[&["--auto-create"], arguments].concat()).await;
+    let (listen, leader) = (ReservedAddress::new(), cluster.nodes[0].startup_info().peer.clone());
+    let proxy = Proxy::to(&listen.address).await;
+    cluster
+        .add(&["--learner", "--join", &leader, "--peer-listen", &listen.address, "--advertise-peer", &proxy.address])
+        .await;
+    cluster.client.publish(cluster.url(1), "user:ada", json!("her address")).await;
+    proxy.cut();
+    delete(&cluster.client, cluster.url(0), "user:ada").await;
+    cluster.client.publish(cluster.url(0), "orders", json!("the last order")).await;
+    (cluster, proxy)
+}
+
+fn contains(file: impl AsRef<Path>, text: &str) -> bool {
+    String::from_utf8_lossy(&fs::read(file).expect("a file")).contains(text)
+}
+
+#[tokio::test]
+async fn a_backup_waits_until_its_node_has_caught_up_and_shows_that_on_a_terminal() {
+    // So long, the node takes the silence of its leader for a slow network.
+    let (cluster, proxy) = with_node_behind(&["--election-timeout", "1m"]).await;
+    let [file, data] = [cluster.path("backup"), cluster.nodes[1].data_dir()].map(|path| path.display().to_string());
+    let mut terminal = Terminal::start(&["backup", "save", &file, "--data-dir", &data]);
+    terminal.wait_for_output("the node is 1 message behind, ").await;
+    proxy.restore();
+    assert_eq!(terminal.wait_for_exit().await, Some(0));
+    assert!(contains(&file, "the last order") && !contains(&file, "her address"));
+    assert!(!terminal.seen().contains("out of date"));
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_catch_up_saves_a_backup_only_without_a_leader_and_says_so() {
+    let (mut cluster, _proxy) = with_node_behind(&[]).await;
+    let (good, text) = save_backup(&cluster, 0).await;
+    assert!(!text.contains("out of date"), "{text}");
+    let [good, new, replaced] =
+        [good, cluster.path("new"), cluster.path("replaced")].map(|path| path.display().to_string());
+    fs::copy(&good, &replaced).expect("copied");
+    let (code, text) = cluster.nodes[1].run(&["backup", "save", &new]).await;
+    assert!(code == Some(1) && text.contains("can't catch up") && !Path::new(&new).exists(), "{text}");
+
+    cluster.nodes[0].kill();
+    let save = async |args: &[&str]| cluster.nodes[1].run(&[&["backup", "save"], args].concat()).await;
+    let args = [&[new.as_str(), "--output", "json"][..], &[&good, "--force"], &[&replaced, "--force-stale"]];
+    let (saved, refused, forced) = tokio::join!(save(args[0]), save(args[1]), save(args[2]));
+    for ((code, text), expected) in [(&saved, 0), (&refused, 1), (&forced, 0)] {
+        assert!(*code == Some(expected) && text.contains("repl backup: the node reaches no leader"), "{text}");
+    }
+    assert!(saved.1.contains(r#""warning":"the node reaches no leader"#) && contains(&new, "her address"), "{saved:?}");
+    assert!(refused.1.contains("--force-stale") && contains(&good, "the last order"), "{refused:?}");
+    assert!(contains(&replaced, "her address"));
 }
 
 #[tokio::test]

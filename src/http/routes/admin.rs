@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_LENGTH;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{cluster, health, metrics_page, revocations, webhook};
-use crate::api::admin::{DifferenceBody, DigestBody, MISSING_MESSAGES, TransferBody, VerificationBody};
+use crate::api::admin::{DifferenceBody, DigestBody, MISSING_MESSAGES, RECENT, TransferBody, VerificationBody};
 use crate::api::cluster::FormatBody;
 use crate::domain::{NodeId, Position};
 use crate::http::access::Caller;
@@ -111,12 +111,14 @@ async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
         )
     })?;
     let (bytes, missing_messages) = (backup.bytes, backup.missing_messages);
+    let recent = HeaderValue::from_static(if backup.is_recent { "true" } else { "false" });
     let chunks = stream::try_unfold(backup, async |mut backup| {
         backup.next_chunk().await.map(|chunk| (!chunk.is_empty()).then_some((chunk, backup)))
     });
     let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
     response.headers_mut().insert(MISSING_MESSAGES, missing_messages.into());
+    response.headers_mut().insert(RECENT, recent);
     Ok(response)
 }
 

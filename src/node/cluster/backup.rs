@@ -1,11 +1,13 @@
 //! Backups. One is read from the store as it is sent, and keeps the files of that moment on disk until it ends.
 
+use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use thiserror::Error;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::consensus::{Headroom, SnapshotError};
@@ -25,8 +27,38 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 const ENDED_AFTER: Duration = Duration::from_secs(60);
 const ENDED_WITHOUT_SPACE_AFTER: Duration = Duration::from_secs(20);
 
-/// How long a backup waits to learn of the latest deletions. It must work without a majority too.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a backup waits for a node that catches up, perhaps by a snapshot of millions of topics. `repl backup save` waits longer.
+const CATCH_UP_MAX: Duration = Duration::from_secs(20 * 60);
+
+/// How long it waits for a node that can't catch up: longer than an election.
+const CATCH_UP_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// How long it waits for a leader that is heard, but too busy to confirm what is committed.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(60);
+
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// For one request to the leader. A backup must work without a majority too.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a node makes no backup.
+#[derive(Debug, Error)]
+pub(crate) enum BackupError {
+    #[error("it is behind the leader, and its disk is full or stalled")]
+    CannotStore,
+    #[error(
+        "the cluster has a leader, but this node can't catch up with it: the network between the two may be at fault"
+    )]
+    CutOff,
+    #[error("the leader doesn't say what is committed: it is overloaded, or requests don't reach it")]
+    Unconfirmed,
+    #[error("it has not caught up with the leader in {} minutes", CATCH_UP_MAX.as_secs() / 60)]
+    StillBehind,
+    #[error("it is stopping")]
+    Stopping,
+    #[error(transparent)]
+    Export(#[from] SnapshotError),
+}
 
 /// A backup that is being read.
 #[derive(Debug)]
@@ -36,6 +68,8 @@ pub(crate) struct Backup {
     pub(crate) bytes: u64,
     /// The messages that it lacks, because the store is damaged.
     pub(crate) missing_messages: u64,
+    /// Whether it is known to have all that was acknowledged before it was asked for. Only a leader can tell.
+    pub(crate) is_recent: bool,
 }
 
 #[derive(Debug)]
@@ -55,13 +89,19 @@ impl Node {
     /// # Errors
     /// See [`SnapshotError`].
     pub async fn back_up(&self) -> Result<tokio::fs::File, SnapshotError> {
-        self.apply_deletions().await;
+        if self.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.is_ok() {
+            self.apply_expiry().await;
+        }
         Ok(tokio::fs::File::from_std(self.inner.consensus.back_up().await?))
     }
 
-    /// A backup of this node's applied state. A damaged node refuses if others may have a whole one.
-    pub(crate) async fn backup(&self) -> Result<Backup, SnapshotError> {
-        self.apply_deletions().await;
+    /// A backup of this node's state, once that has caught up. A damaged node refuses if others may have a whole one.
+    pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
+        let caught_up = self.inner.drain.detached.run_until_cancelled(self.catch_up_for_backup());
+        let is_recent = caught_up.await.ok_or(BackupError::Stopping)??;
+        if is_recent {
+            self.apply_expiry().await;
+        }
         let (export, left_out) = match self.inner.consensus.export().await {
             Err(SnapshotError::Store(StoreError::Damaged { .. })) if self.is_alone() => {
                 self.inner.consensus.export_intact().await?
@@ -74,7 +114,7 @@ impl Node {
         let (bytes, missing_messages) = (export.bytes(), left_out.iter().map(|topic| topic.messages).sum());
         let reading = Arc::new(Mutex::new(Reading { export: Some(Arc::new(export)), read_at: Instant::now() }));
         lock(&self.inner.backups.0).push(Arc::downgrade(&reading));
-        Ok(Backup { reading, offset: 0, bytes, missing_messages })
+        Ok(Backup { reading, offset: 0, bytes, missing_messages, is_recent })
     }
 
     pub(super) fn backup_finding(&self) -> Option<Finding> {
@@ -90,12 +130,40 @@ impl Node {
         }
     }
 
-    /// Applies what has been deleted or has expired by now, if the cluster can tell.
-    async fn apply_deletions(&self) {
-        let (consensus, deadline) = (&self.inner.consensus, || Instant::now() + CATCH_UP_TIMEOUT);
-        if self.read_barrier(deadline()).await.is_err() {
-            return;
+    /// Waits until this node has applied everything that is committed now. `false` if there is no leader.
+    async fn catch_up_for_backup(&self) -> Result<bool, BackupError> {
+        let (consensus, began) = (&self.inner.consensus, Instant::now());
+        let (mut committed, mut under_way_at) = (None, began);
+        while began.elapsed() < CATCH_UP_MAX {
+            let confirmed = self.fetch_commit_progress().await;
+            committed = committed.or(confirmed);
+            let applied = async {
+                match committed {
+                    Some(committed) => self.wait_until_applied(committed.index).await,
+                    None => pending().await,
+                }
+            };
+            if timeout(CATCH_UP_CHECK_INTERVAL, applied).await.is_ok() {
+                return Ok(true);
+            }
+            // A node learns that voters have exited before it misses their leader.
+            let follows_leader = self.is_writable() && self.cluster().lost_majority().is_none();
+            if follows_leader && consensus.can_store() {
+                if committed.is_none() && began.elapsed() >= CONFIRMATION_MAX {
+                    return Err(BackupError::Unconfirmed);
+                }
+                under_way_at = Instant::now();
+            } else if under_way_at.elapsed() >= CATCH_UP_PAUSE_MAX {
+                let error = if consensus.can_store() { BackupError::CutOff } else { BackupError::CannotStore };
+                return if follows_leader || confirmed.is_some() { Err(error) } else { Ok(false) };
+            }
         }
+        Err(BackupError::StillBehind)
+    }
+
+    /// Removes what has expired by now.
+    async fn apply_expiry(&self) {
+        let (consensus, deadline) = (&self.inner.consensus, || Instant::now() + REQUEST_TIMEOUT);
         // One entry expires only so many. The first brings the leader's time, which may be behind this node's.
         let mut now = consensus.clock().now();
         while consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now)

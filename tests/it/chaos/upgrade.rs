@@ -16,12 +16,9 @@ use super::{numbers, print_progress, this_build};
 use crate::cluster::{Cluster, Response, wait_until};
 use crate::skip::skip;
 
-/// `REPL_UPGRADE_FROM` names the old program, which `make test-upgrade` builds.
 #[tokio::test]
 async fn a_rolling_upgrade_keeps_the_guarantees() {
-    let Some(old) = env::var_os("REPL_UPGRADE_FROM").map(PathBuf::from).filter(|file| file.exists()) else {
-        return skip("REPL_UPGRADE_FROM names no build to upgrade from");
-    };
+    let Some(old) = old_build() else { return };
     let seed = numbers("REPL_CHAOS_SEED").pop().unwrap_or(1);
     print_progress(&format!("seed {seed}: from {} to {}", old.display(), this_build().display()));
     // All that this test uses came with the webhook, or before it.
@@ -57,6 +54,35 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     if let Some(failure) = failure(&mut testbed) {
         panic!("{failure}");
     }
+}
+
+#[tokio::test]
+async fn during_a_rolling_upgrade_each_build_saves_the_backup_of_the_other() {
+    let Some(old) = old_build() else { return };
+    for (program, command) in [(&old, &this_build()), (&this_build(), &old)] {
+        let mut cluster = Cluster::without_nodes(&[]);
+        cluster.prepare(&[]);
+        let file = cluster.path("backup").display().to_string();
+        let node = &mut cluster.nodes[0];
+        node.set_program(program);
+        node.start().await;
+        node.set_program(command);
+        let is_unknown = !help(program, &["backup", "save"]).contains("--force-stale");
+        // The second replaces the first.
+        for _ in 0..2 {
+            let (code, text) = node.run(&["backup", "save", "--force", &file]).await;
+            assert!(code == Some(0) && text.contains("older release") == is_unknown, "{text}");
+        }
+    }
+}
+
+/// `REPL_UPGRADE_FROM` names the old program, which `make test-upgrade` builds. `None`, and a skip, without it.
+fn old_build() -> Option<PathBuf> {
+    let old = env::var_os("REPL_UPGRADE_FROM").map(PathBuf::from).filter(|file| file.exists());
+    if old.is_none() {
+        skip("REPL_UPGRADE_FROM names no build to upgrade from");
+    }
+    old
 }
 
 fn help(program: &Path, command: &[&str]) -> String {
