@@ -120,7 +120,7 @@ pub enum Control<'a> {
     },
     /// `repl.auth`: the permission to read the stream has ended, and so does the stream.
     Auth { reason: AuthReason },
-    /// `repl.move`: this node is about to stop, or overloaded. The client should continue at another one.
+    /// `repl.move`: the client should continue at one of these nodes. If there are none, any will do, also this one.
     Move {
         /// Client URLs of nodes to continue at.
         nodes: &'a [String],

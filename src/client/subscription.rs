@@ -179,7 +179,9 @@ impl Subscription<'_> {
                     self.steps.extend(ended.map(|ended| Step { event: Some(ended), cursor: None }));
                 }
                 Some(Action::Move(server)) => {
-                    self.client.switch_to(server);
+                    if let Some(server) = server {
+                        self.client.switch_to(server);
+                    }
                     self.stream = None;
                 }
                 Some(Action::End(reason)) => self.end = Some(ClientError::Ended(reason)),
@@ -193,8 +195,8 @@ impl Subscription<'_> {
 /// The effect of an event from the server.
 enum Action {
     Event(Event),
-    /// Reconnect to another server.
-    Move(Server),
+    /// Reconnect at once: to another server, or to the same.
+    Move(Option<Server>),
     /// The stream may not continue, for this reason.
     End(String),
     Nothing,
@@ -220,8 +222,7 @@ fn read_event(event: &SseEvent) -> Option<Action> {
                 "auth" => return Some(Action::End(text("reason"))),
                 "move" => {
                     let mut nodes = data.get("nodes")?.as_array()?.iter().filter_map(Value::as_str);
-                    let server = nodes.find_map(|node| Server::parse(node).ok());
-                    return Some(server.map_or(Action::Nothing, Action::Move));
+                    return Some(Action::Move(nodes.find_map(|node| Server::parse(node).ok())));
                 }
                 // `repl.cursor`, and events of later versions.
                 _ => return Some(Action::Nothing),

@@ -207,6 +207,9 @@ settings! {
         presence: Vec<Pattern> = Unset("none");
         /// How long users still count as present after they disconnect. After a fault, it begins when clients can be back.
         presence_grace: Duration = Value("10s"), from "100ms";
+        /// Make the clients of members reconnect within this time, for a proxy that doesn't notice when one vanishes. With 50s, a
+        /// phone that loses its network is offline within 90 s.
+        presence_recheck: Option<Duration> = Unset("never, unless a proxy sends Repl-Presence-Recheck"), from "1s";
         /// How long idempotency keys are remembered.
         key_max_age: Duration = Value("10m"), from "1s";
         /// Number of idempotency keys that are remembered per topic.

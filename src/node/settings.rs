@@ -57,6 +57,8 @@ pub(crate) struct NodeSettings {
     pub(crate) shared: BTreeMap<String, String>,
     /// How long a user counts as present after their last stream has ended. After a fault, it begins when clients can be back.
     pub(crate) presence_grace: Duration,
+    /// How long the stream of a member lasts at most, so that their client has to show that it is still there.
+    pub(crate) presence_recheck: Option<Duration>,
     /// Memory for what lately happened to users. 0: nothing is remembered.
     pub(crate) user_history_bytes: usize,
     /// A stream that is idle for this long is sent an SSE comment.

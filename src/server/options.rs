@@ -110,6 +110,7 @@ pub(super) fn node_settings(
         shared: shared_settings(config),
         user_history_bytes: count(config.user_history_bytes.bytes()),
         presence_grace: config.presence_grace,
+        presence_recheck: config.presence_recheck,
         keep_alive: config.keep_alive,
         // How long streams have to move to another node.
         move_window: config.drain_window,

@@ -72,6 +72,15 @@ test('an EventSource receives presence, also after it reconnects', {skip}, async
   assert.equal((await stream.messages()).length, 1, 'the last event id is that of a message')
 })
 
+test('the user of an EventSource stays a member through rechecks, however short the grace is', {skip}, async (t) => {
+  const node = await Broker.start(t, '--presence', 'room', '--presence-recheck', '1s', '--presence-grace', '100ms')
+  const stream = await subscribe(await openPage(t), `${node.url}/sse?topic=room&as=ada`)
+  const since = async () => (await node.get('/users/ada/presence')).since
+  const first = await until('Ada', since)
+  await until('four rechecks', async () => (await stream.state()).opened > 4)
+  assert.equal(await since(), first)
+})
+
 test('a message with a type arrives as that event', {skip}, async (t) => {
   const node = await Broker.start(t)
   await node.create('shop')

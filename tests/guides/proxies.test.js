@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import {execFileSync} from 'node:child_process'
 import {randomUUID} from 'node:crypto'
 import {once} from 'node:events'
 import {request} from 'node:http'
@@ -6,7 +7,7 @@ import {request} from 'node:http'
 import {Broker} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {PROXIES, skipWithout, startProxy} from '../browser/support/proxy.js'
-import {until} from '../browser/support/until.js'
+import {until, untilEqual} from '../browser/support/until.js'
 import {testInOwnNetwork} from './support/network.js'
 
 const GUIDE = Document.of('docs/reverse-proxy.md')
@@ -67,6 +68,23 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
     assert.deepEqual(shown, [...Array(6).fill(ADA), `${EVE}:port`, BOB])
   })
 }
+
+const ALL_PROXIES = {addresses: [ADA], skip: Object.keys(PROXIES).map(skipWithout).find(Boolean) ?? false}
+
+testInOwnNetwork('behind each proxy, a phone that loses its network goes offline', ALL_PROXIES, async (t) => {
+  const node = await Broker.start(t, '--presence-grace', '100ms', '--keep-alive', '500ms')
+  await node.send('POST', '/topics', {name: 'room', presence: true})
+  const members = async () => (await node.get('/topics/room/presence')).members.map(({id}) => id)
+  const replacements = {7375: node.port, 7385: node.port, 7395: node.port, '50s': '5s', '30s': '1s'}
+  const urls = await Promise.all(Object.entries(PROXIES).map(async ([name, {language, port, wrap}]) => {
+    const {settings} = GUIDE.codeBlocks(SECTIONS[name], language, 'settings')
+    return `${await startProxy(t, name, wrap(substitute(settings, replacements)), port)}/sse?topic=room&as=${name}`
+  }))
+  const streams = await Promise.all(urls.map((url) => send(url, ADA)))
+  await untilEqual('the members', members, ['caddy', 'haproxy', 'nginx'])
+  execFileSync('ip', ['address', 'delete', `${ADA}/32`, 'dev', 'lo'])
+  await untilEqual('the members', members, []).finally(() => streams.forEach((stream) => stream.destroy()))
+})
 
 /** Returns the status of the response. */
 async function createTopic(url, from, headers) {

@@ -6,7 +6,7 @@ from uuid import uuid4
 
 import pytest
 from adapters import take_until
-from nodes import PROGRAM, free_ports, until
+from nodes import PROGRAM, free_ports, http, until
 from repl_broker import Ready, RefusedError, UnavailableError, _members, sign_token, topic_name
 from repl_broker.testing import start_broker
 
@@ -79,3 +79,17 @@ def test_the_members_of_all_pages_are_present_and_online(client_with, backend, t
 def test_a_call_without_a_broker_ends_with_its_patience(connect):
     with pytest.raises(UnavailableError):
         connect(f"http://127.0.0.1:{free_ports()}").revoke(subject="ada", patience=0.1)
+
+
+def test_a_member_stays_through_rechecks_however_short_the_grace_is(connect):
+    settings = ["--presence", "room", "--presence-recheck", "1s", "--presence-grace", "100ms"]
+    with start_broker(program=PROGRAM, args=settings) as broker:
+        token = sign_token(broker.secret, subject="ada", subscribe="room")
+        events = connect(broker.url, token=token).subscribe("room")
+
+        def since():
+            take_until(events, Ready)
+            path, headers = f"{broker.url}/users/ada/presence", {"Authorization": f"Bearer {token}"}
+            return until(lambda: http.get(path, headers=headers).json().get("since"))
+
+        assert len({since() for _ in range(3)}) == 1

@@ -127,10 +127,10 @@ export function openStream(
           owner.opened(stream)
           setState({kind: 'catching-up', url: stream.url})
         }
-        // The node asks its clients to move to other nodes.
+        // The node asks its clients to move to other nodes, or only to reconnect.
         if (type === 'repl.move') {
           const {nodes, withinMs} = parse(data) as {nodes: string[]; withinMs: number}
-          context.nodes.avoid(stream.url)
+          if (nodes[0]) context.nodes.avoid(stream.url)
           // Spread over the first third of the time. In the second half, the node closes the remaining streams.
           cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
         }

@@ -109,6 +109,30 @@ test('users are online while they are a member of any topic', async () => {
   status.unsubscribe()
 })
 
+test('a recheck of presence interrupts nothing, and nobody leaves', async () => {
+  const {url} = await startNode(...GRACE, '--presence-recheck', '1s')
+  const watcher = connect(url)
+  await createTopic(watcher, 'room', {}, {presence: true})
+  const left: string[] = []
+  const room = watcher.presence('room', {onLeave: ({id}) => left.push(id)})
+  await room.ready
+  let streams = 0
+  const counting: typeof fetch = (input, init) => {
+    if (`${input}`.includes('/sse')) streams++
+    return fetch(input, init)
+  }
+  const received: unknown[] = []
+  await connect(url, {as: 'ada', fetch: counting}).subscribe('room', ({value}) => received.push(value)).ready
+  const sent: number[] = []
+  await until('three rechecks', async () => {
+    sent.push(sent.length)
+    await watcher.publish('room', sent.length - 1)
+    return streams > 3
+  })
+  await until('all messages', () => received.length >= sent.length)
+  expect([received, ids(room.members), left]).toEqual([sent, 'ada', []])
+})
+
 test('no member appears to leave while nodes are killed', async () => {
   const nodes = await startNodes('--presence-grace', '15s')
   const url = nodes.map((node) => node.url)

@@ -165,6 +165,7 @@ impl Settings {
             connections: self.connections.clone(),
             fan_out: self.fan_out.clone(),
             tracer: self.tracer.clone(),
+            presence_recheck: None,
             keys_max: u64::MAX,
             total_bytes_max: None,
             erasure: Erasure::new(Duration::MAX),

@@ -13,6 +13,7 @@ pub(crate) mod openapi;
 pub(crate) mod policies;
 pub(crate) mod presence;
 pub(crate) mod publish;
+mod recheck_interval;
 pub(crate) mod revocations;
 pub(crate) mod start_position;
 pub(crate) mod streams;

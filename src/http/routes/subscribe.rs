@@ -15,6 +15,7 @@ use utoipa::IntoParams;
 
 use super::events::{Events, PendingEvents, StreamRoute};
 use super::presence::has_wildcard;
+use super::recheck_interval::RecheckInterval;
 use super::start_position::{self, LastEventId};
 use super::unknown_parameters;
 use crate::broker::Encoding;
@@ -156,6 +157,7 @@ pub(crate) async fn one(
     QueryString(query): QueryString<StreamQuery>,
     resume: LastEventId,
     AcceptsGzip(accepts_gzip): AcceptsGzip,
+    RecheckInterval(recheck_interval): RecheckInterval,
 ) -> Result<Response, Problem> {
     let is_gzip = query.wants_gzip && accepts_gzip;
     let selection = Selection::topic(topic.clone());
@@ -167,7 +169,7 @@ pub(crate) async fn one(
     {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let mut opened = app.open(request, &requester).await;
+    let mut opened = app.open(StreamRequest { recheck_interval, ..request }, &requester).await;
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
         // This node may not know a new topic yet, and an `EventSource` never retries after a 404.
@@ -197,6 +199,7 @@ pub(crate) async fn many(
     QueryString((selection, query)): QueryString<(SelectionQuery, StreamQuery)>,
     resume: LastEventId,
     AcceptsGzip(accepts_gzip): AcceptsGzip,
+    RecheckInterval(recheck_interval): RecheckInterval,
 ) -> Result<Response, Problem> {
     let is_gzip = query.wants_gzip && accepts_gzip;
     let caller = &requester.caller;
@@ -221,7 +224,7 @@ pub(crate) async fn many(
         return Err(query::invalid("match", "too many patterns when combined with the token's; make it more specific"));
     }
     let request = query.request(selection, presence_targets, &resume, caller, &app.options)?;
-    let opened = app.open(request, &requester).await;
+    let opened = app.open(StreamRequest { recheck_interval, ..request }, &requester).await;
     Ok(stream_response(&app, StreamRoute::Many, Some(asked), opened, &preamble(), is_gzip))
 }
 

@@ -83,6 +83,7 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         policies: BTreeMap::new(),
         is_temporary: false,
         presence_grace: Duration::from_millis(100),
+        presence_recheck: None,
         keep_alive: Duration::from_secs(15),
         // How long SSE streams have to move to another node.
         move_window: Duration::from_secs(1),

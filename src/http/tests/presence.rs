@@ -42,6 +42,59 @@ async fn with_room() -> Api {
 }
 
 #[tokio::test]
+async fn a_recheck_ends_only_the_streams_of_members_whose_clients_can_come_back() {
+    let api = Api::with_node(Options::default(), |node| node.presence_recheck = Some(Duration::from_millis(50))).await;
+    for name in ["room", "plain"] {
+        api.post("/topics", json!({ "name": name, "presence": name == "room" }).to_string()).await;
+    }
+    // A body does nothing until it is read.
+    let mut others = Vec::new();
+    for path in
+        ["/sse?topic=room", "/sse?match=*&as=bob", "/sse?topic=plain&as=bob", "/topics/room/sse?format=raw&as=bob"]
+    {
+        others.push((path, api.get_raw(path, None).await.into_body()));
+    }
+    for path in ["/sse?topic=room&as=ada", "/topics/room/sse?as=ada"] {
+        let text = read_to_end(api.get_raw(path, None).await.into_body()).await;
+        assert!(text.contains("retry: 250\nevent: repl.move\n") && text.contains(r#""nodes":[]"#), "{text}");
+    }
+    for value in ["first", "second"] {
+        for topic in ["room", "plain"] {
+            api.post(&format!("/topics/{topic}"), json!({ "value": value }).to_string()).await;
+        }
+        for (path, body) in &mut others {
+            assert!(!read_until(body, value).await.contains("retry: 250\n"), "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_recheck_spares_a_stream_whose_route_would_answer_404() {
+    let api = Api::with_node(Options::default(), |node| node.presence_recheck = Some(Duration::from_millis(50))).await;
+    api.put("/policies/room", r#"{"presence":true,"autoCreate":true}"#).await;
+    let mut spared = api.get_raw("/topics/room/sse?as=ada", None).await.into_body();
+    api.put("/policies/room", r#"{"presence":true,"autoCreate":false}"#).await;
+    assert_eq!(api.get_raw("/topics/room/sse?as=ada", None).await.status(), StatusCode::NOT_FOUND);
+    read_to_end(api.get_raw("/sse?topic=room&as=bob", None).await.into_body()).await;
+    assert!(!read_until(&mut spared, "event: repl.ready\n").await.contains("repl.move"));
+    api.post("/topics", r#"{"name":"room"}"#).await;
+    assert!(read_to_end(spared).await.contains("repl.move"));
+}
+
+#[tokio::test]
+async fn a_proxy_asks_for_a_recheck_with_a_header() {
+    let api = with_room().await;
+    let asking = |interval| {
+        with_headers(request(Method::GET, "/sse?topic=room&as=ada", ""), &[("repl-presence-recheck", interval)])
+    };
+    assert!(read_to_end(api.handle(asking("1s")).await.into_body()).await.contains("event: repl.move\n"));
+    for interval in ["50", "0s", "-1m", "9999999h", "soon"] {
+        let response = api.send(asking(interval)).await;
+        assert!(response.status == StatusCode::BAD_REQUEST && response.text().contains("Recheck"), "{interval}");
+    }
+}
+
+#[tokio::test]
 async fn watchers_get_the_members_and_then_each_change() {
     let api = with_room().await;
     let (mut watcher, text) = open(&api, "/sse?presence=room&user=ada").await;

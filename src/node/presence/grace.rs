@@ -24,7 +24,7 @@ use crate::state::log::{Command, Reply};
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The return time if connections were closed, and are refused at once: the longest backoff of our clients.
-const RETURN_SHORT: Duration = Duration::from_secs(15);
+pub(super) const RETURN_SHORT: Duration = Duration::from_secs(15);
 
 /// The return time if a node is silent, or after an outage of [`DOWN_AFTER`]. `repl sub` notices silence after 45 s, and may
 /// try the same node for 10 s. The Python client may back off, wait 30 s for a silent node, and back off again.

@@ -23,6 +23,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::warn;
 
+use self::grace::RETURN_SHORT;
 use super::{Node, ticker};
 use crate::domain::{MemberData, Timestamp, TopicName, UserId};
 use crate::state::{FormatVersion, Machine, Roster, UserStatus};
@@ -101,6 +102,8 @@ pub(super) struct PresenceGuard {
     data: Option<MemberData>,
     topics: Vec<TopicName>,
     grace: Duration,
+    /// The grace period begins no sooner.
+    back_by: Instant,
 }
 
 /// The desired state of a membership: the member's data, or `None` if they have left.
@@ -115,7 +118,7 @@ impl LocalPresence {
             members.add_stream((topic.clone(), user.clone()), data.clone());
         }
         drop(members);
-        PresenceGuard { presence: self.clone(), user, data, topics, grace }
+        PresenceGuard { presence: self.clone(), user, data, topics, grace, back_by: Instant::now() }
     }
 
     /// Removes members whose grace period is over.
@@ -147,9 +150,16 @@ impl LocalPresence {
     }
 }
 
+impl PresenceGuard {
+    /// For a stream that the node ends at this time: as after a fault, the grace period begins when its client can be back.
+    pub(super) fn await_return_from(&mut self, end: Instant) {
+        self.back_by = end + RETURN_SHORT;
+    }
+}
+
 impl Drop for PresenceGuard {
     fn drop(&mut self) {
-        let expires = Instant::now() + self.grace;
+        let expires = Instant::now().max(self.back_by) + self.grace;
         let mut members = self.presence.lock();
         for topic in self.topics.drain(..) {
             members.remove_stream((topic, self.user.clone()), self.data.as_ref(), expires);
@@ -370,6 +380,16 @@ mod tests {
 
         drop(back);
         expire(&presence, GRACE);
+        assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_recheck_the_grace_period_begins_when_the_client_can_be_back() {
+        let presence = LocalPresence::default();
+        join(&presence, "ada").await_return_from(Instant::now());
+        expire(&presence, RETURN_SHORT + GRACE - Duration::from_millis(1));
+        assert_eq!(changes(&presence), [("ada".to_owned(), true)]);
+        expire(&presence, RETURN_SHORT + GRACE);
         assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
     }
 

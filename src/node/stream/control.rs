@@ -138,7 +138,7 @@ impl Stream {
     }
 
     /// Whether this stream makes its user a member of a topic, or is listed by the hub.
-    fn is_member(&self) -> bool {
+    pub(super) fn is_member(&self) -> bool {
         let has_presence = |machine: &Machine| self.selection.topics.iter().any(|topic| machine.has_presence(topic));
         (self.presence.is_some() || self.hub.is_some()) && self.node.inner.consensus.replica().read(has_presence)
     }

@@ -17,6 +17,7 @@ mod hub;
 mod join;
 mod listing;
 mod raw;
+mod recheck;
 mod records;
 mod registry;
 mod request;
@@ -39,6 +40,7 @@ use self::hub::HubStream;
 pub(crate) use self::hub::HubStreamRequest;
 use self::join::Join;
 pub(crate) use self::listing::{ListStreams, StreamSummary};
+use self::recheck::Recheck;
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
@@ -104,10 +106,11 @@ pub struct Stream {
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
     registration: Registration,
-    /// This field and the next three are boxed, since most streams don't have them.
+    /// This field and the next four are boxed, since most streams don't have them.
     auth: Option<Box<ActiveAuth>>,
     presence: Option<Box<PresenceGuard>>,
     presence_targets: Option<Box<PresenceTargets>>,
+    recheck: Option<Box<Recheck>>,
     /// `Some` for a stream of the Mercure hub.
     hub: Option<Box<HubStream>>,
     /// See [`Self::end_with_topic`].
@@ -169,6 +172,7 @@ impl Node {
             tail,
             presence_user,
             presence_targets,
+            recheck_interval,
             history_bytes_max,
             gap_topics_max,
             subscriber,
@@ -185,6 +189,8 @@ impl Node {
         };
         let registration = self.inner.streams.register(metadata, allowed, from);
         let presence = presence_user.map(|presence_user| Box::new(self.join_topics(presence_user, &selection)));
+        let recheck_interval = [recheck_interval, self.inner.settings.presence_recheck].into_iter().flatten().min();
+        let recheck = recheck_interval.filter(|_| presence.is_some()).map(Recheck::after).map(Box::new);
         let last_sent = Instant::now();
         let mut stream = Stream {
             node: self.clone(),
@@ -212,6 +218,7 @@ impl Node {
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth, key))),
             presence,
             presence_targets: (!presence_targets.is_empty()).then(|| Box::new(presence_targets)),
+            recheck,
             hub,
             ends_with_topic: false,
             topic_due: None,
@@ -327,7 +334,7 @@ impl Stream {
                 Box::pin(self.close_unauthorized(reason)).await;
                 continue;
             }
-            if has_cursor && self.end.is_none() && self.announce_move() {
+            if has_cursor && (self.end.is_none() && self.announce_move() || self.announce_recheck()) {
                 continue;
             }
             self.registration.record_polled(self.stream_phase());
@@ -484,11 +491,12 @@ impl Stream {
         self.auth.as_ref().is_some_and(|auth| auth.is_revoked(&self.node))
     }
 
-    /// Sets the timer for the next keep-alive or the end of the stream, whichever comes first.
+    /// Sets the timer for the next keep-alive, recheck or the end of the stream, whichever comes first.
     fn reset_timer(&mut self) {
         let keep_alive = self.last_sent + self.heartbeat_interval();
         let expires = self.auth.as_ref().map(|auth| auth.expires);
-        let others = [self.end, self.topic_due, expires].into_iter().flatten();
+        let recheck = self.recheck.as_ref().map(|recheck| recheck.due);
+        let others = [self.end, self.topic_due, expires, recheck].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }
 

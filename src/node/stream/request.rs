@@ -1,6 +1,7 @@
 //! What a stream is opened with.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::StreamAuth;
 use crate::broker::Encoding;
@@ -22,6 +23,8 @@ pub(crate) struct StreamRequest {
     pub(crate) presence_user: Option<PresenceUser>,
     /// The topics and users whose presence the stream reports.
     pub(crate) presence_targets: PresenceTargets,
+    /// What a proxy asks for in place of a longer `--presence-recheck`, or of none.
+    pub(crate) recheck_interval: Option<Duration>,
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
     pub(crate) history_bytes_max: u64,
     /// The most topics that one `repl.gap` names.
@@ -39,6 +42,7 @@ impl StreamRequest {
             tail: None,
             presence_user: None,
             presence_targets: PresenceTargets::default(),
+            recheck_interval: None,
             history_bytes_max: u64::MAX,
             gap_topics_max: GAP_TOPICS_MAX,
             subscriber: Subscriber::default(),

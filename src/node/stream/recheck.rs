@@ -1,0 +1,73 @@
+//! Rechecking presence: a member's stream ends now and then, and only a client that is still there opens the next one.
+//!
+//! A proxy acknowledges what the node sends, also for a client that has vanished, until its own kernel gives up: after a quarter
+//! of an hour on Linux. No stream ends whose client can't come back.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Stream;
+use crate::broker::frame::{self, Control};
+use crate::diagnosis::EndReason;
+use crate::domain::TopicName;
+
+/// The last fifth of the interval, but no more than this, is for clients to open the next stream before this one ends.
+const WINDOW_MAX: Duration = Duration::from_secs(10);
+
+/// The pause of the clients that wait for the end. It can be short, since they don't all return at once.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// When a stream is rechecked.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recheck {
+    interval: Duration,
+    /// When its window begins.
+    pub(super) due: Instant,
+}
+
+impl Recheck {
+    pub(super) fn after(interval: Duration) -> Self {
+        Self { interval, due: Instant::now() + interval.saturating_sub(window(interval)) }
+    }
+}
+
+impl Stream {
+    /// Asks the client to reconnect, if that is due. Returns whether it did.
+    pub(super) fn announce_recheck(&mut self) -> bool {
+        let Some(recheck) = self.recheck.as_deref_mut().filter(|recheck| recheck.due <= Instant::now()) else {
+            return false;
+        };
+        let window = window(recheck.interval);
+        // Its topics may have presence by then.
+        *recheck = Recheck::after(recheck.interval);
+        let is_asked = self.end.is_none() && self.is_member() && self.can_be_reopened();
+        if is_asked {
+            let mut retry = String::new();
+            frame::retry(RETRY, &mut retry);
+            self.pending.push_back(retry.as_bytes().into());
+            let within_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
+            self.push_control(&Control::Move { nodes: &[], within_ms });
+            // At random, so that streams which were opened together drift apart.
+            let end = Instant::now() + window.mul_f64(0.5 + 0.5 * fastrand::f64());
+            (self.end, self.end_reason) = (Some(end), Some(EndReason::Moved));
+            if let Some(presence) = &mut self.presence {
+                presence.await_return_from(end);
+            }
+        }
+        self.reset_timer();
+        is_asked
+    }
+
+    /// The reader of a raw stream may not know how to resume. The route for one topic answers 404 once that has expired.
+    fn can_be_reopened(&self) -> bool {
+        let is_found = |topic: &TopicName| self.node.knows_topic(topic) || self.node.creates_topic(topic);
+        !self.is_raw()
+            && self.node.check_serving().is_ok()
+            && (!self.ends_with_topic || self.selection.topics.iter().all(is_found))
+    }
+}
+
+fn window(interval: Duration) -> Duration {
+    (interval / 5).min(WINDOW_MAX)
+}
