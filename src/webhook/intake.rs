@@ -2,20 +2,25 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::watch;
 use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use super::events::{self, Chunk, Reason};
 use super::queue::{MESSAGES_MAX, Queue};
-use crate::domain::{Cursor, Position, Selection};
+use crate::domain::{Cursor, Position, Selection, Timestamp};
 use crate::node::Node;
 use crate::state::Missed;
 
 /// Reading pauses while the queue takes this much memory: some 100,000 small messages.
 const QUEUE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// So often, messages of this age are dropped if their topic was deleted. A receiver that keeps up gets a topic's last ones.
+const DELETED_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// How far the webhook of this node has read. The default unless it is the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +41,7 @@ pub(super) struct Intake<'a> {
     read_up_to: Cursor,
     is_caught_up: bool,
     pub(super) queue: Queue,
+    deleted_removed_at: Instant,
     reading: &'a watch::Sender<Reading>,
 }
 
@@ -48,7 +54,8 @@ impl<'a> Intake<'a> {
     ) -> Self {
         let read_up_to = Cursor { epoch: node.epoch(), ..saved };
         let (chunks, queue) = (events::after(node, selection, read_up_to), Queue::new(saved, read_up_to));
-        Self { node, selection, chunks, read_up_to, is_caught_up: false, queue, reading }
+        let deleted_removed_at = Instant::now();
+        Self { node, selection, chunks, read_up_to, is_caught_up: false, queue, deleted_removed_at, reading }
     }
 
     /// Waits for an event, and adds those that are there already, up to a batch.
@@ -57,6 +64,9 @@ impl<'a> Intake<'a> {
             self.read().await;
         }
         while self.queue.len() < MESSAGES_MAX && self.read().now_or_never().is_some() {}
+        if self.deleted_removed_at.elapsed() >= DELETED_KEPT_FOR {
+            self.remove_deleted();
+        }
     }
 
     /// Reads on until `work` is done.
@@ -107,6 +117,15 @@ impl<'a> Intake<'a> {
         let Chunk { events, is_caught_up } = self.chunks.next().await.expect("they never end");
         (self.read_up_to, self.is_caught_up) = (events.last().map_or(self.read_up_to, |last| last.id), is_caught_up);
         self.queue.extend(events);
+    }
+
+    fn remove_deleted(&mut self) {
+        self.deleted_removed_at = Instant::now();
+        let now = Timestamp::now();
+        self.queue.remove_lost(|message, position| {
+            let is_deleted = || matches!(self.node.loss(&message.topic, position), Some(Missed::Deleted { .. }));
+            (now.since(message.created_at) >= DELETED_KEPT_FOR && is_deleted()).then_some(Reason::Recreated)
+        });
     }
 
     fn is_full(&self) -> bool {

@@ -224,6 +224,23 @@ async fn after_a_failure_a_displaced_message_is_posted_again_but_none_that_has_e
     assert_eq!(receiver.wait_for(3).await[1..], [json!(["orders:1", "orders:2"]), json!(0), json!(3)]);
 }
 
+#[tokio::test]
+async fn a_slow_receiver_gets_a_gap_for_a_topic_that_was_deleted_while_its_messages_waited() {
+    let receiver = Receiver::start().await;
+    let cluster = receiver.cluster(1).await;
+    let (client, url) = (&cluster.client, cluster.url(0));
+    let lag_beyond = async |seconds| client.metric(url, "repl_webhook_lag_seconds").await.filter(|lag| *lag > seconds);
+    let paused = receiver.pause().await;
+    publish(&cluster, 0, 0..=0).await;
+    wait_until("a request is under way", async || lag_beyond(0).await).await;
+    publish(&cluster, 0, 1..=2).await;
+    client.send(client.request(reqwest::Method::DELETE, &format!("{url}/topics/orders:1"))).await.expect(204);
+    let lag = lag_beyond(0).await.expect("it still waits");
+    wait_until("they have waited for 10 s", async || lag_beyond(lag + 10).await).await;
+    drop(paused);
+    assert_eq!(receiver.wait_for(2).await, [json!(0), json!(["orders:1"]), json!(2)]);
+}
+
 fn count(body: &Value) -> usize {
     body["messages"].as_array().expect("messages").len()
 }
