@@ -9,7 +9,9 @@ use axum::body::{Body, Bytes};
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 
-use super::connection_state::InFlight;
+use super::connection_state::{ConnectionState, InFlight};
+use super::{Chunks, CloseReason};
+use crate::broker::{Chunk, Sink};
 
 /// The body of a request, which notes when it was read to the end.
 ///
@@ -83,5 +85,33 @@ impl http_body::Body for ResponseBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.as_ref().map_or_else(SizeHint::default, http_body::Body::size_hint)
+    }
+}
+
+/// A stream that hyper writes. hyper drops it without saying why, so this tells it if its connection has stalled.
+pub(super) struct StreamBody<S: Chunks> {
+    pub(super) chunks: S,
+    pub(super) state: Arc<ConnectionState>,
+}
+
+impl<S: Chunks> Chunks for StreamBody<S> {
+    fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> impl Future<Output = Option<Chunk>> + Send {
+        self.chunks.next(connection)
+    }
+
+    fn is_broken(&self) -> bool {
+        self.chunks.is_broken()
+    }
+
+    fn interrupt(&mut self, reason: CloseReason) {
+        self.chunks.interrupt(reason);
+    }
+}
+
+impl<S: Chunks> Drop for StreamBody<S> {
+    fn drop(&mut self) {
+        if self.state.is_stalled() {
+            self.interrupt(CloseReason::Stalled);
+        }
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::admission::{AddressShare, ConnectionAdmission};
-use super::body::{RequestBody, ResponseBody};
+use super::body::{RequestBody, ResponseBody, StreamBody};
 use super::connection_state::ConnectionState;
 use super::drive::{Protocol, drive};
 use super::linger::linger;
@@ -105,6 +105,7 @@ fn handle<S: Service>(
     let (mut head, body) = request.into_parts();
     server.identify(&mut head, remote, admission);
     let (body, is_read) = RequestBody::new(body);
+    let state = Arc::clone(state);
     async move {
         let response = server.service.handle(Request::from_parts(head, Body::new(body))).await;
         let is_read = is_read.load(Ordering::Relaxed);
@@ -120,7 +121,12 @@ fn handle<S: Service>(
                 if !is_read {
                     in_flight.leave_body_unread();
                 }
-                let response = response.into_response();
+                let response = match response {
+                    ServiceResponse::Complete(response) => response,
+                    ServiceResponse::Stream(stream) => {
+                        ServiceResponse::Stream(stream.map(|chunks| StreamBody { chunks, state })).into_response()
+                    }
+                };
                 if is_stream(&response) {
                     in_flight.stream_through_hyper();
                 }

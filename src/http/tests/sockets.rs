@@ -449,6 +449,24 @@ async fn only_the_connection_of_a_client_that_does_not_read_is_closed() {
     server.stop().await;
 }
 
+#[cfg(all(target_os = "linux", not(feature = "fallbacks")))]
+#[tokio::test]
+async fn the_stream_of_a_client_that_has_lost_its_network_ends_as_stalled() {
+    let server = Server::with(Limits { write_stall_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
+    server.api.post("/topics", r#"{"name":"t"}"#).await;
+    for version in ["1.0", "1.1"] {
+        let mut client = server.connect().await;
+        client.write(&format!("GET /sse?topic=t&as={version} HTTP/{version}\r\nHost: localhost\r\n\r\n")).await;
+        client.read_until("event: repl.ready").await;
+        let drop_all = socket2::SockFilter::new(0x06, 0, 0, 0);
+        socket2::SockRef::from(&client.0).attach_filter(&[drop_all]).expect("a filter");
+        server.api.post("/topics/t", r#"{"value":1}"#).await;
+        server.wait_for_metric("repl_http_streams 0").await;
+        let report = server.api.get(&format!("/users/{version}?topic=t")).await;
+        assert_eq!(report.at("/verdict/cause"), "stalled", "{}", report.text());
+    }
+}
+
 #[tokio::test]
 async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
     let server = Server::start().await;
