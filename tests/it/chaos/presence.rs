@@ -79,6 +79,13 @@ impl Users {
     }
 }
 
+/// Before their log: residents may still be members, and nodes report the leaves that find none.
+pub(super) async fn delete_rooms(caller: &mut Caller) {
+    for room in ROOMS {
+        caller.insist(&Call::delete(&format!("/topics/{room}")), &[204, 404]).await;
+    }
+}
+
 /// A closed tab leaves after the grace, over each protocol. An election extends the grace, so nothing is judged after one.
 async fn close_tabs(caller: &mut Caller, testbed: &Testbed) {
     let (world, client, url) = (caller.scene.world.clone(), &testbed.cluster.client, testbed.cluster.url(0));

@@ -11,8 +11,8 @@ use super::caller::{Call, Caller, Failure};
 use super::honesty::{self, Flow};
 use super::scene::pass;
 use super::testbed::Testbed;
-use super::topics;
 use super::world::{Feature, KIB, MIB};
+use super::{presence, topics};
 use crate::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
 use crate::erasure::files_with;
 
@@ -85,6 +85,7 @@ pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) 
     with_timeout("a hoard", hoard(&mut caller, 2 * SEGMENTS_BYTES_MAX)).await;
     testbed.wait_until_level().await;
     let mut stalled_backup = world.has(Feature::StalledBackup).then(|| StalledBackup::start(&nodes[0]));
+    with_timeout("the rooms are deleted", presence::delete_rooms(&mut caller)).await;
     let delete_all = Call::delete("/topics?match=**");
     while with_timeout("all topics are deleted", caller.insist(&delete_all, &[200])).await.json()["more"] == true {}
 
