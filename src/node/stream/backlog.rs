@@ -26,7 +26,7 @@ impl Stream {
         let Phase::History { upto, gap_reason } = self.phase else { return Ok(()) };
         if self.backlog.is_empty() {
             // A stream of the Mercure hub gets only the updates that pass its filter.
-            match self.hub {
+            match self.hub() {
                 Some(_) => self.locate_updates(upto, gap_reason).await?,
                 None => {
                     self.backlog =
@@ -137,7 +137,9 @@ impl Stream {
         let bytes = page.as_ref().len() as u64;
         self.push_messages(page);
         self.history_bytes += bytes;
-        self.pending.extend(self.reached_replay_limit().then(|| REPLAY_LIMIT.into()));
+        if self.reached_replay_limit() {
+            self.queue(REPLAY_LIMIT.into());
+        }
         // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
         // of this thread's time slice, which takes milliseconds.
         std::thread::yield_now();

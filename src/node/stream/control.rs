@@ -4,7 +4,7 @@
 
 use tokio::time::Instant;
 
-use super::{Phase, Stream, raw};
+use super::{Ending, Hub, Kind, Phase, Stream, raw};
 use crate::broker::frame::{self, AuthReason, Control, GapReason};
 use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
@@ -69,21 +69,20 @@ impl Stream {
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
         self.remember_gap(requested.position, reason, topics, next);
         self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
+        if self.hub().is_some_and(Hub::ends_at_gap) {
+            self.ending.end(EndReason::Cut);
+        }
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
-        self.is_concluded |= self.hub.as_ref().is_some_and(|hub| hub.ends_at_gap());
     }
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {
         let mut encoded = String::new();
-        if self.is_raw() {
-            raw::encode_control(control, &mut encoded);
-        // Streams of the Mercure hub get control events only on request.
-        } else if self.hub.as_ref().is_none_or(|hub| hub.control_events) {
-            frame::control(control, self.cursor(), &mut encoded);
-        } else {
-            encoded.push_str(frame::COMMENT);
+        match &self.kind {
+            Kind::Raw(_) => raw::encode_control(control, &mut encoded),
+            Kind::Hub(hub) if !hub.control_events => encoded.push_str(frame::COMMENT),
+            Kind::Plain | Kind::Hub(_) => frame::control(control, self.cursor(), &mut encoded),
         }
-        self.pending.push_back(encoded.as_bytes().into());
+        self.queue(encoded.as_bytes().into());
     }
 
     /// On an idle stream, sends an SSE comment, or the new cursor if there were messages in other topics.
@@ -99,7 +98,7 @@ impl Stream {
                     self.position = resume_at;
                     self.push_control(&Control::Cursor { cursor: self.cursor() });
                 }
-                None => self.pending.push_back(frame::COMMENT.as_bytes().into()),
+                None => self.queue(frame::COMMENT.as_bytes().into()),
             }
             self.last_sent = Instant::now();
         }
@@ -108,15 +107,14 @@ impl Stream {
 
     /// Ends a stream whose authorization has ended. Its client asks for a token at once, so it is told when a new one is valid.
     pub(super) async fn close_unauthorized(&mut self, reason: AuthReason) {
-        self.end_reason = Some(match reason {
+        self.push_control(&Control::Auth { reason });
+        self.ending.end(match reason {
             AuthReason::Expired => EndReason::Expired,
             AuthReason::Revoked => EndReason::Revoked,
         });
         if let Some(subject) = self.auth.take().and_then(|auth| auth.identity.subject) {
             self.node.wait_until_new_tokens_are_valid(subject).await;
         }
-        self.push_control(&Control::Auth { reason });
-        self.end = Some(Instant::now());
     }
 
     /// Sends a move event if this stream is being migrated to another node. Returns whether it did.
@@ -131,8 +129,7 @@ impl Stream {
         }
         let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
-        self.end = migration.end();
-        self.end_reason = Some(EndReason::Moved);
+        self.ending = Ending::Moving { deadline: migration.end() };
         self.reset_timer();
         true
     }
@@ -140,6 +137,6 @@ impl Stream {
     /// Whether this stream makes its user a member of a topic, or is listed by the hub.
     pub(super) fn is_member(&self) -> bool {
         let has_presence = |machine: &Machine| self.selection.topics.iter().any(|topic| machine.has_presence(topic));
-        (self.presence.is_some() || self.hub.is_some()) && self.node.inner.consensus.replica().read(has_presence)
+        (self.presence.is_some() || self.hub().is_some()) && self.node.inner.consensus.replica().read(has_presence)
     }
 }

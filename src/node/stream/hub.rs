@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{NotServing, Start, Stream, StreamRequest, Subscriber};
+use super::{Kind, NotServing, Start, Stream, StreamRequest, Subscriber};
 use crate::broker::Encoding;
 use crate::broker::frame::GapReason;
 use crate::domain::{Position, Selection, TopicName};
@@ -25,9 +25,9 @@ pub(crate) struct HubStreamRequest {
     pub(crate) subscriber: Subscriber,
 }
 
-/// The Mercure-specific state of a stream.
+/// What only a stream of the hub needs.
 #[derive(Debug)]
-pub(super) struct HubStream {
+pub(super) struct Hub {
     pub(super) filter: Arc<StreamFilter>,
     pub(super) control_events: bool,
     /// Whether the client has an id, and takes what follows it for complete.
@@ -39,7 +39,7 @@ pub(super) struct HubStream {
     _subscriptions: Box<[PresenceGuard]>,
 }
 
-impl HubStream {
+impl Hub {
     /// Without control events, only the headers of a response can tell of a gap. So the client has to reconnect.
     pub(super) fn ends_at_gap(&self) -> bool {
         self.is_complete && !self.control_events
@@ -53,7 +53,7 @@ impl Node {
         let HubStreamRequest { filter, start, is_complete, subscriptions, control_events, subscriber } = request;
         let (subscription, filter) = self.inner.broker.subscribe_filtered(filter);
         let selection = Selection { topics: filter.hub_topics().collect(), ..Selection::default() };
-        let hub = HubStream {
+        let hub = Hub {
             filter,
             control_events,
             is_complete,
@@ -63,14 +63,18 @@ impl Node {
         };
         // No limit on history: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
         let request = StreamRequest { subscriber, ..StreamRequest::new(selection, Encoding::Value, start) };
-        Ok(self.start_stream(request, subscription, Some(Box::new(hub))))
+        Ok(self.start_stream(request, subscription, Kind::Hub(Box::new(hub))))
     }
 }
 
 impl Stream {
+    pub(super) fn hub(&self) -> Option<&Hub> {
+        if let Kind::Hub(hub) = &self.kind { Some(hub) } else { None }
+    }
+
     /// Fills the backlog with the next matching updates up to the position `upto`, and reports missed ones (gaps).
     pub(super) async fn locate_updates(&mut self, upto: Position, gap_reason: GapReason) -> Result<(), ReadError> {
-        let Some(hub) = &mut self.hub else { return Ok(()) };
+        let Kind::Hub(hub) = &mut self.kind else { return Ok(()) };
         let after = self.position.max(hub.searched);
         if after >= upto {
             return Ok(());

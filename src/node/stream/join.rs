@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use tracing::error;
 
-use super::{Phase, Stream};
+use super::{Kind, Phase, Stream};
 use crate::broker::{Chunk, Cut, frame};
 use crate::domain::{Cursor, Part, Position};
 use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
@@ -42,21 +42,31 @@ enum Step {
 impl Stream {
     /// Whether it has stopped within an event. Its connection must break, or readers would take that for the end of the topic.
     pub(crate) fn is_within_event(&self) -> bool {
-        self.join.as_ref().is_some_and(|join| matches!(join.step, Step::Within { .. }))
+        self.raw().and_then(|raw| raw.join).is_some_and(|join| matches!(join.step, Step::Within { .. }))
     }
 
     /// Whether an event up to its position is not sent completely.
     pub(super) fn is_joining(&self) -> bool {
-        self.join.as_ref().is_some_and(|join| !matches!(join.step, Step::Done))
+        self.raw().and_then(|raw| raw.join).is_some_and(|join| !matches!(join.step, Step::Done))
+    }
+
+    /// The event that it goes on with.
+    pub(super) fn join(&self) -> Option<Join> {
+        self.raw().filter(|raw| !raw.is_concluded)?.join
+    }
+
+    fn set_join(&mut self, join: Option<Join>) {
+        if let Kind::Raw(raw) = &mut self.kind {
+            raw.join = join;
+        }
     }
 
     /// What follows the last part of an event waits until that event is sent.
     pub(super) fn up_to_join(&mut self, chunk: Chunk) -> Chunk {
-        let found = self.is_raw().then(|| frame::last_part_in(chunk.as_ref())).flatten();
-        let Some((last, end)) = found else { return chunk };
+        let Some((last, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
         let (before, rest) = chunk.as_ref().split_at(end);
         self.pending.extend((!rest.is_empty()).then(|| rest.into()));
-        self.join = Some(Box::new(Join { last, step: Step::Begin }));
+        self.set_join(Some(Join { last, step: Step::Begin }));
         before.into()
     }
 
@@ -68,7 +78,7 @@ impl Stream {
         };
         match advanced {
             Ok((next, text)) => {
-                self.join = next.map(|step| Box::new(Join { last, step }));
+                self.set_join(next.map(|step| Join { last, step }));
                 if !matches!(self.phase, Phase::Live) {
                     self.history_bytes += text.len() as u64;
                 }

@@ -13,6 +13,7 @@ mod auth;
 mod backlog;
 mod cache;
 mod control;
+mod ending;
 mod hub;
 mod join;
 mod listing;
@@ -36,10 +37,11 @@ use tracing::{error, warn};
 pub use self::auth::StreamAuth;
 use self::auth::{ActiveAuth, revocation};
 pub(super) use self::cache::FrameCache;
-use self::hub::HubStream;
+use self::ending::Ending;
+use self::hub::Hub;
 pub(crate) use self::hub::HubStreamRequest;
-use self::join::Join;
 pub(crate) use self::listing::{ListStreams, StreamSummary};
+use self::raw::Raw;
 use self::recheck::Recheck;
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
@@ -56,7 +58,6 @@ use super::{Node, NotReady, Payer};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::consensus::Progress;
-use crate::diagnosis::EndReason;
 use crate::domain::topic_settings::SettingsChange;
 use crate::domain::{Cursor, Position, Selection, TopicName, UserId};
 use crate::rpc::Channel;
@@ -83,6 +84,10 @@ pub struct Stream {
     /// Every message of the selection up to here was sent, or reported as missing.
     position: Position,
     phase: Phase,
+    kind: Kind,
+    ending: Ending,
+    /// See [`Self::end_with_topic`].
+    ends_with_topic: bool,
     /// In the history phase: the next messages to send, and where each topic continues after them.
     backlog: VecDeque<MessageRef>,
     unread: Unread,
@@ -106,25 +111,19 @@ pub struct Stream {
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
     registration: Registration,
-    /// This field and the next four are boxed, since most streams don't have them.
+    /// This field and the next three are boxed, since most streams don't have them.
     auth: Option<Box<ActiveAuth>>,
     presence: Option<Box<PresenceGuard>>,
     presence_targets: Option<Box<PresenceTargets>>,
     recheck: Option<Box<Recheck>>,
-    /// `Some` for a stream of the Mercure hub.
-    hub: Option<Box<HubStream>>,
-    /// See [`Self::end_with_topic`].
-    ends_with_topic: bool,
-    /// For a raw stream: when it gives up if its topic has not been created.
-    topic_due: Option<Instant>,
-    /// For a raw stream: the event that it sends in parts, before anything that is pending.
-    join: Option<Box<Join>>,
-    /// Whether it has sent its last chunk.
-    is_concluded: bool,
-    /// When the stream ends, if it is moving to another node or is no longer authorized.
-    end: Option<Instant>,
-    /// Why the node ends it, if it does.
-    end_reason: Option<EndReason>,
+}
+
+/// Who reads a stream, with what only such a stream needs.
+#[derive(Debug)]
+enum Kind {
+    Plain,
+    Raw(Box<Raw>),
+    Hub(Box<Hub>),
 }
 
 #[derive(Debug)]
@@ -153,7 +152,8 @@ impl Node {
         let mut subscribed = request.selection.clone();
         subscribed.topics.extend(presence_targets.internal_topics());
         let subscription = self.inner.broker.subscribe_as(subscribed, request.format);
-        Ok(self.start_stream(request, subscription, None))
+        let kind = if request.format == Encoding::Raw { Kind::Raw(Box::default()) } else { Kind::Plain };
+        Ok(self.start_stream(request, subscription, kind))
     }
 
     pub(super) fn check_serving(&self) -> Result<(), NotServing> {
@@ -164,7 +164,7 @@ impl Node {
         }
     }
 
-    fn start_stream(&self, request: StreamRequest, subscription: Subscription, hub: Option<Box<HubStream>>) -> Stream {
+    fn start_stream(&self, request: StreamRequest, subscription: Subscription, kind: Kind) -> Stream {
         let StreamRequest {
             selection,
             format,
@@ -199,6 +199,9 @@ impl Node {
             subscription,
             position: from,
             phase: Phase::Live,
+            kind,
+            ending: Ending::Open,
+            ends_with_topic: false,
             unread: Unread::default(),
             backlog: VecDeque::new(),
             announced: BTreeMap::new(),
@@ -219,13 +222,6 @@ impl Node {
             presence,
             presence_targets: (!presence_targets.is_empty()).then(|| Box::new(presence_targets)),
             recheck,
-            hub,
-            ends_with_topic: false,
-            topic_due: None,
-            join: None,
-            is_concluded: false,
-            end: None,
-            end_reason: None,
         };
         stream.reset_timer();
         stream.start(start, tail, from);
@@ -274,14 +270,6 @@ impl Stream {
         self.node.pace(self.payer, micros)
     }
 
-    /// Makes a single-topic stream end after the topic's final message.
-    pub fn end_with_topic(&mut self) {
-        self.ends_with_topic = true;
-        if let Phase::Live = self.phase {
-            self.end_if_topic_ended();
-        }
-    }
-
     /// Whether it has sent all that there is, and gets the next messages from the broker, which needs no topic to keep them.
     pub(crate) fn is_caught_up(&mut self) -> bool {
         matches!(self.phase, Phase::Live) && self.pending.is_empty() && self.subscription.resume_position().is_some()
@@ -290,17 +278,6 @@ impl Stream {
     /// Makes it send `repl.ready` again if it falls behind and catches up.
     pub(crate) fn repeat_ready(&mut self) {
         self.is_ready = false;
-    }
-
-    fn has_topic_ended(&self) -> bool {
-        !self.node.ended_topics(&self.selection, self.position).is_empty()
-    }
-
-    fn end_if_topic_ended(&mut self) {
-        if self.has_topic_ended() {
-            self.end = Some(Instant::now());
-            self.end_reason = Some(EndReason::TopicEnded);
-        }
     }
 
     /// The next chunk, never empty. Only a raw stream spreads an event over several. `None` if the stream has ended, and the client
@@ -312,21 +289,23 @@ impl Stream {
     /// As [`Self::next`], but until it returns, live messages may be sent straight to `connection`.
     pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         loop {
-            if self.is_concluded {
-                self.record_concluded(EndReason::Cut);
-                return None;
-            }
-            if let Some(join) = self.join.as_deref().copied() {
+            if let Some(join) = self.join() {
                 let Some(chunk) = Box::pin(self.continue_join(join)).await else { continue };
                 return Some(self.record_sent(chunk));
             }
             if let Some(chunk) = self.take_pending() {
-                let chunk = self.up_to_join(chunk);
-                let chunk = self.up_to_cut(chunk);
+                let chunk = if self.is_raw() { self.up_to_join_or_cut(chunk) } else { chunk };
                 return Some(self.record_sent(chunk));
             }
-            if self.reached_replay_limit() || self.end.is_some_and(|end| end <= Instant::now()) {
-                return self.conclude(&if self.reached_replay_limit() { Cut::ReplayLimit } else { Cut::Stopping });
+            if self.ending.has_ended() {
+                self.registration.record_polled(self.stream_phase());
+                return None;
+            }
+            if self.reached_replay_limit() {
+                return self.conclude(&Cut::ReplayLimit);
+            }
+            if self.ending.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
+                return self.conclude(&Cut::Stopping);
             }
             // Every event has a cursor, and a survey may have yet to find out where the stream starts.
             let has_cursor = !matches!(self.phase, Phase::Survey(_));
@@ -334,7 +313,7 @@ impl Stream {
                 Box::pin(self.close_unauthorized(reason)).await;
                 continue;
             }
-            if has_cursor && (self.end.is_none() && self.announce_move() || self.announce_recheck()) {
+            if has_cursor && (self.ending.deadline().is_none() && self.announce_move() || self.announce_recheck()) {
                 continue;
             }
             self.registration.record_polled(self.stream_phase());
@@ -355,10 +334,10 @@ impl Stream {
         }
     }
 
-    /// Its last write has completed. The first reason to end it counts.
-    fn record_concluded(&mut self, reason: EndReason) {
-        self.registration.record_polled(self.stream_phase());
-        self.end_reason.get_or_insert(reason);
+    fn queue(&mut self, chunk: Chunk) {
+        if !self.ending.has_ended() {
+            self.pending.push_back(chunk);
+        }
     }
 
     fn record_sent(&mut self, chunk: Chunk) -> Chunk {
@@ -415,17 +394,17 @@ impl Stream {
                 }
             },
             () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.begun(&self.node.inner.migrations), if self.end.is_none() => {}
+            () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
             () = revocation(auth) => {}
         }
         Ok(())
     }
 
     fn push_messages(&mut self, frames: Chunk) {
-        if let Some(hub) = &mut self.hub {
+        if let Kind::Hub(hub) = &mut self.kind {
             hub.is_complete = true;
         }
-        self.pending.push_back(frames);
+        self.queue(frames);
     }
 
     fn begin_waiting(&mut self) {
@@ -456,7 +435,7 @@ impl Stream {
                 }
             }
             () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.begun(&self.node.inner.migrations), if self.end.is_none() => {}
+            () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
             () = revocation(self.auth.as_deref()) => {}
         }
         Ok(())
@@ -496,7 +475,7 @@ impl Stream {
         let keep_alive = self.last_sent + self.heartbeat_interval();
         let expires = self.auth.as_ref().map(|auth| auth.expires);
         let recheck = self.recheck.as_ref().map(|recheck| recheck.due);
-        let others = [self.end, self.topic_due, expires, recheck].into_iter().flatten();
+        let others = [self.ending.deadline(), self.topic_due(), expires, recheck].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }
 

@@ -4,18 +4,34 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Phase, Stream};
+use super::join::Join;
+use super::{Kind, Phase, Stream};
 use crate::broker::frame::{self, Control};
-use crate::broker::{Chunk, Cut, Encoding};
+use crate::broker::{Chunk, Cut};
 use crate::diagnosis::EndReason;
 use crate::domain::TopicName;
 
 /// The readers of raw streams know nothing of `--keep-alive`, and may give up soon: httpx after 5 s of silence.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
+/// What only a raw stream needs.
+#[derive(Debug, Default)]
+pub(super) struct Raw {
+    /// When it gives up if its topic has not been created.
+    topic_due: Option<Instant>,
+    /// The event that it sends in parts, before anything that is queued.
+    pub(super) join: Option<Join>,
+    /// Whether it has sent its last chunk.
+    pub(super) is_concluded: bool,
+}
+
 impl Stream {
     pub(crate) fn is_raw(&self) -> bool {
-        self.format == Encoding::Raw
+        self.raw().is_some()
+    }
+
+    pub(super) fn raw(&self) -> Option<&Raw> {
+        if let Kind::Raw(raw) = &self.kind { Some(raw) } else { None }
     }
 
     pub(super) fn heartbeat_interval(&self) -> Duration {
@@ -23,19 +39,14 @@ impl Stream {
         if self.is_raw() { interval.min(HEARTBEAT_INTERVAL_MAX) } else { interval }
     }
 
-    /// The last chunk of a stream that ends for this reason, if it needs one.
-    pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
-        self.record_concluded(match cut {
-            Cut::ReplayLimit => EndReason::ReplayLimit,
-            Cut::Unreadable => EndReason::Unreadable,
-            Cut::Stopping => EndReason::Stopping,
-            Cut::Gap | Cut::Deleted | Cut::Auth(_) | Cut::Ended { .. } => EndReason::Cut,
-        });
-        let was_concluded = std::mem::replace(&mut self.is_concluded, true);
+    /// The last chunk of a raw stream that ends now, if it needs one.
+    pub(super) fn conclude_raw(&mut self, cut: &Cut) -> Option<Chunk> {
+        let Kind::Raw(raw) = &mut self.kind else { return None };
+        let was_concluded = std::mem::replace(&mut raw.is_concluded, true);
         // Before that, its position doesn't say what it has sent.
         let has_begun = matches!(self.phase, Phase::History { .. } | Phase::Live);
         let has_sent_all = has_begun && self.pending.is_empty() && !self.is_joining();
-        if !self.is_raw() || was_concluded || self.is_within_event() || has_sent_all && self.has_topic_ended() {
+        if was_concluded || self.is_within_event() || has_sent_all && self.has_topic_ended() {
             return None;
         }
         Some(chunk(cut))
@@ -44,27 +55,34 @@ impl Stream {
     /// For a topic that its first publish will create. The writer may die before that, so a raw stream waits only as long as the
     /// topic would wait for a further message.
     pub(crate) fn await_creation(&mut self, topic: &TopicName) {
-        let seconds = self.node.ending(topic).after_seconds.filter(|_| self.is_raw());
-        self.topic_due = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+        let Kind::Raw(raw) = &mut self.kind else { return };
+        let seconds = self.node.ending(topic).after_seconds;
+        raw.topic_due = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
         self.reset_timer();
     }
 
+    pub(super) fn topic_due(&self) -> Option<Instant> {
+        self.raw()?.topic_due
+    }
+
     pub(super) fn cut_if_never_begun(&mut self) {
-        if self.topic_due.take_if(|due| *due <= Instant::now()).is_some()
+        if let Kind::Raw(raw) = &mut self.kind
+            && raw.topic_due.take_if(|due| *due <= Instant::now()).is_some()
             && self.selection.topics.iter().all(|topic| !self.node.knows_topic(topic))
         {
-            self.pending.push_back(chunk(&Cut::Ended { reason: "idle".to_owned(), cause: None }));
+            self.queue(chunk(&Cut::Ended { reason: "idle".to_owned(), cause: None }));
         }
     }
 
-    /// Nothing follows a cut, not even the messages of a new topic of the same name.
-    pub(super) fn up_to_cut(&mut self, chunk: Chunk) -> Chunk {
-        if !self.is_raw() {
-            return chunk;
-        }
+    /// The part of a chunk that a raw stream sends next. Nothing follows a cut, not even the messages of a new topic of the
+    /// same name.
+    pub(super) fn up_to_join_or_cut(&mut self, chunk: Chunk) -> Chunk {
+        let chunk = self.up_to_join(chunk);
         let events = chunk.sse_bytes();
-        let Some(end) = Cut::end_in(&events) else { return chunk };
-        self.is_concluded = true;
+        let (Kind::Raw(raw), Some(end)) = (&mut self.kind, Cut::end_in(&events)) else { return chunk };
+        raw.is_concluded = true;
+        self.pending.clear();
+        self.ending.end(EndReason::Cut);
         if end < events.len() {
             self.registration.record_skips(self.position);
         }

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Stream;
+use super::{Ending, Stream};
 use crate::broker::frame::{self, Control};
-use crate::diagnosis::EndReason;
 use crate::domain::TopicName;
 
 /// The last fifth of the interval, but no more than this, is for clients to open the next stream before this one ends.
@@ -41,16 +40,16 @@ impl Stream {
         let window = window(recheck.interval);
         // Its topics may have presence by then.
         *recheck = Recheck::after(recheck.interval);
-        let is_asked = self.end.is_none() && self.is_member() && self.can_be_reopened();
+        let is_asked = self.ending.deadline().is_none() && self.is_member() && self.can_be_reopened();
         if is_asked {
             let mut retry = String::new();
             frame::retry(RETRY, &mut retry);
-            self.pending.push_back(retry.as_bytes().into());
+            self.queue(retry.as_bytes().into());
             let within_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
             self.push_control(&Control::Move { nodes: &[], within_ms });
             // At random, so that streams which were opened together drift apart.
             let end = Instant::now() + window.mul_f64(0.5 + 0.5 * fastrand::f64());
-            (self.end, self.end_reason) = (Some(end), Some(EndReason::Moved));
+            self.ending = Ending::Moving { deadline: Some(end) };
             if let Some(presence) = &mut self.presence {
                 presence.await_return_from(end);
             }

@@ -18,7 +18,7 @@ impl Stream {
 
     /// What it reads.
     pub(crate) fn names(&self) -> Names {
-        match &self.hub {
+        match self.hub() {
             Some(hub) => hub.filter.subscribed().map(|selector| Name::Selector(selector.into())).collect(),
             None => Names::from(&*self.selection),
         }
@@ -37,17 +37,16 @@ impl Stream {
 
     /// Its connection has timed out, perhaps without a write having to wait.
     pub(crate) fn mark_stalled(&mut self) {
-        self.end_reason = Some(EndReason::Stalled);
+        self.ending.end(EndReason::Stalled);
     }
 
     /// Call it before the stream is dropped, so that it is always either open or remembered.
-    pub(crate) fn remember_end(&self) -> EndReason {
+    pub(crate) fn remember_end(&mut self) -> EndReason {
         let record = &self.registration.record;
         if self.is_joining() {
             self.registration.record_skips(self.position);
         }
-        let reason =
-            if record.is_stalled() { EndReason::Stalled } else { self.end_reason.unwrap_or(EndReason::Closed) };
+        let reason = self.ending.end(if record.is_stalled() { EndReason::Stalled } else { EndReason::Closed });
         self.remember(|| Event::Ended { coverage: record.coverage(self.id()), reason });
         reason
     }

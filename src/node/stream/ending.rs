@@ -1,0 +1,93 @@
+//! How a stream ends.
+
+use tokio::time::Instant;
+
+use super::{Phase, Stream};
+use crate::broker::{Chunk, Cut};
+use crate::diagnosis::EndReason;
+
+/// How near a stream is to its end. It only moves down this list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Open,
+    /// Its client was asked to reconnect. It goes on until the deadline, if there is one.
+    Moving {
+        deadline: Option<Instant>,
+    },
+    /// It sends what it has queued, and queues nothing more.
+    Ended(EndReason),
+}
+
+impl Ending {
+    /// Ends the stream, unless it has ended already: the first reason counts, and is returned.
+    pub(super) fn end(&mut self, reason: EndReason) -> EndReason {
+        let reason = match (*self, reason) {
+            (Self::Ended(first), _) => first,
+            (Self::Moving { .. }, EndReason::Closed | EndReason::Stopping) => EndReason::Moved,
+            (Self::Open | Self::Moving { .. }, reason) => reason,
+        };
+        *self = Self::Ended(reason);
+        reason
+    }
+
+    pub(super) fn has_ended(self) -> bool {
+        matches!(self, Self::Ended(_))
+    }
+
+    pub(super) fn deadline(self) -> Option<Instant> {
+        match self {
+            Self::Moving { deadline } => deadline,
+            Self::Open | Self::Ended(_) => None,
+        }
+    }
+}
+
+impl Stream {
+    /// Ends it at once, without what it has queued. Returns its last chunk, if it needs one.
+    pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
+        let last = self.conclude_raw(cut);
+        self.pending.clear();
+        self.registration.record_polled(self.stream_phase());
+        self.ending.end(match cut {
+            Cut::ReplayLimit => EndReason::ReplayLimit,
+            Cut::Unreadable => EndReason::Unreadable,
+            Cut::Stopping => EndReason::Stopping,
+            Cut::Gap | Cut::Deleted | Cut::Auth(_) | Cut::Ended { .. } => EndReason::Cut,
+        });
+        last
+    }
+
+    /// Makes a single-topic stream end after the topic's final message.
+    pub fn end_with_topic(&mut self) {
+        self.ends_with_topic = true;
+        if let Phase::Live = self.phase {
+            self.end_if_topic_ended();
+        }
+    }
+
+    pub(super) fn end_if_topic_ended(&mut self) {
+        if self.has_topic_ended() {
+            self.ending.end(EndReason::TopicEnded);
+        }
+    }
+
+    pub(super) fn has_topic_ended(&self) -> bool {
+        !self.node.ended_topics(&self.selection, self.position).is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_reason_counts_and_a_move_explains_only_what_it_asks_for() {
+        use EndReason::{Closed, Expired, Moved, Stalled, Stopping};
+        let ends = |mut ending: Ending, reasons: [EndReason; 2]| reasons.map(|reason| ending.end(reason));
+        let moving = Ending::Moving { deadline: None };
+        assert_eq!(ends(Ending::Open, [Expired, Stalled]), [Expired; 2]);
+        assert_eq!(ends(Ending::Open, [Stopping, Closed]), [Stopping; 2]);
+        assert_eq!(ends(moving, [Closed, Expired]), [Moved; 2]);
+        assert_eq!(ends(moving, [Expired, Closed]), [Expired; 2]);
+    }
+}
