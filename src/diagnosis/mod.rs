@@ -25,7 +25,7 @@ mod tests;
 mod verdict;
 
 pub(crate) use self::history::UserHistory;
-pub(crate) use self::names::{Name, Names};
+pub(crate) use self::names::{Allowed, Name, Names};
 pub(crate) use self::publishes::{PublishReport, RefusedPublish, RefusedPublishes, Source};
 pub(crate) use self::question::{Lookup, Newest, Premise, Published, Question};
 pub(crate) use self::record::{Coverage, EndReason, Event, Loss, Record, Refusal, RefusalReason};

@@ -30,6 +30,26 @@ pub(crate) struct Names {
     omitted: usize,
 }
 
+/// The patterns of a token that fit into [`Names`]. As lines of one text they take a fifth of the room, and each stream has them.
+#[derive(Clone, Debug)]
+pub(crate) struct Allowed {
+    lines: Box<str>,
+    is_whole: bool,
+}
+
+impl Allowed {
+    pub(crate) fn new(patterns: &[Pattern]) -> Self {
+        let Names { listed, omitted } = patterns.iter().cloned().map(Name::Pattern).collect();
+        Self { lines: listed.iter().map(Name::as_str).collect::<Vec<_>>().join("\n").into(), is_whole: omitted == 0 }
+    }
+
+    /// As [`Names::includes`].
+    pub(crate) fn includes(&self, topic: &TopicName) -> Option<bool> {
+        let is_listed = self.lines.split('\n').flat_map(Pattern::parse).any(|pattern| pattern.matches(topic));
+        (is_listed || self.is_whole).then_some(is_listed)
+    }
+}
+
 impl Name {
     pub(super) fn as_str(&self) -> &str {
         match self {
@@ -104,5 +124,22 @@ impl fmt::Display for Names {
             (_, 0) => f.write_str(&shown.join(", ")),
             (_, more) => write!(f, "{} and {more} more", shown.join(", ")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hundred_rights_take_a_kibibyte_and_those_beyond_are_unknown() {
+        let allowed = |count| {
+            let patterns = (0..count).map(|room| Pattern::parse(&format!("room:{room}:*")).expect("a pattern"));
+            Allowed::new(&patterns.collect::<Vec<_>>())
+        };
+        let may_read = |count, topic| allowed(count).includes(&TopicName::parse(topic).expect("a name"));
+        assert!(allowed(100).lines.len() <= 1_024);
+        assert_eq!([0, 99, 100].map(|count| may_read(count, "room:99:a")), [Some(false), Some(false), Some(true)]);
+        assert_eq!(["room:0:a", "room:199:a"].map(|topic| may_read(200, topic)), [Some(true), None]);
     }
 }

@@ -11,7 +11,7 @@ use super::limits::{Limit, RateLimitKey, Remote};
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem};
 use crate::auth::{Grants, Principal, Rights};
-use crate::diagnosis::{Name, Names};
+use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
 use crate::node::stream::Subscriber;
 use crate::node::write::WriteError;
@@ -69,10 +69,9 @@ impl Requester {
         Subscriber { auth, key, allowed: self.allowed(), address, payer: self.payer() }
     }
 
-    fn allowed(&self) -> Option<Box<Names>> {
+    fn allowed(&self) -> Option<Allowed> {
         let Principal { bearer, rights, .. } = &*self.caller.credential()?.principal;
-        let patterns = rights.subscribe.iter().cloned().map(Name::Pattern);
-        (bearer.subject.is_some() && bearer.ticket.is_none()).then(|| Box::new(patterns.collect()))
+        (bearer.subject.is_some() && bearer.ticket.is_none()).then(|| Allowed::new(&rights.subscribe))
     }
 
     fn subject(&self) -> Option<&String> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::diagnosis::{Coverage, Names};
+use crate::diagnosis::{Allowed, Coverage};
 use crate::domain::{Position, Selection, Timestamp, UserId, lookup_hash};
 use crate::node::Node;
 
@@ -47,7 +47,7 @@ struct Entries {
 pub(in crate::node) struct TrackedStream {
     pub(in crate::node) metadata: StreamMetadata,
     /// What its token allows, if that is known.
-    pub(in crate::node) allowed: Option<Box<Names>>,
+    pub(in crate::node) allowed: Option<Allowed>,
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
@@ -149,7 +149,7 @@ impl StreamRegistry {
     pub(super) fn register(
         self: &Arc<Self>,
         metadata: StreamMetadata,
-        allowed: Option<Box<Names>>,
+        allowed: Option<Allowed>,
         position: Position,
     ) -> Registration {
         let record = Arc::new(TrackedStream {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::StreamAuth;
 use crate::broker::Encoding;
-use crate::diagnosis::Names;
+use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
 use crate::node::{Payer, PresenceTargets, PresenceUser};
 
@@ -58,7 +58,7 @@ pub(crate) struct Subscriber {
     /// The key that has signed the credential. The stream ends when it is removed.
     pub(crate) key: Option<TokenKey>,
     /// What the user's token allows them to read. `None` for a ticket, which doesn't show that.
-    pub(crate) allowed: Option<Box<Names>>,
+    pub(crate) allowed: Option<Allowed>,
     pub(crate) address: Option<SocketAddr>,
     /// Is charged for the stream's searches.
     pub(crate) payer: Payer,
