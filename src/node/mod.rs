@@ -127,6 +127,7 @@ struct Inner {
     refused_publishes: parking_lot::Mutex<RefusedPublishes>,
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
+    windows: stream::WindowBudget,
     peer_health: PeerHealth,
     upgraded_at: std::sync::Mutex<UpgradeTimes>,
     monitor: Monitor,

@@ -262,6 +262,7 @@ impl Startup {
             user_history: UserHistory::new(settings.user_history_bytes, Timestamp::now()).into(),
             refused_publishes: RefusedPublishes::new(settings.user_history_bytes > 0, Timestamp::now()).into(),
             frame_cache: FrameCache::default(),
+            windows: Default::default(),
             declarations: Declarations::new(&settings.policies),
             settings,
             epoch,

@@ -254,6 +254,7 @@ impl Machine {
         if !topic.keys.retained().is_empty() {
             self.lost_keys.add(name.clone(), self.time);
         }
+        self.deleted_messages.add(topic.published_at(), topic.last_position());
         topic.evict_all(&mut self.payloads);
         let offsets = LastOffsets { last_position, deleted_at: Some(self.position) };
         self.tombstones.add(Tombstone { name: name.clone(), offsets, is_gone }, self.format);

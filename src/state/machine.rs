@@ -10,6 +10,7 @@ use super::log::Command;
 use super::persist::digest::RecentDigests;
 use super::persist::salvage::StandIns;
 use super::presence::{LostChanges, Presence};
+use super::topics::deleted_messages::DeletedMessages;
 use super::topics::expiry::PACED_TOPICS_MIN;
 use super::topics::forgotten::Forgotten;
 use super::topics::lost_keys::LostKeys;
@@ -48,6 +49,9 @@ pub struct Machine {
     pub(super) window: DedupWindow,
     pub(super) lost_changes: LostChanges,
     pub(super) lost_keys: LostKeys,
+    pub(super) deleted_messages: DeletedMessages,
+    /// The entry as of which it was restored, or 0.
+    pub(super) restored: LogIndex,
     pub(super) stand_ins: BTreeMap<TopicId, StandIns>,
     /// Recent hashes of the state, to compare nodes.
     pub(super) recent_digests: RecentDigests,
@@ -79,6 +83,8 @@ impl Machine {
             window: DedupWindow::default(),
             lost_changes: LostChanges::default(),
             lost_keys: LostKeys::default(),
+            deleted_messages: DeletedMessages::default(),
+            restored: LogIndex::default(),
             stand_ins: BTreeMap::new(),
             recent_digests: RecentDigests::default(),
         }
@@ -239,7 +245,7 @@ impl Machine {
         if messages.iter().all(is_known) {
             return window.max_age();
         }
-        let deleted = topic.map_or_else(|| self.tombstones.last_offsets(name), |topic| topic.predecessor_offsets());
+        let deleted = self.deleted_offsets(name, topic);
         let lost_at = self.lost_keys.last(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
         let has_lost = deleted.last_position > Position::ZERO && lost_at > Timestamp::default();
         let own = topic.map_or(window.max_age(), |topic| topic.keys.effective_window(window, now));

@@ -66,7 +66,8 @@ pub use presence::{
 pub use read::gap::{Gap, Missed};
 pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub(crate) use read::search::Search;
-pub(crate) use read::survey::{Found, Survey, Unread, Wanted};
+pub(crate) use read::survey::{Found, Survey, Surveyed, Wanted};
+pub(crate) use read::unread::Unread;
 pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub use topics::tombstones::TOMBSTONES_MAX;

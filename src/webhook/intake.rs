@@ -84,7 +84,7 @@ impl<'a> Intake<'a> {
     /// Replaces with gaps what was deleted or has expired. `is_down`: also what newer messages have displaced.
     pub(super) fn remove_lost(&mut self, is_down: bool) {
         if is_down && self.is_full() {
-            // A stream that isn't read takes memory for each topic. The new one opens when it is first read.
+            // A new stream has one gap for all that is lost meanwhile. It opens when it is first read.
             (self.chunks, self.is_caught_up) = (events::after(self.node, self.selection, self.read_up_to), false);
         }
         self.queue.remove_lost(|message, position| match self.node.loss(&message.topic, position)? {

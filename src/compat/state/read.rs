@@ -54,7 +54,7 @@ impl Machine {
     /// For each selected topic, the position before its last `count` retained messages.
     #[must_use]
     pub fn tails(&self, selection: &Selection, count: u64) -> BTreeMap<TopicName, Position> {
-        let Unread(firsts) = survey(self, selection, Wanted::Tail(count)).unread;
+        let firsts = survey(self, selection, Wanted::Tail(count)).unread.next;
         firsts.into_iter().map(|Reverse((first, name))| (name, Position::new(first.get().saturating_sub(1)))).collect()
     }
 
@@ -103,13 +103,15 @@ fn unread(machine: &Machine, selection: &Selection, after: Position, up_to: Posi
 
 fn unread_tails(machine: &Machine, tails: &BTreeMap<TopicName, Position>, after: Position, up_to: Position) -> Unread {
     let of_topic = |(name, from): (&TopicName, &Position)| {
-        unread(machine, &Selection::topic(name.clone()), after.max(*from), up_to).0
+        unread(machine, &Selection::topic(name.clone()), after.max(*from), up_to).next
     };
-    Unread(tails.iter().flat_map(of_topic).collect())
+    let mut all = Unread::default();
+    all.next.extend(tails.iter().flat_map(of_topic));
+    all
 }
 
 fn located_ahead(machine: &Machine, unread: Unread, up_to: Position) -> VecDeque<MessageRef> {
-    let count = unread.0.len().clamp(256, 64 * 1024);
+    let count = unread.next.len().clamp(256, 64 * 1024);
     located(machine, unread, up_to, count)
 }
 

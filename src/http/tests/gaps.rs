@@ -45,6 +45,11 @@ impl Api {
         api
     }
 
+    async fn apply(&self, commands: impl Iterator<Item = Command>) {
+        let commands = commands.map(|command| command.encode()).collect();
+        self.app().node.consensus().replicate(commands).await.expect("applied");
+    }
+
     async fn checkpoint(&self) {
         self.app().node.consensus().export().await.expect("a checkpoint");
     }
@@ -60,6 +65,25 @@ impl Api {
         let text = read_until(&mut body, "\n\n").await;
         (body, text)
     }
+}
+
+fn publish(topic: &str) -> Command {
+    let messages = vec![NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None)];
+    let topic = TopicName::parse(topic).expect("a name");
+    Command::Publish { topic, messages, create: Some(DefaultSettings::default()) }
+}
+
+fn delete(topic: &str) -> Command {
+    Command::DeleteTopic { name: TopicName::parse(topic).expect("a name") }
+}
+
+/// A member of each event of this type.
+fn members(stream: &str, kind: Option<&str>, member: &str) -> Vec<Value> {
+    let field = |event: &str, name| event.lines().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
+    let events = stream.split("\n\n").filter(|event| field(event, "event: ").as_deref() == kind);
+    events
+        .filter_map(|event| Some(serde_json::from_str::<Value>(&field(event, "data: ")?).ok()?[member].take()))
+        .collect()
 }
 
 /// For each topic, the runs of messages without a hole, and the gaps that name it: `1-4 gap 11-100`.
@@ -117,22 +141,58 @@ async fn a_deletion_during_a_replay_is_a_gap_in_its_topic_alone() {
 async fn a_deletion_that_is_no_longer_known_by_name_has_its_gap_beside_a_named_one() {
     let api = Api::with_topics(&["first"]).await;
     let cursor = api.post("/topics/first", r#"{"value":1}"#).await.at("/id");
-    let come_and_go = |name: String| {
-        let topic = TopicName::parse(&name).expect("a name");
-        let messages = vec![NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None)];
-        let publish = Command::Publish { topic: topic.clone(), messages, create: Some(DefaultSettings::default()) };
-        [publish.encode(), Command::DeleteTopic { name: topic }.encode()]
-    };
+    let come_and_go = |name: String| [publish(&name), delete(&name)];
     // More than have a tombstone.
     let others = (0..11_000).map(|number| format!("b:{number}"));
     let names = ["a:old".to_owned()].into_iter().chain(others).chain(["a:new".to_owned()]);
-    api.app().node.consensus().replicate(names.flat_map(come_and_go).collect()).await.expect("applied");
+    api.apply(names.flat_map(come_and_go)).await;
 
     let path = format!("/sse?match=a:*&after={}", cursor.as_str().expect("a cursor"));
     let text = read_until(&mut api.get_raw(&path, None).await.into_body(), "repl.ready").await;
     let data = text.lines().filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
     let gaps: Vec<Value> = data.filter_map(|data| data.get("reason").and(data.get("topics")).cloned()).collect();
     assert_eq!(gaps, [json!(["a:new"]), json!([])], "{text}");
+}
+
+#[tokio::test]
+async fn a_stream_of_many_topics_holds_few_of_them_and_misses_none() {
+    const TOPICS: usize = 20_000;
+    let api = Api::with_topics(&["first"]).await;
+    let cursor = api.post("/topics/first", r#"{"value":1}"#).await.at("/id").as_str().expect("an id").to_owned();
+    // Not in the order of their names. The last ones are deleted: more than a gap names.
+    let mut rooms: Vec<_> = (0..TOPICS).map(|number| format!("room:{}", number * 7 % TOPICS)).collect();
+    api.apply(rooms.iter().map(|room| publish(room))).await;
+    let deleted = rooms.split_off(TOPICS / 2);
+    api.apply(deleted.iter().map(|room| delete(room)).chain([publish("first")])).await;
+    // The first stream allocates the cache of frames.
+    drop(api.replaying("topic=first").await);
+
+    for start in [&format!("after={cursor}"), "after=1h", "after=earliest", "tail=1"] {
+        let mut body = api.get_raw(&format!("/sse?match=room:*&{start}"), None).await.into_body();
+        let mut text = String::with_capacity(8 << 20);
+        let memory = allocation_counter::measure(|| {
+            let mut piece = String::new();
+            while !piece.contains("createdAt") {
+                piece = tokio::task::unconstrained(next(&mut body)).now_or_never().unwrap_or_default();
+                text += &piece;
+            }
+        });
+        assert!(memory.bytes_current < 100_000 && memory.bytes_max < 700_000, "{start}: {memory:?}");
+        text += &read_until(&mut body, "repl.ready").await;
+        assert!(members(&text, None, "topic") == rooms, "{start}: other messages");
+        let (gaps, deletions) =
+            (members(&text, Some("repl.gap"), "topics"), members(&text, Some("repl.topic"), "topic"));
+        let named: Vec<_> = gaps.iter().map(|topics| topics.as_array().expect("names").len()).collect();
+        let is_told = start.ends_with("1h") || start.ends_with(&cursor);
+        assert_eq!((named, deletions.len()), if is_told { (vec![100], deleted.len()) } else { (vec![], 0) }, "{start}");
+    }
+
+    let (mut body, mut text) = api.replaying("match=room:*").await;
+    let lost = rooms.remove(9_000);
+    api.keep(&lost, 0).await;
+    text += &read_until(&mut body, "repl.ready").await;
+    assert!(members(&text, None, "topic") == rooms);
+    assert_eq!(members(&text, Some("repl.gap"), "topics"), [json!([lost])]);
 }
 
 #[tokio::test]

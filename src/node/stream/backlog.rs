@@ -3,15 +3,17 @@
 //! A page and the gaps before it are read from the same state, and the page is sent whole or not at all. So a message is
 //! never sent after a gap that includes it: each gap stands for one hole of its topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::registry::SlowGuard;
+use super::window::Window;
 use super::{Phase, Stream};
 use crate::broker::Chunk;
 use crate::broker::frame::{self, GapReason};
 use crate::domain::{Message, Position, TopicName};
 use crate::node::history::{self, ReadError};
-use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit};
+use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit, Surveyed};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
@@ -20,27 +22,50 @@ const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
 const REPLAY_LIMIT: &[u8] =
     b": this is all the history that one response may have (--replay-bytes-max); resume for more\n";
 
+/// What a stream holds until it is live. None of it grows with the number of topics or messages.
+#[derive(Debug, Default)]
+pub(super) struct Replay {
+    /// The next messages to send, and where their topics and others continue after them.
+    pub(super) backlog: VecDeque<MessageRef>,
+    pub(super) window: Window,
+    pub(super) surveyed: Surveyed,
+    /// The work of the last survey.
+    pub(super) work: usize,
+    /// Gaps that were reported, and that the stream has not passed yet.
+    pub(super) announced: BTreeMap<TopicName, Gap>,
+    /// Deleted topics that one step of a survey has found, and that are reported before anything else.
+    pub(super) deleted: Vec<TopicName>,
+    /// `Some` if it reads history because it was too slow.
+    pub(super) slow: Option<SlowGuard>,
+    /// Of the history that it has sent.
+    pub(super) bytes: u64,
+}
+
 impl Stream {
-    /// Sends the next page, or goes live after the last one.
+    pub(super) fn replay(&mut self) -> &mut Replay {
+        self.replay.get_or_insert_default()
+    }
+
+    /// Sends the next page, or leaves the window after its last one.
     pub(super) async fn history(&mut self) -> Result<(), ReadError> {
         let Phase::History { upto, gap_reason } = self.phase else { return Ok(()) };
-        if self.backlog.is_empty() {
+        if self.announce_deletions() {
+            return Ok(());
+        }
+        let node = self.node.clone();
+        if self.replay().backlog.is_empty() {
             // A stream of the Mercure hub gets only the updates that pass its filter.
             match self.hub() {
                 Some(_) => self.locate_updates(upto, gap_reason).await?,
-                None => {
-                    self.backlog =
-                        self.node.inner.consensus.replica().read(|machine| self.unread.locate(machine, upto));
-                }
+                None => self.replay().backlog = self.replay().window.locate(&node, upto),
             }
         }
-        let Some(end) = self.backlog.back().map(|message| message.position) else {
-            self.position = self.position.max(upto);
-            self.go_live();
+        let Some(end) = self.replay().backlog.back().map(|message| message.position) else {
+            self.leave_window(upto, gap_reason);
             return Ok(());
         };
-        let replica = self.node.inner.consensus.replica();
-        let (sources, gaps) = replica.read(|machine| self.plan_page(machine));
+        let replica = node.inner.consensus.replica();
+        let (sources, gaps) = replica.read(|machine| self.replay().plan_page(machine));
         let mut last = sources.last().map_or(end, MessageSource::position);
         let positions: Vec<Position> = sources.iter().map(MessageSource::position).collect();
         let page = if let Some((page, count)) = self.node.inner.frame_cache.page(self.format, positions.iter().copied())
@@ -61,11 +86,12 @@ impl Stream {
             }
             self.encode_page(&messages)
         };
-        let covered = self.backlog.partition_point(|message| message.position <= last);
-        let mut topics = self.backlog.range(..covered).map(|message| &message.topic);
+        let Replay { backlog, window, .. } = self.replay();
+        let covered = backlog.partition_point(|message| message.position <= last);
+        let mut topics = backlog.range(..covered).map(|message| &message.topic);
         let page = page.with_topic(topics.next().filter(|first| topics.all(|topic| topic == *first)).cloned());
-        self.backlog.drain(..covered);
-        let next = positions.first().copied().or(self.unread.first()).unwrap_or(upto.next());
+        backlog.drain(..covered);
+        let next = positions.first().copied().or_else(|| window.first()).unwrap_or(upto.next());
         self.announce_gaps(gap_reason, gaps, false, next);
         if !positions.is_empty() {
             self.push_page(page);
@@ -76,37 +102,55 @@ impl Stream {
 
     /// Sends the next page up to its first lost messages, or else a gap for those.
     async fn pass_damage(&mut self, gap_reason: GapReason) -> Result<(), ReadError> {
-        let replica = self.node.inner.consensus.replica();
-        let (sources, gaps) = replica.read(|machine| self.plan_page(machine));
+        let node = self.node.clone();
+        let replica = node.inner.consensus.replica();
+        let (sources, gaps) = replica.read(|machine| self.replay().plan_page(machine));
         let Some(first) = sources.first().map(MessageSource::position) else { return Ok(()) };
         let loaded = history::load_up_to_damage(replica, sources).await?;
         let Some((messages, last_lost)) = loaded.filter(|_| !self.is_revoked()) else { return Ok(()) };
         self.announce_gaps(gap_reason, gaps, false, first);
         if let Some(last) = messages.last().map(|message| message.position) {
-            self.pass(last);
+            self.replay().pass(last);
             let page = self.encode_page(&messages);
             self.push_page(page);
             self.position = last;
         } else if let Some(last) = last_lost {
-            let topics: Vec<_> = self.pass(last).into_iter().collect();
+            let topics: Vec<_> = self.replay().pass(last).into_iter().collect();
             self.announce_gap(self.cursor(), GapReason::Retention, &topics, last.next());
             self.position = last;
         }
         Ok(())
     }
 
-    /// Takes the messages up to a position out of the backlog. Returns their topics.
-    fn pass(&mut self, last: Position) -> BTreeSet<TopicName> {
-        let covered = self.backlog.partition_point(|message| message.position <= last);
-        self.backlog.drain(..covered).map(|message| message.topic).collect()
-    }
-
     /// Whether the stream ends because it has reached its limit of history bytes.
     #[must_use]
     pub fn reached_replay_limit(&self) -> bool {
-        self.history_bytes >= self.history_bytes_max
+        self.replay.as_ref().is_some_and(|replay| replay.bytes >= self.history_bytes_max)
     }
 
+    fn encode_page(&self, messages: &[Arc<Message>]) -> Chunk {
+        let (mut frames, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
+        for message in messages {
+            frame::message_as(message, self.node.epoch(), self.format, &mut frames);
+            ends.push((message.position, frames.len()));
+        }
+        self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends)
+    }
+
+    fn push_page(&mut self, page: Chunk) {
+        let bytes = page.as_ref().len() as u64;
+        self.push_messages(page);
+        self.replay().bytes += bytes;
+        if self.reached_replay_limit() {
+            self.queue(REPLAY_LIMIT.into());
+        }
+        // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
+        // of this thread's time slice, which takes milliseconds.
+        std::thread::yield_now();
+    }
+}
+
+impl Replay {
     /// Where the messages of the next page are, and the gaps of the topics that have lost located ones before its end.
     fn plan_page(&self, machine: &Machine) -> (Vec<MessageSource>, Vec<(TopicName, Gap)>) {
         let Page { slots: sources, more } = machine.read_refs(&self.backlog, PAGE);
@@ -124,24 +168,9 @@ impl Stream {
         (sources, gaps.into_iter().collect())
     }
 
-    fn encode_page(&self, messages: &[Arc<Message>]) -> Chunk {
-        let (mut frames, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
-        for message in messages {
-            frame::message_as(message, self.node.epoch(), self.format, &mut frames);
-            ends.push((message.position, frames.len()));
-        }
-        self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends)
-    }
-
-    fn push_page(&mut self, page: Chunk) {
-        let bytes = page.as_ref().len() as u64;
-        self.push_messages(page);
-        self.history_bytes += bytes;
-        if self.reached_replay_limit() {
-            self.queue(REPLAY_LIMIT.into());
-        }
-        // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
-        // of this thread's time slice, which takes milliseconds.
-        std::thread::yield_now();
+    /// Takes the messages up to a position out of the backlog. Returns their topics.
+    fn pass(&mut self, last: Position) -> BTreeSet<TopicName> {
+        let covered = self.backlog.partition_point(|message| message.position <= last);
+        self.backlog.drain(..covered).map(|message| message.topic).collect()
     }
 }

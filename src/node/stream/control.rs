@@ -10,6 +10,12 @@ use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
 use crate::state::{Gap, Machine, Missed};
 
+/// The most gaps that a stream remembers. Beyond that, it may report one twice.
+const ANNOUNCED_MAX: usize = 512;
+
+/// Deletions that are reported at a time: no more bytes than a page of history.
+const DELETIONS_MAX: usize = 128;
+
 impl Stream {
     /// Reports the gaps after [`Self::position`] that were not reported yet. `next` is the position of the next
     /// available message.
@@ -21,8 +27,14 @@ impl Stream {
         next: Position,
     ) {
         let (mut evicted, mut recreated, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+        let position = self.position;
+        let announced = &mut self.replay().announced;
+        announced.retain(|_, gap| gap.missed.is_some_and(|missed| position < missed.up_to()));
+        if announced.len() > ANNOUNCED_MAX {
+            announced.clear();
+        }
         for (topic, gap) in gaps {
-            let reported = self.announced.insert(topic.clone(), gap).unwrap_or_default();
+            let reported = announced.insert(topic.clone(), gap).unwrap_or_default();
             match gap.missed.filter(|_| gap.missed != reported.missed) {
                 Some(Missed::Evicted { .. }) => evicted.push(topic.clone()),
                 Some(Missed::Deleted { .. }) => recreated.push(topic.clone()),
@@ -46,6 +58,16 @@ impl Stream {
         for topic in deleted {
             self.push_control(&Control::Topic { topic: &topic, deleted: true });
         }
+    }
+
+    /// Reports the next of the deletions that had no room beside the gaps. Returns whether there were any.
+    pub(super) fn announce_deletions(&mut self) -> bool {
+        let deleted = &mut self.replay().deleted;
+        let next: Vec<_> = deleted.drain(..deleted.len().min(DELETIONS_MAX)).collect();
+        for topic in &next {
+            self.push_control(&Control::Topic { topic, deleted: true });
+        }
+        !next.is_empty()
     }
 
     /// Sends a presence snapshot of the watched topics and users. Clients use its versions to skip changes it includes.

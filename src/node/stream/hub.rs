@@ -79,18 +79,20 @@ impl Stream {
         if after >= upto {
             return Ok(());
         }
-        (self.backlog, hub.searched) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
+        let (updates, searched) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
+        hub.searched = searched;
         let damaged = self.node.lost_after(hub.filter.hub_topics().filter(|_| !hub.has_reported_damage), after);
         hub.has_reported_damage |= !damaged.is_empty();
         // Read after the search, to include updates that were evicted during it.
         let (gaps, next) = self.node.inner.consensus.replica().read(|machine| {
             let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, after)?));
-            let kept = self.backlog.iter().find(|update| machine.loss(&update.topic, update.position).is_none());
+            let kept = updates.iter().find(|update| machine.loss(&update.topic, update.position).is_none());
             let first =
                 || Survey::new(Arc::clone(&self.selection), Wanted::After(after), upto).finish(machine).unread.first();
             let next = kept.map(|update| update.position).or_else(first);
             (self.selection.topics.iter().filter_map(gap).collect(), next.unwrap_or(upto.next()))
         });
+        self.replay().backlog = updates;
         self.announce_gaps(gap_reason, gaps, false, next);
         if !damaged.is_empty() {
             self.announce_gap(self.cursor(), GapReason::Retention, &damaged, next);

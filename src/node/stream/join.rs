@@ -80,7 +80,7 @@ impl Stream {
             Ok((next, text)) => {
                 self.set_join(next.map(|step| Join { last, step }));
                 if !matches!(self.phase, Phase::Live) {
-                    self.history_bytes += text.len() as u64;
+                    self.replay().bytes += text.len() as u64;
                 }
                 (!text.is_empty()).then(|| text.as_bytes().into())
             }

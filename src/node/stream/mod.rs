@@ -4,8 +4,8 @@
 //! finds the topics that have something to read or to report. *History*:
 //! the stored messages after the client's cursor, up to the position at which the subscription to the broker began. *Live*:
 //! what the broker delivers. Since the subscription begins before history is read, there is no gap between the two, and no
-//! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and the positions of
-//! its next messages.
+//! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and a
+//! [window] of the topics whose messages come next. After each window, it surveys the rest.
 //!
 //! A cursor is a position plus an epoch, which changes when a cluster is restored.
 
@@ -24,8 +24,9 @@ mod registry;
 mod request;
 mod sink;
 mod survey;
+mod window;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ use tracing::{error, warn};
 
 pub use self::auth::StreamAuth;
 use self::auth::{ActiveAuth, revocation};
+use self::backlog::Replay;
 pub(super) use self::cache::FrameCache;
 use self::ending::Ending;
 use self::hub::Hub;
@@ -43,13 +45,14 @@ pub(crate) use self::hub::HubStreamRequest;
 pub(crate) use self::listing::{ListStreams, StreamSummary};
 use self::raw::Raw;
 use self::recheck::Recheck;
+use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
-use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
 pub use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::survey::Surveying;
+pub(super) use self::window::WindowBudget;
 use super::cluster::wire::ReadIndex;
 use super::history::ReadError;
 use super::migration::MigrationListener;
@@ -61,7 +64,6 @@ use crate::consensus::Progress;
 use crate::domain::topic_settings::SettingsChange;
 use crate::domain::{Cursor, Position, Selection, TopicName, UserId};
 use crate::rpc::Channel;
-use crate::state::{Gap, MessageRef, Unread};
 
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
@@ -88,20 +90,13 @@ pub struct Stream {
     ending: Ending,
     /// See [`Self::end_with_topic`].
     ends_with_topic: bool,
-    /// In the history phase: the next messages to send, and where each topic continues after them.
-    backlog: VecDeque<MessageRef>,
-    unread: Unread,
-    /// The gaps that were reported since the stream was last live.
-    announced: BTreeMap<TopicName, Gap>,
+    /// `None` while it is live.
+    replay: Option<Box<Replay>>,
     payer: Payer,
     /// Whether `repl.ready` was sent, which happens once.
     is_ready: bool,
     /// For a stream that resumes from a cursor, until it is live: whether messages were missing.
     resumed_with_gap: Option<bool>,
-    /// `Some` while it reads history because it was too slow.
-    slow: Option<SlowGuard>,
-    /// Bytes of history sent since the stream was last live.
-    history_bytes: u64,
     history_bytes_max: u64,
     gap_topics_max: u8,
     /// To be sent before anything else.
@@ -202,14 +197,10 @@ impl Node {
             kind,
             ending: Ending::Open,
             ends_with_topic: false,
-            unread: Unread::default(),
-            backlog: VecDeque::new(),
-            announced: BTreeMap::new(),
+            replay: None,
             payer,
             is_ready: false,
             resumed_with_gap: matches!(start, Start::Cursor(_)).then_some(false),
-            slow: None,
-            history_bytes: 0,
             history_bytes_max,
             gap_topics_max,
             // Rarely holds more, and would otherwise allocate room for four.
@@ -308,7 +299,7 @@ impl Stream {
                 return self.conclude(&Cut::Stopping);
             }
             // Every event has a cursor, and a survey may have yet to find out where the stream starts.
-            let has_cursor = !matches!(self.phase, Phase::Survey(_));
+            let has_cursor = !matches!(self.phase, Phase::Survey(_)) || self.registration.record.start().is_some();
             if has_cursor && let Some(reason) = self.auth.as_ref().and_then(|auth| auth.end_reason(&self.node)) {
                 Box::pin(self.close_unauthorized(reason)).await;
                 continue;
@@ -357,9 +348,10 @@ impl Stream {
     }
 
     fn stream_phase(&self) -> StreamPhase {
+        let is_slow = || self.replay.as_ref().is_some_and(|replay| replay.slow.is_some());
         match self.phase {
             Phase::Waiting { .. } => StreamPhase::Waiting,
-            Phase::Survey(_) | Phase::History { .. } if self.slow.is_some() => StreamPhase::CatchingUp,
+            Phase::Survey(_) | Phase::History { .. } if is_slow() => StreamPhase::CatchingUp,
             Phase::Survey(_) | Phase::History { .. } => StreamPhase::History,
             Phase::Live => StreamPhase::Live,
         }
@@ -390,7 +382,7 @@ impl Stream {
                 }
                 Delivery::Behind => {
                     self.catch_up(GapReason::Overrun);
-                    self.slow = Some(self.node.inner.streams.count_slow());
+                    self.replay().slow = Some(self.node.inner.streams.count_slow());
                 }
             },
             () = self.timer.as_mut() => self.keep_alive(),
@@ -446,10 +438,7 @@ impl Stream {
     /// not reached the broker yet would look like a gap.
     fn go_live(&mut self) {
         self.phase = Phase::Live;
-        (self.backlog, self.unread) = Default::default();
-        self.slow = None;
-        self.history_bytes = 0;
-        self.announced.clear();
+        self.replay = None;
         self.announce_presence();
         if !self.is_ready {
             self.is_ready = true;
@@ -479,7 +468,8 @@ impl Stream {
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }
 
-    fn cursor(&self) -> Cursor {
+    /// Where a client resumes that has all that was sent.
+    pub(crate) fn cursor(&self) -> Cursor {
         Cursor { epoch: self.node.epoch(), position: self.position }
     }
 }

@@ -57,8 +57,8 @@ impl Stream {
         let live_after = if let Phase::History { upto, .. } = self.phase { upto } else { self.position };
         self.registration.record_holes(live_after);
         let last_lost = |topic| {
-            let missed = self.announced.get(topic).and_then(|gap| gap.missed);
-            let missed = missed.map(|(Missed::Evicted { up_to } | Missed::Deleted { up_to })| up_to);
+            let missed = self.replay.as_ref().and_then(|replay| replay.announced.get(topic)?.missed);
+            let missed = missed.map(Missed::up_to);
             missed.unwrap_or_default().max(Position::new(next.get().saturating_sub(1))).min(live_after)
         };
         self.remember(|| Event::Gap {

@@ -3,9 +3,14 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use tokio::sync::oneshot;
+
+use super::auth::revocation;
+use super::window::{OWN_TOPICS, Share, Window};
 use super::{Phase, Start, Stream};
 use crate::broker::frame::GapReason;
 use crate::domain::{Cursor, Position};
+use crate::node::Payer;
 use crate::state::{Found, Survey, Wanted};
 
 #[derive(Debug)]
@@ -15,6 +20,9 @@ pub(super) struct Surveying {
     gap_reason: GapReason,
     /// The client's cursor, if it belongs to another history.
     foreign: Option<Cursor>,
+    /// For a large window: first its place in the queue, and then its share of the budget.
+    turn: Option<oneshot::Receiver<Share>>,
+    share: Option<Share>,
 }
 
 impl Stream {
@@ -44,49 +52,109 @@ impl Stream {
                 (Wanted::After(position), None)
             }
         };
-        self.begin_survey(wanted, from, GapReason::Retention, foreign);
+        self.begin_survey(Surveying { foreign, ..self.surveying(wanted, from, GapReason::Retention) });
     }
 
     /// Subscribes anew, and reads what comes before that from history.
     pub(super) fn catch_up(&mut self, gap_reason: GapReason) {
         let upto = self.subscription.resubscribe();
-        self.begin_survey(Wanted::After(self.position), upto, gap_reason, None);
+        self.begin_survey(self.surveying(Wanted::After(self.position), upto, gap_reason));
     }
 
-    fn begin_survey(&mut self, wanted: Wanted, upto: Position, gap_reason: GapReason, foreign: Option<Cursor>) {
+    /// After the last message of a window: goes on with what that has left out, or else goes live.
+    pub(super) fn leave_window(&mut self, upto: Position, gap_reason: GapReason) {
+        let replay = self.replay();
+        let (surveyed, work) = (replay.surveyed, std::mem::take(&mut replay.work));
+        let Some((after, topics)) = std::mem::take(&mut replay.window).into_next() else {
+            self.position = self.position.max(upto);
+            return self.go_live();
+        };
+        self.position = after;
+        let turn = (topics > OWN_TOPICS).then(|| self.node.request_share(self.payer, topics, work));
+        self.begin_survey(Surveying { turn, ..self.surveying(Wanted::Rest(after, surveyed), upto, gap_reason) });
+    }
+
+    fn surveying(&self, wanted: Wanted, upto: Position, gap_reason: GapReason) -> Surveying {
         let survey = Survey::new(Arc::clone(&self.selection), wanted, upto);
-        self.phase = Phase::Survey(Box::new(Surveying { survey, upto, gap_reason, foreign }));
+        Surveying { survey, upto, gap_reason, foreign: None, turn: None, share: None }
+    }
+
+    fn begin_survey(&mut self, surveying: Surveying) {
+        self.phase = Phase::Survey(Box::new(surveying));
     }
 
     /// Takes one step.
     pub(super) async fn survey(&mut self) {
+        if self.announce_deletions() {
+            return;
+        }
+        // Enough to fill an event, even without those that were reported before.
+        let gaps_max = usize::from(self.gap_topics_max) + self.replay().announced.len();
         let Phase::Survey(surveying) = &mut self.phase else { return };
+        if let Some(turn) = &mut surveying.turn {
+            tokio::select! {
+                share = turn => (surveying.turn, surveying.share) = (None, share.ok()),
+                () = self.timer.as_mut() => self.keep_alive(),
+                () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+                () = revocation(self.auth.as_deref()) => {}
+            }
+            return;
+        }
         let Surveying { upto, gap_reason, foreign, .. } = **surveying;
+        let topics_max = surveying.share.as_ref().map_or(OWN_TOPICS, |share| share.topics);
         match self.node.inner.consensus.replica().read(|machine| surveying.survey.step(machine)) {
             ControlFlow::Continue(work) => {
-                self.node.pace(self.payer, work).await;
+                // A survey with a share was paid for in advance.
+                let payer = if surveying.share.is_some() { Payer::default() } else { self.payer };
+                let found = &mut surveying.survey.found;
+                // Not each time, since it takes as long as the window is large.
+                if found.unread.next.len() > topics_max + topics_max / 4 {
+                    found.unread.keep_first(topics_max);
+                }
+                let (after, deleted) = (found.after, found.keep_gaps(gaps_max));
+                if !deleted.is_empty() {
+                    // Only a survey that knows where the stream starts finds gaps.
+                    self.start_after(after, upto);
+                    self.replay().deleted = deleted;
+                }
+                self.replay().work += work;
+                self.node.pace(payer, work).await;
                 self.keep_alive();
             }
-            ControlFlow::Break(Found { after, first, unread, gaps, has_unnamed_gap, truncated }) => {
-                let (gaps, truncated) = (gaps.into_vec(), truncated.into_vec());
-                (self.position, self.unread, self.phase) = (after, unread, Phase::History { upto, gap_reason });
-                if self.registration.record.start().is_none() {
-                    self.registration.record_holes(upto);
-                    self.registration.record_start(after);
-                }
-                let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
-                if let Some(cursor) = foreign {
-                    self.announce_gap(cursor, GapReason::Epoch, &[], next);
-                } else if self.is_revoked() {
-                    // Whoever resumes here must learn what was left unsaid.
-                    self.position = if truncated.is_empty() { after } else { Position::ZERO };
-                } else if truncated.is_empty() {
-                    self.announce_gaps(gap_reason, gaps, has_unnamed_gap, next);
-                } else {
-                    let beginning = Cursor { epoch: self.node.epoch(), position: Position::ZERO };
-                    self.announce_gap(beginning, gap_reason, &truncated, next);
-                }
+            ControlFlow::Break(mut found) => {
+                found.unread.keep_first(topics_max);
+                let window = Window::new(&self.node, std::mem::take(&mut found.unread), surveying.share.take());
+                let replay = self.replay();
+                (replay.window, replay.surveyed, replay.deleted) = (window, found.surveyed, found.keep_gaps(gaps_max));
+                self.phase = Phase::History { upto, gap_reason };
+                self.start_after(found.after, upto);
+                self.announce_found(found, upto, gap_reason, foreign);
             }
+        }
+    }
+
+    fn start_after(&mut self, after: Position, upto: Position) {
+        self.position = after;
+        if self.registration.record.start().is_none() {
+            self.registration.record_holes(upto);
+            self.registration.record_start(after);
+        }
+    }
+
+    fn announce_found(&mut self, found: Found, upto: Position, gap_reason: GapReason, foreign: Option<Cursor>) {
+        let Found { first, gaps, has_unnamed_gap, truncated, .. } = found;
+        let (gaps, truncated) = (gaps.into_vec(), truncated.into_vec());
+        let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
+        if let Some(cursor) = foreign {
+            self.announce_gap(cursor, GapReason::Epoch, &[], next);
+        } else if self.is_revoked() {
+            // Whoever resumes here must learn what was left unsaid.
+            self.position = if truncated.is_empty() { self.position } else { Position::ZERO };
+        } else if truncated.is_empty() {
+            self.announce_gaps(gap_reason, gaps, has_unnamed_gap, next);
+        } else {
+            let beginning = Cursor { epoch: self.node.epoch(), position: Position::ZERO };
+            self.announce_gap(beginning, gap_reason, &truncated, next);
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::domain::{Epoch, Position};
 use crate::state::access::Access;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::presence::{LostChanges, MemberRow, Presence, TopicRef};
+use crate::state::topics::deleted_messages::DeletedMessages;
 use crate::state::topics::forgotten::Forgotten;
 use crate::state::topics::lost_keys::LostKeys;
 use crate::state::topics::payloads::Payloads;
@@ -260,6 +261,8 @@ impl MachineBuilder {
             window: DedupWindow::default(),
             lost_changes: LostChanges::default(),
             lost_keys: LostKeys::unknown_up_to(meta.time),
+            deleted_messages: DeletedMessages::unknown_up_to(meta.time, meta.position),
+            restored: meta.applied,
             stand_ins: BTreeMap::new(),
             recent_digests: RecentDigests::default(),
         })

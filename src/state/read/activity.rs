@@ -1,7 +1,5 @@
 //! Finds the topics that have a message or a gap after a cursor, without looking at the others.
 
-use std::collections::BTreeSet;
-
 use crate::domain::{Position, TopicName};
 use crate::state::{Machine, Search};
 
@@ -12,18 +10,18 @@ const PAGES_PER_NAME: usize = 32;
 const PAGE_WORK: usize = 8;
 
 /// Collects their names in steps, those of tombstones too. None is left out that has something at the first step, unless
-/// it is [forgotten](crate::state::topics::forgotten) by the last.
+/// it is [forgotten](crate::state::topics::forgotten) by the last. One that is deleted between two steps may come again.
 #[derive(Debug)]
 pub(super) struct Activity {
     cursor: Position,
     /// `None` when all names are collected.
     next_page: Option<u64>,
-    names: BTreeSet<TopicName>,
+    names: Vec<TopicName>,
 }
 
 impl Activity {
     pub(super) fn after(cursor: Position) -> Self {
-        Self { cursor, next_page: Some(0), names: BTreeSet::new() }
+        Self { cursor, next_page: Some(0), names: Vec::new() }
     }
 
     /// The work if each message after the cursor has a page of its own, and its name is compared with some patterns.
@@ -33,32 +31,36 @@ impl Activity {
         for_messages.saturating_add(machine.topics.table().page_count() / PAGES_PER_NAME)
     }
 
-    /// Takes one step, and returns its work. `None` if there was none left.
+    /// Takes one step, and returns its work. `None` if there was none left, or the names of the last one are still there.
     pub(super) fn collect(&mut self, machine: &Machine) -> Option<usize> {
-        let mut work = 0;
-        for (count, (page, topics)) in machine.topics.table().pages_from(self.next_page?, self.cursor).enumerate() {
+        let (first, mut work) = (self.next_page.filter(|_| self.names.is_empty())?, 0);
+        for (count, (page, topics)) in machine.topics.table().pages_from(first, self.cursor).enumerate() {
             if work >= Search::STEP_NAMES {
                 self.next_page = Some(page);
                 return Some(work);
             }
             work += usize::from(count % PAGES_PER_NAME == 0) + topics.map_or(0, |_| PAGE_WORK);
             for topic in topics.into_iter().flatten().filter(|topic| self.cursor < topic.quiet_from()) {
-                self.names.insert(topic.name.clone());
+                self.names.push(topic.name.clone());
                 work += 1;
             }
         }
         // In one step with the last page. A topic that is deleted, and perhaps created again, only moves towards here.
         let newest_first = machine.tombstones.rows.values().rev();
         for tombstone in newest_first.take_while(|one| self.cursor < one.offsets.quiet_from()) {
-            self.names.insert(tombstone.name.clone());
+            self.names.push(tombstone.name.clone());
             work += 1;
         }
         self.next_page = None;
         Some(work)
     }
 
-    /// Removes the first of the collected names.
+    /// Removes one of the collected names.
     pub(super) fn pop(&mut self) -> Option<TopicName> {
-        self.names.pop_first()
+        self.names.pop()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.next_page.is_none() && self.names.is_empty()
     }
 }

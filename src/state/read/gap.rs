@@ -1,10 +1,10 @@
 //! Gaps: messages that a client has missed and can't read any more.
 
 use super::history::before;
-use crate::domain::{Position, Timestamp, TopicName};
-use crate::state::Machine;
+use crate::domain::{LogIndex, Position, Timestamp, TopicName};
 use crate::state::topics::tombstones::LastOffsets;
 use crate::state::topics::topic::Topic;
+use crate::state::{Machine, TOMBSTONES_MAX};
 
 /// The losses to report to a client that resumes after its cursor. Exact as long as the tombstones of all topics that
 /// were deleted after the cursor are kept; when in doubt, a gap is reported. So no gap is silent, and a false one is only
@@ -26,6 +26,15 @@ pub enum Missed {
     Deleted { up_to: Position },
 }
 
+/// A moment in the life of a state machine, to tell later losses from earlier ones.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Mark {
+    applied: LogIndex,
+    position: Position,
+    evictions: u64,
+    deletions: u64,
+}
+
 impl Machine {
     /// What a client of a topic has missed after `cursor`.
     #[must_use]
@@ -40,6 +49,42 @@ impl Machine {
         }
         // It may never have existed, or its tombstone was dropped.
         self.tombstones.last_offsets(name).gap(cursor).non_empty()
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        let (evictions, deletions) = (self.payloads.evictions(), self.tombstones.rows.next());
+        Mark { applied: self.applied, position: self.position, evictions, deletions }
+    }
+
+    /// As [`Self::gap_of`], without what was certainly lost before the mark.
+    pub(super) fn missed_since(
+        &self,
+        name: &TopicName,
+        topic: Option<&Topic>,
+        cursor: Position,
+        mark: Mark,
+    ) -> Option<Missed> {
+        let LastOffsets { last_position, deleted_at } = self.deleted_offsets(name, topic);
+        let may_be_new = match deleted_at {
+            Some(at) => at >= mark.position && self.tombstones.rows.next() > mark.deletions,
+            None => self.has_forgotten_since(mark),
+        };
+        if may_be_new && cursor < last_position {
+            return Some(Missed::Deleted { up_to: last_position });
+        }
+        // A snapshot doesn't tell when its topics have evicted.
+        let topic = topic.filter(|topic| topic.last_eviction > mark.evictions || self.restored > mark.applied)?;
+        (cursor < topic.evicted.position).then_some(Missed::Evicted { up_to: topic.evicted.position })
+    }
+
+    /// Whether a topic that was deleted after the mark may have lost its tombstone.
+    pub(super) fn has_forgotten_since(&self, mark: Mark) -> bool {
+        self.tombstones.rows.next().saturating_sub(mark.deletions) > TOMBSTONES_MAX as u64
+    }
+
+    /// Where the deleted topics of a name have ended. `topic` is the one that has it now.
+    pub(in crate::state) fn deleted_offsets(&self, name: &TopicName, topic: Option<&Topic>) -> LastOffsets {
+        topic.map_or_else(|| self.tombstones.last_offsets(name), Topic::predecessor_offsets)
     }
 
     /// Why the message that a topic had at this position can't be read any more. `None` while it can.
@@ -65,6 +110,13 @@ impl Machine {
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
         Gap { deleted, missed: missed.or(evicted) }.non_empty()
+    }
+}
+
+impl Missed {
+    pub(crate) fn up_to(self) -> Position {
+        let (Self::Evicted { up_to } | Self::Deleted { up_to }) = self;
+        up_to
     }
 }
 

@@ -5,3 +5,4 @@ pub(super) mod gap;
 pub(super) mod history;
 pub(super) mod search;
 pub(super) mod survey;
+pub(super) mod unread;

@@ -25,7 +25,7 @@ pub(crate) struct Search {
 
 impl Search {
     /// Names that a step looks at, beyond the first ones of each pattern: about a millisecond.
-    pub(in crate::state) const STEP_NAMES: usize = 2_048;
+    pub(crate) const STEP_NAMES: usize = 2_048;
 
     /// Less work than this is part of any request, and not worth charging.
     pub(crate) const FREE_NAMES: usize = 256;
@@ -43,7 +43,7 @@ impl Search {
     /// Includes the names of tombstones, and may leave out all that have neither a message nor a gap after the cursor.
     ///
     /// Whether few names match or few are active shows only on the way. So it goes by names until that has cost as much as going
-    /// by [`Activity`] would, and then changes over: at most twice the work of the better way.
+    /// by [`Activity`] would, and then changes over: at most twice the work of the better way. From then on, names have no order.
     pub(super) fn resuming(patterns: impl IntoIterator<Item = Pattern>, cursor: Position) -> Self {
         Self { activity: Some(Activity::after(cursor)), ..Self::new(patterns) }
     }
@@ -65,13 +65,15 @@ impl Search {
             return work;
         }
         let mut work = 0;
-        while work < Self::STEP_NAMES && !self.is_done {
+        while work < Self::STEP_NAMES
+            && !self.is_done
+            && let Some(name) = activity.pop()
+        {
             work += self.patterns.len();
-            self.is_done = activity.pop().is_none_or(|name| {
-                let is_new = Some(&name) > self.after.as_ref();
-                is_new && self.patterns.iter().any(|pattern| pattern.matches(&name)) && visit(&name).is_break()
-            });
+            let is_new = Some(&name) > self.after.as_ref();
+            self.is_done = is_new && self.patterns.iter().any(|one| one.matches(&name)) && visit(&name).is_break();
         }
+        self.is_done |= activity.is_done();
         work
     }
 

@@ -1,32 +1,38 @@
 //! Finds out, in steps, what a stream has to read and what it has missed.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use super::gap::Mark;
 use super::history::before;
 use crate::domain::{Position, Selection, Timestamp, TopicName};
-use crate::state::topics::topic::TopicId;
-use crate::state::{Gap, Machine, MessageRef, Search};
-
-/// Messages that are located at a time.
-const LOCATED_MAX: usize = 256;
+use crate::state::topics::topic::{Topic, TopicId};
+use crate::state::{Gap, Machine, Missed, Search, Unread};
 
 /// Which messages a stream wants.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wanted {
     After(Position),
-    /// As `After`, from the first message at this time or later, even if it was evicted.
+    /// As `After`, from the first message at this time or later, even if it was evicted or deleted.
     Since(Timestamp),
     /// All that are retained.
     Retained,
     /// This many of the last ones of each topic.
     Tail(u64),
+    /// What an earlier survey has [left out](Unread::left_out). Only what was lost since then is a gap.
+    Rest(Position, Surveyed),
+}
+
+/// What a survey passes on to the one for the rest.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Surveyed {
+    begun: Mark,
+    tail: Option<u64>,
 }
 
 /// One pass over the topics of a selection. Entries may be applied between its steps: what they remove from a topic that
-/// it has visited is noticed when that topic's [`Unread`] message is gone.
+/// it has visited is noticed when that topic's [`Unread`] message is gone, or by the survey for the rest.
 #[derive(Debug)]
 pub(crate) struct Survey {
     selection: Arc<Selection>,
@@ -36,7 +42,8 @@ pub(crate) struct Survey {
     search: Option<Search>,
     /// How many patterns have been compared with the deletions that have no tombstone.
     compared: usize,
-    found: Found,
+    /// So far. It grows with the topics, unless the caller cuts it short between steps.
+    pub(crate) found: Found,
 }
 
 /// The result of a [`Survey`].
@@ -52,21 +59,31 @@ pub(crate) struct Found {
     pub(crate) has_unnamed_gap: bool,
     /// For [`Wanted::Retained`]: the topics that have evicted messages, or are gone.
     pub(crate) truncated: ByCreation<TopicName>,
+    pub(crate) surveyed: Surveyed,
+    /// For [`Wanted::Since`]: the last message that is known to be too old.
+    last_unwanted: Position,
+    /// The last message that may have been deleted with a selected topic: of forgotten ones, and for [`Wanted::Since`] of all.
+    last_deleted: Position,
 }
 
 /// Something for each of some topics: for deleted ones, then for the others in the order of their creation.
 #[derive(Debug)]
-pub(crate) struct ByCreation<T>(BTreeMap<(Option<TopicId>, usize), T>);
-
-/// The next message of each topic that has one to read.
-#[derive(Debug, Default)]
-pub(crate) struct Unread(pub(crate) BinaryHeap<Reverse<(Position, TopicName)>>);
+pub(crate) struct ByCreation<T> {
+    items: BTreeMap<(Option<TopicId>, usize), T>,
+    inserted: usize,
+}
 
 impl Survey {
     /// For the wanted messages up to a position.
     pub(crate) fn new(selection: Arc<Selection>, wanted: Wanted, up_to: Position) -> Self {
-        let after = if let Wanted::After(cursor) = wanted { cursor } else { up_to };
-        Self { selection, wanted, up_to, search: None, compared: 0, found: Found { after, ..Found::default() } }
+        let (after, tail) = match wanted {
+            Wanted::After(cursor) => (cursor, None),
+            Wanted::Rest(cursor, earlier) => (cursor, earlier.tail),
+            Wanted::Tail(count) => (up_to, Some(count)),
+            Wanted::Since(_) | Wanted::Retained => (up_to, None),
+        };
+        let found = Found { after, surveyed: Surveyed { tail, ..Surveyed::default() }, ..Found::default() };
+        Self { selection, wanted, up_to, search: None, compared: 0, found }
     }
 
     /// Takes all steps at once, for a selection that is known to be small.
@@ -81,16 +98,11 @@ impl Survey {
     /// Returns the result after the last step, and the work done after any other.
     pub(crate) fn step(&mut self, machine: &Machine) -> ControlFlow<Found, usize> {
         let Self { selection, wanted, up_to, search, compared, found } = self;
-        let mut visit = |name: &TopicName| found.add(machine, name, *wanted, *up_to);
-        let search = search.get_or_insert_with(|| {
-            selection.topics.iter().for_each(&mut visit);
-            let patterns = selection.patterns.iter().cloned();
-            if let Wanted::After(cursor) = *wanted { Search::resuming(patterns, cursor) } else { Search::new(patterns) }
-        });
+        let search = search.get_or_insert_with(|| found.begin(machine, selection, *wanted, *up_to));
         if !search.is_done() {
             let work = search.step(machine, |name| {
                 if !selection.topics.contains(name) {
-                    visit(name);
+                    found.add(machine, name, *wanted, *up_to);
                 }
                 ControlFlow::Continue(())
             });
@@ -98,103 +110,138 @@ impl Survey {
                 return ControlFlow::Continue(work);
             }
         }
-        match *wanted {
-            Wanted::Since(_) => {
-                *self = Self::new(Arc::clone(selection), Wanted::After(found.after), *up_to);
-                return ControlFlow::Continue(0);
+        let minds_forgotten = match *wanted {
+            Wanted::After(_) | Wanted::Since(_) => true,
+            Wanted::Rest(_, earlier) => machine.has_forgotten_since(earlier.begun),
+            Wanted::Retained | Wanted::Tail(_) => false,
+        };
+        // Last, since tombstones that the search has not reached may have been merged meanwhile.
+        let mut work = 0;
+        for pattern in selection.patterns.iter().skip(*compared).take_while(|_| minds_forgotten) {
+            if work >= Search::STEP_NAMES {
+                return ControlFlow::Continue(work);
             }
-            // Last, since tombstones that the search has not reached may have been merged meanwhile.
-            Wanted::After(cursor) => {
-                let mut work = 0;
-                for pattern in selection.patterns.iter().skip(*compared) {
-                    if work >= Search::STEP_NAMES {
-                        return ControlFlow::Continue(work);
-                    }
-                    found.has_unnamed_gap |= cursor < machine.tombstones.forgotten.last_for_pattern(pattern, &mut work);
-                    *compared += 1;
-                }
-            }
-            Wanted::Retained | Wanted::Tail(_) => {}
+            let last = machine.tombstones.forgotten.last_for_pattern(pattern, &mut work);
+            found.last_deleted = found.last_deleted.max(last);
+            *compared += 1;
         }
+        if let Wanted::Since(time) = *wanted {
+            let work = found.include_deleted(machine, time);
+            *self = Self::new(Arc::clone(selection), Wanted::After(found.after), *up_to);
+            return ControlFlow::Continue(work);
+        }
+        found.has_unnamed_gap = found.after < found.last_deleted;
         ControlFlow::Break(std::mem::take(found))
     }
 }
 
 impl Found {
+    /// Keeps only the first so many gaps for each reason. Returns the deleted topics among the others.
+    pub(crate) fn keep_gaps(&mut self, count: usize) -> Vec<TopicName> {
+        let (mut evicted, mut recreated, mut harmless, mut deleted) = (0, 0, 0, Vec::new());
+        self.gaps.items.retain(|_, (name, gap)| {
+            let seen = match gap.missed {
+                Some(Missed::Evicted { .. }) => &mut evicted,
+                Some(Missed::Deleted { .. }) => &mut recreated,
+                None => &mut harmless,
+            };
+            *seen += 1;
+            deleted.extend((*seen > count && gap.deleted).then(|| name.clone()));
+            *seen <= count
+        });
+        while self.truncated.items.len() > count {
+            self.truncated.items.pop_last();
+        }
+        deleted
+    }
+
+    /// Visits the topics that are selected by name. Returns the search for the others.
+    fn begin(&mut self, machine: &Machine, selection: &Selection, wanted: Wanted, up_to: Position) -> Search {
+        self.surveyed.begun = machine.mark();
+        let patterns = selection.patterns.iter().cloned();
+        let search = match wanted {
+            Wanted::After(cursor) | Wanted::Rest(cursor, _) => Search::resuming(patterns, cursor),
+            Wanted::Since(time) => {
+                self.last_unwanted = machine.deleted_messages.last_before(time);
+                Search::resuming(patterns, self.last_unwanted)
+            }
+            Wanted::Retained | Wanted::Tail(_) => Search::new(patterns),
+        };
+        selection.topics.iter().for_each(|name| self.add(machine, name, wanted, up_to));
+        search
+    }
+
     fn add(&mut self, machine: &Machine, name: &TopicName, wanted: Wanted, up_to: Position) {
         let topic = machine.topics.get(name);
-        if let Wanted::After(cursor) = wanted
-            && let Some(gap) = machine.gap_of(name, topic, cursor)
-        {
-            self.gaps.insert(topic.map(|topic| topic.id), (name.clone(), gap));
-        }
-        if matches!(wanted, Wanted::Retained) && machine.is_gone(name) {
-            self.truncated.insert(None, name.clone());
-        }
-        let Some(topic) = topic else { return };
-        let oldest = topic.retained.numbers().start;
-        let seq = match wanted {
-            Wanted::After(cursor) => topic.seq_after(cursor),
-            Wanted::Since(time) => {
-                self.after = topic.first_since(time).map_or(self.after, |first| self.after.min(before(first)));
-                return;
+        let (id, tail) = (topic.map(|topic| topic.id), self.surveyed.tail);
+        let first_of_tail = |topic: &Topic| tail.map_or(0, |count| topic.seq_after(up_to).saturating_sub(count));
+        let (cursor, gap) = match wanted {
+            Wanted::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
+            Wanted::Rest(cursor, earlier) => {
+                let has_whole_tail = topic.is_some_and(|topic| topic.retained.numbers().start <= first_of_tail(topic));
+                let missed = machine.missed_since(name, topic, cursor, earlier.begun).filter(|missed| match missed {
+                    Missed::Evicted { .. } => !has_whole_tail,
+                    Missed::Deleted { .. } => true,
+                });
+                // The stream learns of the deletion itself from the broker.
+                (cursor, missed.map(|missed| Gap { deleted: false, missed: Some(missed) }))
             }
+            Wanted::Since(time) => return self.add_times(machine, name, topic, time),
             Wanted::Retained => {
-                if topic.evicted.position > Position::ZERO {
-                    self.truncated.insert(Some(topic.id), name.clone());
+                if topic.map_or_else(|| machine.is_gone(name), |topic| topic.evicted.position > Position::ZERO) {
+                    self.truncated.insert(id, name.clone());
                 }
-                oldest
+                (Position::ZERO, None)
             }
-            Wanted::Tail(count) => topic.seq_after(up_to).saturating_sub(count).max(oldest),
+            Wanted::Tail(_) => (Position::ZERO, None),
         };
-        let Some(next) = topic.retained.get(seq).map(|meta| meta.position) else { return };
+        if let Some(gap) = gap {
+            self.gaps.insert(id, (name.clone(), gap));
+        }
+        let next = topic.and_then(|topic| topic.retained.get(topic.seq_after(cursor).max(first_of_tail(topic))));
+        let Some(next) = next.map(|meta| meta.position) else { return };
         self.first = Some(self.first.map_or(next, |first| first.min(next)));
         if next <= up_to {
             self.after = self.after.min(before(next));
-            self.unread.0.push(Reverse((next, name.clone())));
+            self.unread.push(next, name.clone());
         }
+    }
+
+    fn add_times(&mut self, machine: &Machine, name: &TopicName, topic: Option<&Topic>, time: Timestamp) {
+        self.last_deleted = self.last_deleted.max(machine.deleted_offsets(name, topic).last_position);
+        let Some(topic) = topic else { return };
+        self.last_unwanted = self.last_unwanted.max(topic.last_before(time));
+        self.after = topic.first_since(time).map_or(self.after, |first| self.after.min(before(first)));
+    }
+
+    /// Moves the start before the deleted messages that may be from this time or later. Returns the work done.
+    fn include_deleted(&mut self, machine: &Machine, time: Timestamp) -> usize {
+        let mut work = 0;
+        // Of deletions that this node has not seen, only other messages tell the time. Old topics have the most.
+        if self.last_unwanted < self.last_deleted && time <= machine.deleted_messages.unknown_up_to {
+            let witnesses = machine.topics.all().take(Search::STEP_NAMES).inspect(|_| work += 1);
+            self.last_unwanted = witnesses.map(|topic| topic.last_before(time)).fold(self.last_unwanted, Position::max);
+        }
+        if self.last_unwanted < self.last_deleted {
+            self.after = self.after.min(self.last_unwanted);
+        }
+        work
     }
 }
 
 impl<T> Default for ByCreation<T> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self { items: BTreeMap::new(), inserted: 0 }
     }
 }
 
 impl<T> ByCreation<T> {
     pub(crate) fn into_vec(self) -> Vec<T> {
-        self.0.into_values().collect()
+        self.items.into_values().collect()
     }
 
     fn insert(&mut self, topic: Option<TopicId>, item: T) {
-        self.0.insert((topic, self.0.len()), item);
-    }
-}
-
-impl Unread {
-    /// Takes the next messages up to a position, in order. Of those that are gone by now, it includes the first of each topic.
-    pub(crate) fn locate(&mut self, machine: &Machine, up_to: Position) -> VecDeque<MessageRef> {
-        let mut located = VecDeque::new();
-        while located.len() < LOCATED_MAX
-            && let Some(Reverse((position, name))) = self.0.pop()
-        {
-            located.push_back(MessageRef { topic: name.clone(), position });
-            let Some(topic) = machine.topics.get(&name) else { continue };
-            let later = topic.retained.range(topic.seq_after(position)..u64::MAX).map(|meta| meta.position);
-            let other = self.first();
-            for position in later.take_while(|position| *position <= up_to) {
-                if located.len() == LOCATED_MAX || other.is_some_and(|other| other < position) {
-                    self.0.push(Reverse((position, name)));
-                    break;
-                }
-                located.push_back(MessageRef { topic: name.clone(), position });
-            }
-        }
-        located
-    }
-
-    pub(crate) fn first(&self) -> Option<Position> {
-        self.0.peek().map(|Reverse((position, _))| *position)
+        self.items.insert((topic, self.inserted), item);
+        self.inserted += 1;
     }
 }

@@ -348,6 +348,15 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
         let expected = selected.iter().copied().filter(|message| message.position <= up_to && is_wanted(message));
         assert_eq!(read, expected.cloned().collect::<Vec<_>>(), "{wanted:?} up to {up_to}");
         assert!(read.iter().all(|message| message.position > found.after), "a stream starts before its messages");
+        let (mut window, mut positions) = (survey_up_to(machine, selection, wanted, up_to), Vec::new());
+        loop {
+            window.unread.keep_first(1);
+            positions.extend(window.unread.locate(machine, up_to).iter().map(|message| message.position));
+            let Some(rest) = window.unread.left_out() else { break };
+            window = survey_up_to(machine, selection, Wanted::Rest(rest.after, window.surveyed), up_to);
+            assert_eq!(std::mem::take(&mut window.gaps).into_vec(), [], "nothing was lost since the first window");
+        }
+        assert!(read.iter().map(|message| message.position).eq(positions), "{wanted:?}, one topic at a time");
         (found.gaps.into_vec(), found.truncated.into_vec())
     };
     let names = || NAMES.map(super::name).into_iter().filter(|name| selection.contains(name));
@@ -373,8 +382,8 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
     let time = model.published.get(index.index(model.published.len() + 1)).map_or(machine.time(), |one| one.created_at);
     let since = Timestamp::from_millis(time.as_millis() + u64::from(*is_later));
     let (gaps, _) = check_messages(Wanted::Since(since), &|message| message.created_at >= since);
-    // What was evicted since then is a gap.
-    for message in names().flat_map(|name| model.messages_of(&name)).filter(|message| message.created_at >= since) {
+    // What was evicted or deleted since then is a gap.
+    for message in model.published.iter().filter(|one| selection.contains(&one.topic) && one.created_at >= since) {
         assert!(retained.contains(message) || gaps.iter().any(|(name, _)| *name == message.topic), "{message:?}");
     }
 }

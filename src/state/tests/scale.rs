@@ -7,15 +7,16 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::replica::{Replica, restore, restore_over};
-use super::{entry_at, locate_all, name, survey};
-use crate::domain::topic_settings::DefaultSettings;
+use super::{entry_at, locate_all, name, survey, survey_up_to};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{
-    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, Position, Selection, Timestamp, TopicName,
+    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, Position, RetentionChange, Selection, Timestamp,
+    TopicName,
 };
 use crate::state::log::Command;
 use crate::state::topics::forgotten::Forgotten;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
-use crate::state::{DedupWindow, Found, Machine, Search, Survey, TOMBSTONES_MAX, Wanted};
+use crate::state::{DedupWindow, FormatVersion, Found, Machine, Search, Survey, TOMBSTONES_MAX, Wanted};
 
 fn pattern(text: &str) -> Pattern {
     Pattern::parse(text).expect(text)
@@ -136,13 +137,100 @@ fn a_resume_by_pattern_costs_what_it_has_missed_and_finds_it_whatever_happens_be
         };
         let gaps: Vec<_> = gaps.into_vec().into_iter().map(|(topic, _)| topic).collect();
         let mut found: Vec<_> =
-            unread.0.into_iter().map(|next| next.0.1).filter(|topic| !gaps.contains(topic)).collect();
+            unread.next.into_iter().map(|next| next.0.1).filter(|topic| !gaps.contains(topic)).collect();
         found.extend(gaps);
         found.sort();
+        // One that is deleted meanwhile is found again.
+        found.dedup_by(|one, other| round % 2 == 1 && one == other);
         active.sort();
         assert_eq!(found, active, "round {round}");
         assert!(work < TOPICS / 2, "round {round}: {work}");
     }
+}
+
+#[test]
+fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first() {
+    let keep = |topic: &str, messages| {
+        let retention = RetentionChange { max_messages: Some(messages), max_bytes: None, max_age_seconds: None };
+        Command::ChangeTopic { name: name(topic), change: SettingsChange { retention, ..SettingsChange::default() } }
+    };
+    let delete = |topic| Command::DeleteTopic { name: name(topic) };
+    let lost = |wanted, takes_snapshot| {
+        let mut machine = Machine::new();
+        let topics = ["first", "trimmed", "gone", "emptied", "shortened", "deleted", "recreated", "twice"];
+        apply(&mut machine, 0, topics.iter().flat_map(|topic| [publish(topic, None), publish(topic, None)]));
+        apply(&mut machine, 0, [keep("trimmed", 1), delete("gone"), delete("twice"), publish("twice", None)]);
+        let (up_to, mut first) = (machine.position(), survey(&machine, &matching("*"), wanted));
+        first.unread.keep_first(1);
+        let rest = Wanted::Rest(first.unread.left_out().expect("the others").after, first.surveyed);
+        let evictions = [keep("emptied", 0), keep("shortened", 1), keep("twice", 0)];
+        apply(&mut machine, 0, evictions.into_iter().chain([delete("deleted"), delete("recreated")]));
+        apply(&mut machine, 0, [publish("recreated", None)]);
+        if takes_snapshot {
+            machine.skip(LogIndex::new(2));
+            machine = restarted(machine);
+        }
+        let gaps = survey_up_to(&machine, &matching("*"), rest, up_to).gaps.into_vec();
+        gaps.iter().map(|(topic, _)| topic.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    for wanted in [Wanted::After(Position::ZERO), Wanted::Retained, Wanted::Tail(2)] {
+        assert_eq!(lost(wanted, false), "deleted emptied shortened twice recreated", "{wanted:?}");
+    }
+    assert_eq!(lost(Wanted::Tail(1), false), "deleted emptied twice recreated");
+    assert_eq!(lost(Wanted::Retained, true), "deleted trimmed emptied shortened twice recreated");
+}
+
+#[test]
+fn a_survey_for_the_rest_has_a_gap_for_what_is_deleted_and_forgotten_since_the_first() {
+    let mut machine = Machine::new();
+    apply(&mut machine, 0, [Command::Upgrade(FormatVersion::ADDED), publish("a:1", None), publish("a:2", None)]);
+    let mut first = survey(&machine, &matching("a:*"), Wanted::Retained);
+    first.unread.keep_first(1);
+    apply(&mut machine, 0, [Command::DeleteTopic { name: name("a:2") }]);
+    forget_deletions(&mut machine, 0);
+    let has_gap =
+        |surveyed| survey(&machine, &matching("a:*"), Wanted::Rest(Position::new(1), surveyed)).has_unnamed_gap;
+    let later = survey(&machine, &matching("a:*"), Wanted::Retained);
+    assert_eq!([first.surveyed, later.surveyed].map(has_gap), [true, false]);
+}
+
+/// Deletes so many other topics that all tombstones are dropped.
+fn forget_deletions(machine: &mut Machine, millis: u64) {
+    let come_and_go = |topic: String| [publish(&topic, None), Command::DeleteTopic { name: name(&topic) }];
+    apply(machine, millis, (0..TOMBSTONES_MAX + 1_000).flat_map(|number| come_and_go(format!("other:{number}"))));
+}
+
+#[test]
+fn a_start_by_time_has_a_gap_for_the_deleted_messages_since_then_and_no_others() {
+    let mut machine = Machine::new();
+    apply(&mut machine, 10, [Command::Upgrade(FormatVersion::ADDED), publish("a:old", None)]);
+    apply(&mut machine, 15, [publish("witness", None)]);
+    apply(&mut machine, 20, [publish("a:new", None), publish("a:again", None)]);
+    apply(&mut machine, 30, ["a:old", "a:new", "a:again"].map(|topic| Command::DeleteTopic { name: name(topic) }));
+    apply(&mut machine, 40, [publish("a:again", None)]);
+    let missed = |machine: &Machine, selection: &Selection, millis| {
+        let found = survey(machine, selection, Wanted::Since(Timestamp::from_millis(millis)));
+        let gaps = found.gaps.into_vec().into_iter().filter(|(_, gap)| gap.missed.is_some());
+        let names = gaps.map(|(topic, _)| topic.to_string()).chain(found.has_unnamed_gap.then(|| "?".to_owned()));
+        names.collect::<Vec<_>>().join(" ")
+    };
+    let (all, named) = (matching("a:*"), Selection::topic(name("a:new")));
+    assert_eq!(
+        [10, 11, 20, 21].map(|at| missed(&machine, &all, at)),
+        ["a:new a:old a:again", "a:new a:again", "a:new a:again", ""]
+    );
+    assert_eq!([20, 21].map(|at| missed(&machine, &named, at)), ["a:new", ""]);
+
+    // After a restart, only the messages that are left tell the time. When in doubt, there is a gap.
+    let mut machine = restarted(machine);
+    assert_eq!(
+        [15, 16, 40, 41].map(|at| missed(&machine, &all, at)),
+        ["a:new a:old a:again", "a:new a:again", "a:new a:again", ""]
+    );
+
+    apply(&mut machine, 50, [publish("a:last", None), Command::DeleteTopic { name: name("a:last") }]);
+    forget_deletions(&mut machine, 60);
+    assert_eq!([50, 51].map(|at| missed(&machine, &all, at)), ["?", ""]);
 }
 
 #[test]
@@ -314,7 +402,7 @@ fn expiry_stays_paced_while_the_topics_become_fewer() {
     let expired_by_a_tick = |topics| {
         let mut machine = Machine::new();
         publish_to_users(&mut machine, 0..topics);
-        apply(&mut machine, 0, [Command::Upgrade(crate::state::FormatVersion::MISSING_TOPICS)]);
+        apply(&mut machine, 0, [Command::Upgrade(FormatVersion::MISSING_TOPICS)]);
         apply(&mut machine, 1 << 40, [Command::Tick]);
         machine.evicted()
     };

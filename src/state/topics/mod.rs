@@ -1,5 +1,6 @@
 //! What the state holds about topics: their messages, idempotency keys, expiry, tombstones and policies.
 
+pub(super) mod deleted_messages;
 pub(super) mod expiry;
 pub(super) mod forgotten;
 pub(super) mod key_counts;

@@ -130,6 +130,8 @@ pub(in crate::state) struct Topic {
     predecessor_position: Position,
     rare: Option<Box<RareFields>>,
     pub(in crate::state) evicted: Evicted,
+    /// [`Payloads::evictions`] after its last one. Not a part of the state.
+    pub(in crate::state) last_eviction: u64,
     pub(in crate::state) retained: Retained,
     pub(in crate::state) keys: IdempotencyKeys,
     pub(in crate::state) expiry_check: ExpiryCheck,
@@ -169,6 +171,7 @@ impl Topic {
             predecessor_position: predecessor_offsets.last_position,
             rare: None,
             evicted: Evicted::default(),
+            last_eviction: 0,
             retained: Retained::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
             expiry_check: ExpiryCheck::NEVER,
@@ -304,6 +307,7 @@ impl Topic {
         payloads.evict_stored(self.id, unstored - start, stored.bytes);
         payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
         self.evicted = Evicted { position: last.position, created_at: last.created_at };
+        self.last_eviction = payloads.evictions();
         self.retained.remove_before(end, evicted);
         self.retained.sum_blocks();
     }
@@ -358,6 +362,7 @@ impl Topic {
         let Some(meta) = self.retained.pop() else { return };
         self.evicted = Evicted { position: meta.position, created_at: meta.created_at };
         payloads.evict(self.id, &meta);
+        self.last_eviction = payloads.evictions();
     }
 
     /// The next expiry of a message, an idempotency key, or the topic itself, or its end.
@@ -413,6 +418,15 @@ impl Topic {
             return Some(self.evicted.position);
         }
         Some(self.retained.get(self.retained.partition_point(|meta| meta.created_at < time))?.position)
+    }
+
+    /// The last position that it shows to be from before `time`, or zero.
+    pub(in crate::state) fn last_before(&self, time: Timestamp) -> Position {
+        let since = self.retained.partition_point(|meta| meta.created_at < time);
+        let retained = self.retained.range(self.retained.numbers().start..since).next_back().map(|meta| meta.position);
+        let evicted = (self.evicted.created_at < time).then_some(self.evicted.position);
+        let deleted = (self.created_at < time).then_some(self.predecessor_position);
+        retained.max(evicted).max(deleted).unwrap_or_default()
     }
 
     /// See [`Machine::was_displaced`](crate::state::Machine::was_displaced).
