@@ -36,15 +36,19 @@ for (const protocol of PROTOCOL_VERSIONS) {
     check(t, protocol, {killsLeader: false, hasOwnIds: true}))
 }
 
+test('streams that have had no update miss none while they reconnect', {skip}, (t) =>
+  check(t, PROTOCOL_VERSIONS[1], {killsLeader: false, isQuiet: true}))
+
 /**
  * Runs all Mercure clients at once, and kills a node while they publish. Streams start on one follower. Publishers use
  * the other, which survives: none of them retries a request whose connection broke.
  *
  * @param {import('node:test').TestContext} t
  * @param {import('./support/hub.js').ProtocolVersion} protocol
- * @param {{killsLeader: boolean, hasOwnIds?: boolean}} scenario
+ * @param {{killsLeader: boolean, hasOwnIds?: boolean, isQuiet?: boolean}} scenario `isQuiet`: the node dies before
+ *   the first update.
  */
-async function check(t, protocol, {killsLeader, hasOwnIds = false}) {
+async function check(t, protocol, {killsLeader, hasOwnIds = false, isQuiet = false}) {
   const origin = await startApplication(t)
   const nodes = await startHub(t, origin)
   const leader = await until('a leader', () => leaderOf(nodes))
@@ -68,20 +72,21 @@ async function check(t, protocol, {killsLeader, hasOwnIds = false}) {
     for (const [name, read] of readers) await until(`${last} in ${name}`, async () => (await read()).includes(last))
   }
 
-  // A stream has no id to resume from before its first update.
-  await write()
-  await catchUp()
+  if (!isQuiet) {
+    await write()
+    await catchUp()
+  }
   assert.deepEqual(nodes.filter((node) => balancer.serves(node)), [serving])
 
   async function kill() {
     const before = first.titles.length
-    await until('publishes under way', () => first.titles.length > before)
+    await until('publishes under way', () => isQuiet || first.titles.length > before)
     await (killsLeader ? leader : serving).kill()
     // Keeps subscribers out during the next phase, so that each has missed updates when it returns.
     if (!killsLeader) balancer.goOffline()
   }
 
-  await Promise.all([write(), kill()])
+  await (isQuiet ? kill() : Promise.all([write(), kill()]))
   await write()
   balancer.goOnline()
   await write()

@@ -185,6 +185,10 @@ fn event(mut block: &[u8]) -> Event<'_> {
     match block.strip_prefix(b"event: repl.") {
         Some(name) => Event::Control(name.split(|byte| *byte == b'\n').next().unwrap_or_default()),
         None if block.trim_ascii().is_empty() => Event::Control(b""),
+        // Only an id, as at the start of a stream of the Mercure hub.
+        None if block.starts_with(b"id: ") && memchr::memchr(b'\n', block) == Some(block.len() - 2) => {
+            Event::Control(b"")
+        }
         // Centrifugo's ping.
         None if block == b"data: {}\n\n" => Event::Control(b""),
         None => Event::Message(block),
@@ -201,7 +205,7 @@ mod tests {
     use super::*;
 
     const CHUNKS: [&str; 6] = [
-        ": hi\n\n",
+        ": hi\n\n:\nid: k-0\n\n",
         ":\nretry: 1000\nevent: repl.re",
         "ady\nid: k-1\ndata: {}\n\nid: k-2\ndata",
         ": {\"x\":1}\n",
@@ -226,7 +230,7 @@ mod tests {
     #[test]
     fn events_do_not_depend_on_how_the_stream_is_split() {
         let chunked: String = CHUNKS.iter().map(|chunk| format!("{:x}\r\n{chunk}\r\n", chunk.len())).collect();
-        let expected = ["repl.", "repl.ready", "id: k-2\ndata: {\"x\":1}\n\n", "id: k-3\ndata: null\n\n"];
+        let expected = ["repl.", "repl.", "repl.ready", "id: k-2\ndata: {\"x\":1}\n\n", "id: k-3\ndata: null\n\n"];
         let mut compressed = GzEncoder::new(Vec::new(), Compression::default());
         for chunk in CHUNKS {
             compressed.write_all(chunk.as_bytes()).and_then(|()| compressed.flush()).expect("it writes to memory");

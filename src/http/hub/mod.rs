@@ -4,6 +4,7 @@
 //! ignore unknown parameters. Errors follow RFC 9457, with the `WWW-Authenticate` challenges of Mercure 1.x.
 
 mod access;
+mod first_id;
 mod publish;
 mod subscribe;
 mod subscriptions;

@@ -11,6 +11,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use super::access::HubContext;
+use super::first_id::FirstId;
 use crate::auth::Grants;
 use crate::broker::frame;
 use crate::domain::{MemberData, Timestamp, UserId};
@@ -66,12 +67,15 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
         bearer: grants.identity.clone(),
         expires_at: grants.expires_at.unwrap_or(Timestamp::MAX),
     });
+    let control_events = query.iter().any(|(name, value)| name == "repl" && value == "events");
+    let first_id = (start == Start::Now && !control_events).then(|| FirstId::for_request(&parts.headers));
     let request = HubStreamRequest {
         filter,
         start,
-        is_complete: resumed_after.as_ref().is_some_and(|id| id != event_id::EARLIEST),
+        is_complete: first_id.is_some_and(|form| form != FirstId::Line)
+            || resumed_after.as_ref().is_some_and(|id| id != event_id::EARLIEST),
         subscriptions,
-        control_events: query.iter().any(|(name, value)| name == "repl" && value == "events"),
+        control_events,
         subscriber: Subscriber { auth, key: grants.and_then(|grants| grants.key.clone()), ..requester.subscriber() },
     };
     let opened = app.admit(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
@@ -79,7 +83,11 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
         app.node.wait_until_subscription_listed(&last).await;
     }
     // No `retry:` field: in Mercure, publishers set it.
-    let mut response = stream_response(app, StreamRoute::Hub, None, opened, frame::COMMENT, false);
+    let mut preamble = frame::COMMENT.to_owned();
+    if let (Some(first_id), Ok((stream, _))) = (first_id, &opened) {
+        first_id.encode(stream.cursor(), &mut preamble);
+    }
+    let mut response = stream_response(app, StreamRoute::Hub, None, opened, &preamble, false);
     if let Some(id) = resumed_after {
         response.headers_mut().extend([(LAST_EVENT_ID, id.clone()), (MERCURE_LAST_EVENT_ID, id)]);
     }

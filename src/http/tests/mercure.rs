@@ -123,6 +123,37 @@ async fn a_stream_without_control_events_ends_at_a_gap_so_that_the_next_response
 }
 
 #[tokio::test]
+async fn a_client_has_an_id_before_its_first_update_in_a_form_that_is_no_update_to_it() {
+    let api = Api::with_hub(hub()).await;
+    let (line, block) = (":\nid: ID\n", ":\nid: ID\n\n");
+    let event = ":\nevent: repl.ready\nid: ID\ndata: {\"cursor\":\"ID\"}\n\n";
+    let (accept, fetch) = (("accept", "text/event-stream"), ("sec-fetch-mode", "cors"));
+    let (pragma, no_cache) = (("pragma", "no-cache"), ("cache-control", "no-cache"));
+    for (headers, form) in [
+        (&[accept][..], block),
+        (&[accept, fetch, no_cache, pragma], event),
+        (&[accept, fetch, no_cache], block),
+        (&[accept, fetch], line),
+        (&[accept, ("user-agent", "Mozilla/5.0")], line),
+        (&[accept, no_cache], line),
+        (&[fetch, no_cache, pragma], line),
+    ] {
+        api.update("topic=t&data=before").await;
+        let request = Request::get(format!("{PATH}?topic=t"));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let first = next(&mut api.handle(request.body(Body::empty()).expect("a request")).await.into_body()).await;
+        let id = first.lines().find_map(|line| line.strip_prefix("id: ")).expect("an id");
+        assert_eq!(first.replace(id, "ID"), form, "{headers:?}");
+
+        api.update("topic=t&data=meanwhile").await;
+        api.update(END).await;
+        let resumed = api.hub_stream(&format!("topic=t&lastEventID={id}"), None).await;
+        assert_eq!(resumed.headers()["last-event-id"], id);
+        assert_eq!(data(resumed).await, ["meanwhile"]);
+    }
+}
+
+#[tokio::test]
 async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
     let api = Api::with_hub(hub()).await;
     let evicted = api.update("topic=t0").await;

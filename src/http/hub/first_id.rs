@@ -1,0 +1,52 @@
+//! The id that a stream gets before its first update, so that its client misses none while it reconnects.
+//!
+//! No one form suits all clients: some take an id only from an event with data, and others hand the application every block, even an
+//! empty one. The headers of the request tell them apart.
+
+use axum::http::HeaderMap;
+use axum::http::header::{ACCEPT, CACHE_CONTROL, PRAGMA, USER_AGENT};
+
+use crate::broker::frame::{self, Control};
+use crate::domain::Cursor;
+use crate::mercure::event_id;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstId {
+    /// `repl.ready`, which `onmessage` doesn't get. For each `EventSource`, also those of `eventsource` and
+    /// `event-source-polyfill`. HTML prescribes the cache mode `no-store` for it, to which Fetch adds `Pragma`.
+    Event,
+    /// A line that ends no block. For other users of `fetch`, such as `@microsoft/fetch-event-source`, which takes the id at once.
+    /// Also for the libraries that set `Cache-Control` themselves: Symfony's, `httpx-sse` and `r3labs/sse` ignore it, but would
+    /// make an empty event of a block.
+    Line,
+    /// A block without data, which by the standard sets the id and is no event.
+    Block,
+}
+
+impl FirstId {
+    pub(super) fn for_request(headers: &HeaderMap) -> Self {
+        let begins =
+            |name, text: &str| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(text.as_bytes()));
+        // Browsers send `Sec-Fetch-Mode` only over HTTPS and to the local machine.
+        let is_fetch = headers.contains_key("sec-fetch-mode") || begins(USER_AGENT, "Mozilla/");
+        let asks_for_events = begins(ACCEPT, "text/event-stream");
+        if asks_for_events && headers.contains_key(PRAGMA) {
+            Self::Event
+        } else if asks_for_events && is_fetch && begins(CACHE_CONTROL, "no-cache") {
+            // The `EventSource` of a browser that sends no `Pragma`.
+            Self::Block
+        } else if is_fetch || headers.contains_key(CACHE_CONTROL) {
+            Self::Line
+        } else {
+            Self::Block
+        }
+    }
+
+    pub(super) fn encode(self, cursor: Cursor, out: &mut String) {
+        match self {
+            Self::Event => frame::control(&Control::Ready { cursor }, cursor, out),
+            Self::Line => out.extend(["id: ", &event_id::format(cursor), "\n"]),
+            Self::Block => out.extend(["id: ", &event_id::format(cursor), "\n\n"]),
+        }
+    }
+}
