@@ -1,7 +1,10 @@
 //! Frames (encoded SSE events) in one buffer, with an index of where each ends.
 
 use super::chunk::{Chunk, ChunkBuffer};
-use crate::domain::{Position, Timestamp};
+use crate::domain::{Position, Timestamp, TopicName};
+
+/// A smaller frame is copied into each of its logs, so that it can be batched.
+pub(super) const SHARED_BYTES_MIN: usize = 2 * 1024;
 
 /// Node-local event number. Unlike a message position it is unique: a topic deletion reuses the previous position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -10,10 +13,6 @@ pub(super) struct Serial(u64);
 impl Serial {
     pub(super) const fn next(self) -> Self {
         Self(self.0 + 1)
-    }
-
-    pub(super) const fn previous(self) -> Self {
-        Self(self.0.saturating_sub(1))
     }
 }
 
@@ -42,6 +41,8 @@ pub(super) struct Frames<B> {
     is_shared: bool,
     /// The time of the oldest message.
     oldest: Option<Timestamp>,
+    /// The topic of all frames, if they have the same.
+    topic: Option<TopicName>,
 }
 
 /// The bytes of a frame that is added to a log.
@@ -100,18 +101,26 @@ impl<B: AsRef<[u8]>> Frames<B> {
         self.index.get(self.count_until(after)).map(|frame| frame.serial)
     }
 
-    /// Copies the frames after `after`, up to and including `until`, as long as `out` stays within `bytes_max`. A larger
-    /// frame is copied if `out` is empty.
-    pub(super) fn copy(&self, after: Serial, until: Serial, bytes_max: usize, out: &mut ChunkBuffer) -> Option<Copied> {
-        let skipped = self.count_until(after);
+    /// Copies the frames that follow those in `out`, up to and including `until`, as long as it stays within `bytes_max`. A
+    /// larger frame is copied if it is empty. `None` if nothing was copied.
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<()> {
+        let skipped = self.count_until(out.serial);
         let start = self.end_of(skipped);
-        let space = bytes_max.saturating_sub(out.len());
+        let space = bytes_max.saturating_sub(out.buffer.len());
         let rest = self.index.get(skipped..)?;
         let fitting = rest.partition_point(|frame| frame.serial <= until && frame.end - start <= space);
-        let frames = if out.is_empty() { fitting.max(1) } else { fitting };
+        let frames = if out.frames == 0 { fitting.max(1) } else { fitting };
         let last = rest.get(frames.checked_sub(1)?).filter(|frame| frame.serial <= until)?;
-        out.push(self.buffer.as_ref().get(start..last.end)?);
-        Some(Copied { frames, oldest: self.oldest, serial: last.serial, position: last.position })
+        out.buffer.push(self.buffer.as_ref().get(start..last.end)?);
+        if out.frames == 0 {
+            out.topic.clone_from(&self.topic);
+        } else if out.topic != self.topic {
+            out.topic = None;
+        }
+        out.frames += frames;
+        out.oldest = out.oldest.into_iter().chain(self.oldest).min();
+        (out.serial, out.position) = (last.serial, last.position);
+        Some(())
     }
 
     fn count_until(&self, serial: Serial) -> usize {
@@ -124,18 +133,37 @@ impl<B: AsRef<[u8]>> Frames<B> {
     }
 }
 
-/// What [`Frames::copy`] copied.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Copied {
-    pub(super) frames: usize,
-    pub(super) oldest: Option<Timestamp>,
+/// Frames of several logs, which [`Frames::copy`] collects for one subscriber.
+#[derive(Debug)]
+pub(super) struct Merged {
+    buffer: ChunkBuffer,
+    frames: usize,
+    oldest: Option<Timestamp>,
+    topic: Option<TopicName>,
     /// The serial number and position of the last frame.
-    pub(super) serial: Serial,
-    pub(super) position: Position,
+    serial: Serial,
+    position: Position,
+}
+
+impl Merged {
+    pub(super) fn after(serial: Serial) -> Self {
+        Self { buffer: ChunkBuffer::default(), frames: 0, oldest: None, topic: None, serial, position: Position::ZERO }
+    }
+
+    /// The next frame comes after this one.
+    pub(super) fn serial(&self) -> Serial {
+        self.serial
+    }
+
+    /// `None` if it has no frame.
+    pub(super) fn finish(self) -> Option<BatchSlice> {
+        let Self { buffer, frames, oldest, topic, serial, position } = self;
+        (frames > 0).then(|| BatchSlice { chunk: buffer.freeze().with_topic(topic), frames, oldest, serial, position })
+    }
 }
 
 impl OpenBatch {
-    pub(super) fn new(at: FrameInfo, frame: FrameBytes<'_>) -> Self {
+    pub(super) fn new(at: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) -> Self {
         let (buffer, is_shared) = match frame {
             FrameBytes::Own(bytes) => {
                 let mut buffer = ChunkBuffer::with_capacity(bytes.len());
@@ -144,18 +172,27 @@ impl OpenBatch {
             }
             FrameBytes::Shared(chunk) => (OpenBuffer::Shared(chunk.clone()), true),
         };
-        let mut batch = Self { buffer, index: Vec::new(), is_shared, oldest: None };
+        let mut batch = Self { buffer, index: Vec::new(), is_shared, oldest: None, topic: topic.cloned() };
         batch.add_to_index(at);
         batch
     }
 
     /// Adds a frame, unless it is shared or the batch would exceed `bytes_max`.
-    pub(super) fn try_push(&mut self, at: FrameInfo, frame: FrameBytes<'_>, bytes_max: usize) -> bool {
+    pub(super) fn try_push(
+        &mut self,
+        at: FrameInfo,
+        topic: Option<&TopicName>,
+        frame: FrameBytes<'_>,
+        bytes_max: usize,
+    ) -> bool {
         match (&mut self.buffer, frame) {
             (OpenBuffer::Own(buffer), FrameBytes::Own(bytes)) if buffer.len() + bytes.len() <= bytes_max => {
                 buffer.push(bytes);
             }
             _ => return false,
+        }
+        if self.topic.as_ref() != topic {
+            self.topic = None;
         }
         self.add_to_index(at);
         true
@@ -168,7 +205,7 @@ impl OpenBatch {
             OpenBuffer::Own(buffer) => buffer.freeze(),
             OpenBuffer::Shared(chunk) => chunk,
         };
-        Batch { buffer, index: self.index, is_shared: self.is_shared, oldest: self.oldest }
+        Batch { buffer, index: self.index, is_shared: self.is_shared, oldest: self.oldest, topic: self.topic }
     }
 
     fn add_to_index(&mut self, FrameInfo { serial, position, published }: FrameInfo) {
@@ -206,6 +243,7 @@ impl Batch {
             0 => self.buffer.clone(),
             start => Chunk::from(self.buffer.as_ref().get(start..)?),
         };
+        let chunk = chunk.with_topic(self.topic.clone());
         Some(BatchSlice { chunk, frames, oldest: self.oldest, serial: last.serial, position: last.position })
     }
 }

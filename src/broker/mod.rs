@@ -1,10 +1,11 @@
 //! Fan-out: hands what this node has applied to the subscribers that are connected to it.
 //!
 //! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. So throughput depends on the number
-//! of writes, and the broker batches. Each topic with subscribers here has one shared in-memory log per payload
-//! [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added to the log's pending
-//! frames. A flush seals these into a batch that never changes, and every subscriber writes the same bytes. A
-//! subscription is a cursor into one or several logs. The topic of the Mercure hub has one log per stream filter (topic
+//! of writes, and the broker batches. Each name and each pattern with subscribers here has one shared in-memory log per payload
+//! [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added to the pending frames of its
+//! topic's log, and of the log of each pattern that matches. A flush seals these into a batch that never changes, and every
+//! subscriber writes the same bytes. A subscription is a cursor into one or several logs. Its patterns come narrowed to its
+//! rights, so whoever reads a log may read all of it. The topic of the Mercure hub has one log per stream filter (topic
 //! selectors plus read permissions) instead.
 //!
 //! Subscribers set the pace: a log flushes when all those that took the last batch are ready for more. The time from one
@@ -15,7 +16,7 @@
 //! | `producer` | input: groups of applied events |
 //! | `frame` | encodes events as Server-Sent Events |
 //! | `registry` | orders events and subscriptions by *serial numbers* |
-//! | `subscription_index` | finds a topic's log, by name or by pattern, and drops the idle ones of too many `matched_topics` |
+//! | `subscription_index` | finds the logs for a topic's events, by name and by pattern |
 //! | `topic_log` | one log: a `ring` of `batch`es, its `subscriber_set`, and when to flush |
 //! | `subscription` | output: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
 //! | `write_group` | writes for the subscribers of a popular topic that have caught up, without waking their tasks |
@@ -24,12 +25,14 @@
 //!
 //! The broker does *not* store history. It keeps only what a subscriber may be about to take; one that falls behind is
 //! notified, reads from the store, and subscribes again. It has no queue for each subscriber either: nothing that
-//! belongs to one subscriber grows with what is published. It knows nothing of Raft, and never waits for a subscriber.
+//! belongs to one subscriber grows with what is published, and nothing is kept for a topic that only patterns select. It knows
+//! nothing of Raft, and never waits for a subscriber.
 //!
 //! Invariants:
 //!
 //! - A subscription gets each event of its topics after [`Subscription::start_position`] exactly once, in log order
 //!   over all its topics, or [`Delivery::Behind`].
+//! - A chunk names a topic only if all its frames belong to it, since that allows compressing them together.
 //! - Frames are appended in one order over all logs: if one is visible, so are all before it.
 //! - Locks are taken in the order registry, log, ready list. Each is private to its file and held for a few lines. Nothing
 //!   is woken, encoded or awaited under one.
@@ -40,7 +43,6 @@ mod chunk;
 mod cut;
 mod flush_timer;
 pub mod frame;
-mod matched_topics;
 mod merge;
 mod producer;
 mod ready_list;
@@ -94,7 +96,8 @@ pub struct BrokerOptions {
     pub rest_per_round: u32,
     /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to nothing.
     pub batch_bytes_max: usize,
-    /// Bytes that a log keeps for subscribers that are catching up; also the pending bytes that force a flush.
+    /// Bytes that a log keeps for subscribers that are catching up; also the pending bytes that force a flush. The log of a
+    /// pattern keeps as much for each of up to 64 topics, while less than half of the budget is in use.
     pub ring_bytes_max: usize,
     /// Bytes that all logs together keep, however many have a stalled subscriber.
     pub budget_bytes_max: usize,
@@ -171,7 +174,7 @@ impl Broker {
     }
 
     /// Creates a subscription. It delivers what comes after [`Subscription::start_position`]; the rest is history.
-    /// Topics need not exist. Those that match a pattern are added at their next event.
+    /// Topics need not exist.
     #[must_use]
     pub fn subscribe(&self, selection: Selection, format: PayloadFormat) -> Subscription {
         self.subscribe_as(selection, format.into())
@@ -200,8 +203,7 @@ impl Broker {
         position.get() <= self.inner.shared.last_final_message.load(Ordering::Acquire)
     }
 
-    /// The number of subscriptions to a topic. Those whose patterns match it count from its next event on. If patterns
-    /// match more than 100,000 topics, they may not count for an idle one.
+    /// The number of subscriptions to a topic, by name or by pattern.
     #[must_use]
     pub fn subscribers(&self, topic: &TopicName) -> usize {
         self.inner.registry.subscribers(topic)

@@ -7,11 +7,11 @@ use std::task::Waker;
 
 use tokio::sync::mpsc::error::SendError;
 
-use super::batch::{FrameBytes, FrameInfo};
+use super::batch::{FrameBytes, FrameInfo, SHARED_BYTES_MIN};
 use super::cut::Cut;
 use super::flush_timer::Job;
 use super::frame::{self, Control, Encoding};
-use super::registry::{Append, Reset, Routed};
+use super::registry::{Append, Routed, topic_of};
 use super::{BrokerShared, Chunk, Inner};
 use crate::domain::{Cursor, Epoch, Position};
 use crate::state::Event;
@@ -49,10 +49,6 @@ impl Drop for DeferredWakeups<'_> {
 }
 
 impl Producer {
-    /// A Mercure update goes to the log of each filter. From this size on, they share its memory. Smaller ones are copied,
-    /// so that they can be batched.
-    const SHARED_BYTES_MIN: usize = 2 * 1024;
-
     pub(super) fn new(inner: Arc<Inner>) -> Self {
         Self { inner, frame: String::new() }
     }
@@ -60,7 +56,8 @@ impl Producer {
     /// Delivers the events of entries that were applied together, in log order. Call it once they are in the state: a
     /// subscriber that comes a moment later reads them from history.
     ///
-    /// An event without subscribers here costs one lookup; any other is encoded once per format in use. Never waits.
+    /// An event without subscribers here costs one lookup, and one for each shape of pattern; any other is encoded once per
+    /// format in use. Never waits.
     pub fn deliver(&mut self, events: &[Event]) {
         drop(self.stage(events));
     }
@@ -70,7 +67,8 @@ impl Producer {
         if events.is_empty() {
             return None;
         }
-        let Routed { appends, retired, undecided, position } = self.inner.registry.route(events);
+        let budget_bytes = self.inner.shared.options.budget_bytes_max;
+        let Routed { appends, undecided, position } = self.inner.registry.route(events, budget_bytes);
         let mut wake = Vec::new();
         // First, so that no subscriber gets a later frame without learning that it is behind.
         for (log, serial) in undecided {
@@ -89,10 +87,6 @@ impl Producer {
                 self.send(Job::FlushAfter { log, round: flush_generation, within: flush_timeout });
             }
         }
-        // Logs of deleted or idle topics, which get no more events.
-        for log in retired {
-            log.retire(&mut wake);
-        }
         if self.inner.shared.is_over_budget() {
             self.send(Job::Trim);
         }
@@ -103,14 +97,11 @@ impl Producer {
     /// Every subscription is told that it lags ([`super::Delivery::Behind`]), and reads from the new state.
     pub fn reset(&mut self, position: Position) {
         let mut wake = Vec::new();
-        let Reset { evicted, logs, retired } = self.inner.registry.reset(position, &mut wake);
+        let (evicted, logs) = self.inner.registry.reset(position);
         for log in logs {
             log.reset(evicted, &mut wake);
         }
         self.advance(position);
-        for log in retired {
-            log.retire(&mut wake);
-        }
         self.wake(wake);
     }
 
@@ -121,7 +112,10 @@ impl Producer {
         self.frame.clear();
         encode(event, shared.epoch, log.format(), &mut self.frame);
         let bytes = self.frame.as_bytes();
-        let chunk = (appends.len() > 1 && bytes.len() >= Self::SHARED_BYTES_MIN).then(|| {
+        // A shared frame is a write of its own, so that has to save as much memory as a batch takes.
+        let is_shared =
+            bytes.len() >= SHARED_BYTES_MIN && (appends.len() - 1) * bytes.len() >= shared.options.batch_bytes_max;
+        let chunk = is_shared.then(|| {
             shared.counters.update_buffered_bytes(0, bytes.len());
             Chunk::from(bytes).holding(Counted { shared: Arc::clone(shared), bytes: bytes.len() })
         });
@@ -133,7 +127,7 @@ impl Producer {
                 log.set_final_message(*position);
                 shared.last_final_message.fetch_max(position.get(), Ordering::Release);
             }
-            log.append(info, frame);
+            log.append(info, topic_of(event), frame);
         }
     }
 
@@ -162,7 +156,7 @@ impl Producer {
 /// `epoch` identifies the cluster's history in the SSE id.
 fn encode(event: &Event, epoch: Epoch, format: Encoding, out: &mut String) {
     match event {
-        // Has no frame: it only lets patterns find the topic.
+        // Goes to no log.
         Event::TopicCreated { .. } => {}
         Event::Published(message) => frame::message_as(message, epoch, format, out),
         Event::TopicDeleted { .. } if format == Encoding::Raw => Cut::Deleted.encode(out),

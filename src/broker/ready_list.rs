@@ -3,18 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Wake, Waker};
 
-use super::batch::Serial;
 use super::subscriber_set::ReaderId;
 use super::topic_log::TopicLog;
 
-/// One of the logs that a subscription reads.
-#[derive(Clone, Debug)]
-pub(super) struct SubscribedLog {
-    pub(super) log: Arc<TopicLog>,
-    pub(super) id: ReaderId,
-    /// Selected by name, not by a pattern.
-    pub(super) named: bool,
-}
+/// One of the logs that a subscription reads, and its key there.
+pub(super) type SubscribedLog = (Arc<TopicLog>, ReaderId);
 
 /// The logs that have something for a subscription. A log adds itself at its first event after the subscription went
 /// idle there, so each log is in the list at most once, and polling costs only as much as has changed. As a waker, the
@@ -27,9 +20,7 @@ pub(super) struct ReadyList {
 #[derive(Debug, Default)]
 struct State {
     waker: Option<Waker>,
-    ready: Vec<(Arc<TopicLog>, ReaderId)>,
-    new_logs: Vec<SubscribedLog>,
-    evicted: Serial,
+    ready: Vec<SubscribedLog>,
 }
 
 impl ReadyList {
@@ -37,36 +28,19 @@ impl ReadyList {
         self.lock().ready.push((log, id));
     }
 
-    /// Adds the log of one more topic that a pattern matches.
-    pub(super) fn add_log(&self, entry: SubscribedLog) {
-        self.lock().new_logs.push(entry);
+    /// Moves the logs out.
+    pub(super) fn take(&self, ready: &mut Vec<SubscribedLog>) {
+        ready.append(&mut self.lock().ready);
     }
 
-    /// Records that unread events up to serial number `evicted` have been dropped.
-    pub(super) fn set_evicted(&self, evicted: Serial) {
-        self.lock().evicted = evicted;
-    }
-
-    /// Moves the logs out; returns the last serial number that was evicted.
-    pub(super) fn take(
-        &self,
-        ready: &mut Vec<(Arc<TopicLog>, ReaderId)>,
-        subscribed: &mut Vec<SubscribedLog>,
-    ) -> Serial {
-        let mut state = self.lock();
-        ready.append(&mut state.ready);
-        subscribed.append(&mut state.new_logs);
-        state.evicted
-    }
-
-    /// Sets the task to wake. `false` if a log is already ready, or events after `after` were evicted.
-    pub(super) fn register(&self, waker: &Waker, after: Serial) -> bool {
+    /// Sets the task to wake. `false` if a log is already ready.
+    pub(super) fn register(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
         match &mut state.waker {
             Some(known) => known.clone_from(waker),
             unknown => *unknown = Some(waker.clone()),
         }
-        state.ready.is_empty() && state.evicted <= after
+        state.ready.is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -5,19 +5,21 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use super::BrokerShared;
-use super::batch::Serial;
+use super::batch::{SHARED_BYTES_MIN, Serial};
 use super::frame::Encoding;
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::subscriber_set::ReaderId;
-use super::subscription_index::{PatternsId, SubscriptionIndex};
-use super::topic_log::TopicLog;
-use crate::domain::{Position, Selection, TopicName};
+use super::subscription_index::SubscriptionIndex;
+use super::topic_log::{Subject, TopicLog};
+use crate::domain::{Position, TopicName};
 use crate::mercure::{Envelope, FilterIndex, StreamFilter};
 use crate::state::Event;
 
-/// Logs that a subscription leaves at a time. A pattern may have matched all topics, and applying waits for the lock. Few
-/// in tests, so that their subscriptions take several turns.
-const REMOVED_AT_ONCE: usize = if cfg!(test) { 2 } else { 1_024 };
+/// Patterns of so many shapes always get their events. There aren't as many shapes of up to five levels.
+const SHAPES_MIN: usize = 128;
+
+/// What an event takes in a log besides its message, about.
+const ENVELOPE_BYTES: usize = 128;
 
 /// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
 /// before or after a subscription. Encoded events are appended later, without the lock; a subscription skips those with
@@ -57,22 +59,11 @@ pub(super) struct Append<'a> {
 pub(super) struct Routed<'a> {
     /// In the order of their serial numbers.
     pub(super) appends: Vec<Append<'a>>,
-    /// Logs that get no events after this group.
-    pub(super) retired: Vec<Arc<TopicLog>>,
-    /// Logs whose filters were too costly to try, each with the event. Their subscribers look for themselves, in history.
+    /// Logs whose filters or patterns were too costly to try, each with the last such event. Their subscribers look for
+    /// themselves, in history.
     pub(super) undecided: Vec<(Arc<TopicLog>, Serial)>,
     /// The position of the last event.
     pub(super) position: Position,
-}
-
-/// What to do when a snapshot has replaced the state.
-#[derive(Debug)]
-pub(super) struct Reset {
-    /// Everything up to here is evicted.
-    pub(super) evicted: Serial,
-    pub(super) logs: Vec<Arc<TopicLog>>,
-    /// The logs that get no further events.
-    pub(super) retired: Vec<Arc<TopicLog>>,
 }
 
 impl Registry {
@@ -87,14 +78,14 @@ impl Registry {
         self.lock().head
     }
 
-    /// Adds a subscription to one topic by name.
+    /// Adds a subscription to one name or pattern.
     pub(super) fn add_single_topic_reader(
         &self,
-        topic: &TopicName,
+        subject: &Subject,
         format: Encoding,
     ) -> (StartPoint, Arc<TopicLog>, ReaderId) {
         let mut state = self.lock();
-        let log = state.index(format).add_name(topic);
+        let log = state.index(format).add(subject, None);
         let id = log.add_single_topic_reader();
         (state.head, log, id)
     }
@@ -106,33 +97,26 @@ impl Registry {
         shared: &Arc<BrokerShared>,
     ) -> (StartPoint, Arc<StreamFilter>, Arc<TopicLog>, ReaderId) {
         let State { head, filters, .. } = &mut *self.lock();
-        let new_log = || Arc::new(TopicLog::new(TopicName::hub(), Encoding::Value, Arc::clone(shared)));
+        let new_log = || Arc::new(TopicLog::new(Subject::Topic(TopicName::hub()), Encoding::Value, Arc::clone(shared)));
         let (filter, log) = filters.acquire(filter, new_log);
         (*head, filter, Arc::clone(log), log.add_single_topic_reader())
     }
 
-    /// Adds a subscription to topic names and patterns. Returns the named logs; pattern matches go to `ready_list`,
-    /// the subscription's queue of logs with new events.
+    /// Adds a subscription to several names and patterns. `ready_list` is its queue of logs with new events.
     pub(super) fn add_multi_topic_reader(
         &self,
-        mut selection: Selection,
+        subjects: &[Subject],
         format: Encoding,
         ready_list: &Arc<ReadyList>,
-    ) -> (StartPoint, Vec<SubscribedLog>, Option<PatternsId>) {
+    ) -> (StartPoint, Box<[SubscribedLog]>) {
         let mut state = self.lock();
-        let index = state.index(format);
-        let mut subscribed = Vec::with_capacity(selection.topics.len());
-        for topic in &selection.topics {
-            let log = index.add_name(topic);
+        let add = |subject| {
+            let log = state.index(format).add(subject, Some(ready_list));
             let id = log.add_multi_topic_reader(Arc::clone(ready_list));
-            subscribed.push(SubscribedLog { log, id, named: true });
-        }
-        let patterns = (!selection.patterns.is_empty()).then(|| {
-            // Shares the names' memory with the logs.
-            selection.topics = subscribed.iter().map(|entry| entry.log.name().clone()).collect();
-            index.add_patterns(selection, Arc::clone(ready_list))
-        });
-        (state.head, subscribed, patterns)
+            (log, id)
+        };
+        let subscribed = subjects.iter().map(add).collect();
+        (state.head, subscribed)
     }
 
     pub(super) fn remove_single_topic_reader(
@@ -145,54 +129,41 @@ impl Registry {
         let mut state = self.lock();
         match filter {
             Some(filter) => state.filters.release(filter),
-            None => state.index(log.format()).remove(log, true),
+            None => state.index(log.format()).remove(log.subject(), None),
         }
         log.remove(id, wake);
     }
 
     pub(super) fn remove_multi_topic_reader(
         &self,
-        subscribed: &mut Vec<SubscribedLog>,
-        format: Encoding,
-        patterns: Option<PatternsId>,
+        subscribed: &[SubscribedLog],
         ready_list: &ReadyList,
         wake: &mut Vec<Waker>,
     ) {
-        if let Some(id) = patterns {
-            self.lock().index(format).remove_patterns(id);
-        }
-        // No log is added once the patterns are gone.
-        ready_list.take(&mut Vec::new(), subscribed);
-        for logs in std::mem::take(subscribed).chunks(REMOVED_AT_ONCE) {
-            let mut state = self.lock();
-            for SubscribedLog { log, id, named } in logs {
-                state.index(format).remove(log, *named);
-                log.remove(*id, wake);
-            }
-            drop(state);
-            if logs.len() == REMOVED_AT_ONCE {
-                // Otherwise this thread would have the lock again before a waiting one has woken up.
-                std::thread::yield_now();
-            }
+        let mut state = self.lock();
+        for (log, id) in subscribed {
+            state.index(log.format()).remove(log.subject(), Some(ready_list));
+            log.remove(*id, wake);
         }
     }
 
     /// Assigns serial numbers to a group of events, and finds the logs that they go to.
-    pub(super) fn route<'a>(&self, events: &'a [Event]) -> Routed<'a> {
+    pub(super) fn route<'a>(&self, events: &'a [Event], budget_bytes: usize) -> Routed<'a> {
+        let shapes_max = affordable_shapes(events, budget_bytes);
         let mut state = self.lock();
         let State { head, indexes, filters } = &mut *state;
-        indexes.iter_mut().for_each(SubscriptionIndex::retire_idle);
         let (mut appends, mut undecided) = (Vec::new(), Vec::new());
         for event in events {
+            *head = StartPoint { serial: head.serial.next(), position: event.position() };
+            let StartPoint { serial, position } = *head;
             let name = &match event {
-                Event::TopicCreated { name, .. } | Event::TopicDeleted { name, .. } => Cow::Borrowed(name),
+                Event::TopicCreated { .. } => continue,
+                Event::TopicDeleted { name, .. } => Cow::Borrowed(name),
                 Event::Published(message) => Cow::Borrowed(&message.topic),
                 Event::Presence { topic, .. } => Cow::Owned(topic.presence()),
                 // A user went online or offline. Like presence, this goes to an internal topic.
                 Event::Status { user, .. } => Cow::Owned(TopicName::status_of(user)),
             };
-            *head = StartPoint { serial: head.serial.next(), position: event.position() };
-            let StartPoint { serial, position } = *head;
             if let Event::Published(message) = event
                 && name.is_hub()
             {
@@ -209,44 +180,33 @@ impl Registry {
                 }
                 continue;
             }
-            for index in &mut *indexes {
-                let log = index.find(name).cloned();
-                match event {
-                    Event::TopicCreated { .. } => {
-                        index.topic_created(name);
-                        continue;
-                    }
-                    Event::Published(_) | Event::Presence { .. } | Event::Status { .. } => {}
-                    Event::TopicDeleted { .. } => index.topic_deleted(name),
-                }
-                appends.extend(log.map(|log| Append { log, serial, position, event }));
+            for index in indexes.iter().filter(|index| !index.is_empty()) {
+                let logs = index.find(name, shapes_max);
+                appends.extend(logs.map(|log| Append { log: Arc::clone(log), serial, position, event }));
             }
         }
-        Routed { appends, undecided, retired: state.take_retired(), position: state.head.position }
+        for index in indexes.iter().filter(|index| !index.is_empty()) {
+            let left_out = index.left_out(events.iter().filter_map(topic_of), shapes_max);
+            undecided.extend(left_out.map(|log| (Arc::clone(log), head.serial)));
+        }
+        Routed { appends, undecided, position: head.position }
     }
 
-    /// Jumps to a position, after recovery or when a snapshot has replaced the state.
-    pub(super) fn reset(&self, position: Position, wake: &mut Vec<Waker>) -> Reset {
+    /// Jumps to a position, after recovery or when a snapshot has replaced the state. Returns the serial number up to which
+    /// everything is evicted, and the logs that must learn it.
+    pub(super) fn reset(&self, position: Position) -> (Serial, Vec<Arc<TopicLog>>) {
         let mut state = self.lock();
-        let State { head, indexes, filters } = &mut *state;
-        *head = StartPoint { serial: head.serial.next(), position };
-        let evicted = head.serial;
-        let logs = indexes.iter().flat_map(SubscriptionIndex::logs).chain(filters.values()).cloned().collect();
-        for ready_list in indexes.iter_mut().flat_map(SubscriptionIndex::reset) {
-            ready_list.set_evicted(evicted);
-            wake.push(Waker::from(Arc::clone(ready_list)));
-        }
-        Reset { evicted, logs, retired: state.take_retired() }
+        state.head = StartPoint { serial: state.head.serial.next(), position };
+        (state.head.serial, state.logs())
     }
 
     pub(super) fn logs(&self) -> Vec<Arc<TopicLog>> {
-        let state = self.lock();
-        state.indexes.iter().flat_map(SubscriptionIndex::logs).chain(state.filters.values()).cloned().collect()
+        self.lock().logs()
     }
 
     pub(super) fn log_count(&self) -> usize {
         let state = self.lock();
-        state.indexes.iter().map(|index| index.logs().len()).sum::<usize>() + state.filters.values().len()
+        state.indexes.iter().map(SubscriptionIndex::log_count).sum::<usize>() + state.filters.values().len()
     }
 
     pub(super) fn subscribers(&self, topic: &TopicName) -> usize {
@@ -263,7 +223,24 @@ impl State {
         self.indexes.get_mut(format as usize).expect("there is one for each encoding")
     }
 
-    fn take_retired(&mut self) -> Vec<Arc<TopicLog>> {
-        self.indexes.iter_mut().flat_map(SubscriptionIndex::take_retired).collect()
+    fn logs(&self) -> Vec<Arc<TopicLog>> {
+        self.indexes.iter().flat_map(SubscriptionIndex::logs).chain(self.filters.values()).cloned().collect()
     }
+}
+
+/// The topic of an event that patterns can select.
+pub(super) fn topic_of(event: &Event) -> Option<&TopicName> {
+    match event {
+        Event::Published(message) => Some(&message.topic),
+        Event::TopicDeleted { name, .. } => Some(name),
+        Event::TopicCreated { .. } | Event::Presence { .. } | Event::Status { .. } => None,
+    }
+}
+
+/// For each shape of pattern, an event costs a lookup and perhaps a copy, and subscribers choose how many shapes there are.
+/// With so many, the copies of a group stay within the budget.
+fn affordable_shapes(events: &[Event], budget_bytes: usize) -> usize {
+    let bytes = |event: &Event| if let Event::Published(message) = event { message.size_bytes() } else { 0 };
+    let group_bytes: usize = events.iter().map(|event| ENVELOPE_BYTES + bytes(event).min(SHARED_BYTES_MIN)).sum();
+    (budget_bytes / group_bytes.max(1)).max(SHAPES_MIN)
 }

@@ -1,9 +1,9 @@
-//! A ring buffer of the frames (encoded SSE events) of a topic that a subscriber may still need.
+//! A ring buffer of the frames (encoded SSE events) of a log that a subscriber may still need.
 
 use std::collections::VecDeque;
 
-use super::batch::{Batch, BatchSlice, Copied, FrameBytes, FrameInfo, OpenBatch, Serial};
-use super::chunk::ChunkBuffer;
+use super::batch::{Batch, BatchSlice, FrameBytes, FrameInfo, Merged, OpenBatch, Serial};
+use crate::domain::TopicName;
 
 /// Frames by node-local serial number: sealed batches (immutable, flushed to subscribers), then pending frames.
 #[derive(Debug, Default)]
@@ -27,9 +27,15 @@ pub(super) struct Sealed {
 
 impl Ring {
     /// Adds a pending frame. Batches have at most `batch_bytes_max`, or a single frame that is larger.
-    pub(super) fn push(&mut self, info: FrameInfo, frame: FrameBytes<'_>, batch_bytes_max: usize) {
-        if !self.pending.last_mut().is_some_and(|batch| batch.try_push(info, frame, batch_bytes_max)) {
-            self.pending.push(OpenBatch::new(info, frame));
+    pub(super) fn push(
+        &mut self,
+        info: FrameInfo,
+        topic: Option<&TopicName>,
+        frame: FrameBytes<'_>,
+        batch_bytes_max: usize,
+    ) {
+        if !self.pending.last_mut().is_some_and(|batch| batch.try_push(info, topic, frame, batch_bytes_max)) {
+            self.pending.push(OpenBatch::new(info, topic, frame));
         }
         self.pending_bytes += frame.len();
         self.appended = info.serial;
@@ -119,15 +125,11 @@ impl Ring {
         self.sealed.get(self.batches_until(after))?.after(after)
     }
 
-    /// Copies frames after `after`, up to and including `until`, sealed or not, from one batch; see
-    /// [`super::batch::Frames::copy`].
-    pub(super) fn copy(&self, after: Serial, until: Serial, bytes_max: usize, out: &mut ChunkBuffer) -> Option<Copied> {
-        match self.sealed.get(self.batches_until(after)) {
-            Some(batch) => batch.copy(after, until, bytes_max, out),
-            None => {
-                let batch = self.pending.iter().find(|batch| batch.last() > after)?;
-                batch.copy(after, until, bytes_max, out)
-            }
+    /// Copies frames from one batch, sealed or not; see [`super::batch::Frames::copy`].
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<()> {
+        match self.sealed.get(self.batches_until(out.serial())) {
+            Some(batch) => batch.copy(until, bytes_max, out),
+            None => self.pending.iter().find(|batch| batch.last() > out.serial())?.copy(until, bytes_max, out),
         }
     }
 

@@ -11,13 +11,13 @@ use crate::histogram::DurationHistogram;
 pub struct BrokerStats {
     /// Open subscriptions.
     pub subscriptions: u64,
-    /// Current in-memory logs: one per topic and payload format with subscribers.
+    /// Current in-memory logs: one for each name or pattern with subscribers, in each payload format.
     pub logs: u64,
     /// Current size of the batches buffered for subscriptions that have not taken them, with their indexes.
     pub kept_bytes: u64,
     /// Batches flushed (released to subscribers).
     pub batches: u64,
-    /// Flushed SSE frames: one for each message and format in use, however many subscriptions take it.
+    /// Flushed SSE frames: one for each message and log, however many subscriptions take it.
     pub frames: u64,
     /// Flushes forced by a timeout or the size limit while some subscribers were still writing.
     pub rounds_cut: u64,

@@ -79,9 +79,11 @@ impl SubscriberSet {
         ReaderId::SingleTopic(key(self.single_topic.insert(Reader { notify: None, state: ReaderState::CatchingUp })))
     }
 
-    pub(super) fn add_multi_topic_reader(&mut self, ready_list: Arc<ReadyList>, state: ReaderState) -> ReaderId {
-        *self.counts.of(state) += 1;
-        ReaderId::MultiTopic(key(self.multi_topic.insert(Reader { notify: ready_list, state })))
+    pub(super) fn add_multi_topic_reader(&mut self, ready_list: Arc<ReadyList>) -> ReaderId {
+        self.counts.catching_up += 1;
+        ReaderId::MultiTopic(key(self
+            .multi_topic
+            .insert(Reader { notify: ready_list, state: ReaderState::CatchingUp })))
     }
 
     pub(super) fn remove(&mut self, id: ReaderId) {
@@ -173,10 +175,6 @@ impl SubscriberSet {
 
     pub(super) fn is_empty(&self) -> bool {
         self.single_topic.is_empty() && self.multi_topic.is_empty()
-    }
-
-    pub(super) fn are_all_idle(&self) -> bool {
-        self.counts.idle == self.single_topic.len() + self.multi_topic.len()
     }
 
     pub(super) fn has_waiting(&self) -> bool {

@@ -1,5 +1,5 @@
 //! The broker's output: a subscriber's read handle.
-//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *log* is the in-memory buffer of the latest events of a topic or a pattern, kept while that has subscribers.
 //! A *write group* is one task that writes to the sockets of several subscribers that have caught up.
 
 use std::fmt;
@@ -17,7 +17,7 @@ use super::frame::Encoding;
 use super::merge::Merge;
 use super::registry::StartPoint;
 use super::subscriber_set::ReaderId;
-use super::topic_log::{Polled, TopicLog};
+use super::topic_log::{Polled, Subject, TopicLog};
 use super::write_group::{GroupMember, GroupMembership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
 use crate::domain::{Position, Selection};
 use crate::mercure::StreamFilter;
@@ -25,7 +25,7 @@ use crate::mercure::StreamFilter;
 /// What a subscription gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// Complete SSE frames, ready to be written. Subscribers of one topic share the same bytes.
+    /// Complete SSE frames, ready to be written. Subscribers of one name or pattern share the same bytes.
     Frames {
         /// One batch. If there are more, the next call returns the next one at once.
         chunk: Chunk,
@@ -37,8 +37,8 @@ pub enum Delivery {
     Behind,
 }
 
-/// A cursor into the logs of the selected topics. While idle, it takes 80 bytes for a single topic, else about 600 and 60
-/// for each topic, however much is published.
+/// A cursor into the logs of the selected names and patterns. While idle, it takes 80 bytes for one of them, else about 400 and
+/// 60 for each, however much is published, and to however many topics.
 pub struct Subscription {
     inner: Arc<Inner>,
     source: Source,
@@ -52,7 +52,7 @@ pub struct Subscription {
 }
 
 enum Source {
-    /// Delivers the batches of one topic as they are.
+    /// Delivers the batches of one log as they are.
     Topic {
         log: Arc<TopicLog>,
         id: ReaderId,
@@ -63,19 +63,14 @@ enum Source {
 }
 
 impl Subscription {
-    pub(super) fn new(inner: Arc<Inner>, mut selection: Selection, format: Encoding) -> Self {
-        let single = if selection.topics.len() == 1 && selection.patterns.is_empty() {
-            selection.topics.pop_first()
-        } else {
-            None
-        };
-        let (start, source) = match single {
-            Some(topic) => {
-                let (start, log, id) = inner.registry.add_single_topic_reader(&topic, format);
+    pub(super) fn new(inner: Arc<Inner>, selection: Selection, format: Encoding) -> Self {
+        let (start, source) = match Subject::all_of(selection).as_slice() {
+            [subject] => {
+                let (start, log, id) = inner.registry.add_single_topic_reader(subject, format);
                 (start, Source::Topic { log, id, filter: None })
             }
-            None => {
-                let (start, merge) = Merge::new(&inner.registry, selection, format);
+            subjects => {
+                let (start, merge) = Merge::new(&inner.registry, subjects, format);
                 (start, Source::Merge(Box::new(merge)))
             }
         };
@@ -222,12 +217,12 @@ impl Drop for Subscription {
 
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let topics = match &self.source {
+        let logs = match &self.source {
             Source::Topic { .. } => 1,
             Source::Merge(merge) => merge.log_count(),
         };
         f.debug_struct("Subscription")
-            .field("topics", &topics)
+            .field("logs", &logs)
             .field("start_position", &self.start_position)
             .field("position", &self.position)
             .finish_non_exhaustive()

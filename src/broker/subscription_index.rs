@@ -1,242 +1,112 @@
-//! Finds the in-memory log of a topic by name, and creates it when a pattern matches.
+//! Finds the in-memory logs that an event goes to: that of its topic, and those of the patterns that match it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::BrokerShared;
 use super::frame::Encoding;
-use super::matched_topics::{MATCHED_TOPICS_MAX, MatchedTopics};
-use super::ready_list::{ReadyList, SubscribedLog};
-use super::topic_log::TopicLog;
-use crate::domain::{PatternIndex, Selection, TopicName};
+use super::ready_list::ReadyList;
+use super::topic_log::{Subject, TopicLog};
+use crate::domain::{PatternIndex, TopicName};
 
-/// The topics that have subscribers here in one payload format, each with its log.
-///
-/// Names are found by hash. Patterns are matched lazily: an event's topic is matched only against the patterns that were
-/// added since the topic's last event. So adding patterns touches no topic, and a message costs one or two lookups however
-/// many patterns there are.
+/// The names and patterns that have subscribers here in one payload format, each with its log. It knows nothing of the topics
+/// that a pattern has matched.
 #[derive(Debug)]
 pub(super) struct SubscriptionIndex {
     format: Encoding,
     shared: Arc<BrokerShared>,
-    topics: HashMap<TopicName, Topic>,
-    patterns: BTreeMap<PatternsId, Patterns>,
-    by_level: PatternIndex<PatternsId>,
-    newest: PatternsId,
-    matched: MatchedTopics,
-    /// Topics without a log, with the newest patterns that they were matched against.
-    unmatched: HashMap<TopicName, PatternsId>,
-    /// Logs that were removed although they have subscribers. They get no more events.
-    retired: Vec<Arc<TopicLog>>,
+    topics: HashMap<TopicName, Entry>,
+    patterns: PatternIndex<Entry>,
 }
 
 #[derive(Debug)]
-struct Topic {
+struct Entry {
     log: Arc<TopicLog>,
-    by_name: usize,
-    by_pattern: usize,
-    /// The newest patterns that it was matched against.
-    matched: PatternsId,
-    /// Deleted, or not known to exist.
-    deleted: bool,
-}
-
-/// Identifies the patterns of one subscription. Later subscriptions have higher numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct PatternsId(u64);
-
-impl PatternsId {
-    const fn next(self) -> Self {
-        Self(self.0 + 1)
-    }
-}
-
-#[derive(Debug)]
-struct Patterns {
-    /// The subscription's topic names and patterns.
-    selection: Selection,
-    /// Tells the subscription which logs have events, as in epoll.
-    ready_list: Arc<ReadyList>,
+    /// The subscriptions that read no other log.
+    singles: usize,
+    /// The others, by the addresses of their ready lists.
+    merges: BTreeSet<usize>,
 }
 
 impl SubscriptionIndex {
-    /// Topics remembered as matching no pattern, so that their next message isn't matched again. About 6 MiB. Few in
-    /// tests, so that they meet the limit.
-    const UNMATCHED_MAX: usize = if cfg!(test) { 2 } else { 65_536 };
-
     pub(super) fn new(format: Encoding, shared: Arc<BrokerShared>) -> Self {
-        Self {
-            format,
-            shared,
-            topics: HashMap::new(),
-            patterns: BTreeMap::new(),
-            by_level: PatternIndex::default(),
-            newest: PatternsId::default(),
-            matched: MatchedTopics::default(),
-            unmatched: HashMap::new(),
-            retired: Vec::new(),
+        Self { format, shared, topics: HashMap::new(), patterns: PatternIndex::default() }
+    }
+
+    /// The log for one more subscription, which has a ready list if it reads several.
+    pub(super) fn add(&mut self, subject: &Subject, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
+        let new = || {
+            let log = Arc::new(TopicLog::new(subject.clone(), self.format, Arc::clone(&self.shared)));
+            Entry { log, singles: 0, merges: BTreeSet::new() }
+        };
+        let entry = match subject {
+            Subject::Topic(name) => self.topics.entry(name.clone()).or_insert_with(new),
+            Subject::Pattern(pattern) => self.patterns.get_or_insert_with(pattern, new),
+        };
+        match ready_list {
+            Some(ready_list) => _ = entry.merges.insert(address(ready_list)),
+            None => entry.singles += 1,
         }
+        Arc::clone(&entry.log)
     }
 
-    /// The log of a topic, for one more subscription to its name.
-    pub(super) fn add_name(&mut self, name: &TopicName) -> Arc<TopicLog> {
-        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.shared);
-        topic.by_name += 1;
-        Arc::clone(&topic.log)
-    }
-
-    /// Adds the patterns of a subscription. Logs matched only by pattern are added to its ready list.
-    pub(super) fn add_patterns(&mut self, selection: Selection, ready_list: Arc<ReadyList>) -> PatternsId {
-        self.newest = self.newest.next();
-        selection.patterns.iter().for_each(|pattern| self.by_level.insert(pattern, self.newest));
-        self.patterns.insert(self.newest, Patterns { selection, ready_list });
-        self.newest
-    }
-
-    pub(super) fn remove_patterns(&mut self, id: PatternsId) {
-        for pattern in self.patterns.remove(&id).iter().flat_map(|removed| &removed.selection.patterns) {
-            self.by_level.remove(pattern, id);
-        }
-        if self.patterns.is_empty() {
-            self.matched = MatchedTopics::default();
-            self.unmatched = HashMap::new();
-        }
-    }
-
-    /// Removes a subscription from a topic, and drops the topic if none is left. A deleted topic is dropped once it has
-    /// no subscription by name.
-    pub(super) fn remove(&mut self, log: &Arc<TopicLog>, named: bool) {
-        // A log that was removed may have a successor of the same name.
-        let Some(topic) = self.topics.get_mut(log.name()).filter(|topic| Arc::ptr_eq(&topic.log, log)) else { return };
-        if named {
-            topic.by_name -= 1;
-        } else {
-            topic.by_pattern -= 1;
-        }
-        let has_subscribers = topic.by_name + topic.by_pattern > 0;
-        if !has_subscribers || topic.is_abandoned() {
-            let abandoned = self.topics.remove(log.name()).filter(|_| has_subscribers);
-            self.retired.extend(abandoned.map(|topic| topic.log));
-        }
-    }
-
-    /// The log of a topic that has an event, if it has subscribers.
-    pub(super) fn find(&mut self, name: &TopicName) -> Option<&Arc<TopicLog>> {
-        self.match_new_patterns(name);
-        self.topics.get(name).map(|topic| &topic.log)
-    }
-
-    pub(super) fn topic_created(&mut self, name: &TopicName) {
-        if let Some(topic) = self.topics.get_mut(name) {
-            topic.deleted = false;
-        }
-    }
-
-    /// Removes the log unless there are subscriptions to the topic's name, which get its messages if it is created again.
-    /// Subscriptions by pattern would otherwise collect the logs of short-lived topics.
-    pub(super) fn topic_deleted(&mut self, name: &TopicName) {
-        self.unmatched.remove(name);
-        let Some(topic) = self.topics.get_mut(name) else { return };
-        topic.deleted = true;
-        if topic.is_abandoned() {
-            self.retired.extend(self.topics.remove(name).map(|topic| topic.log));
-        }
-    }
-
-    /// Forgets which topics exist: only subscriptions by name keep their logs. Returns the ready lists of all patterns,
-    /// which may have missed topics that they never saw.
-    pub(super) fn reset(&mut self) -> impl Iterator<Item = &Arc<ReadyList>> {
-        self.unmatched = HashMap::new();
-        for (_, topic) in self.topics.extract_if(|_, topic| {
-            topic.deleted = true;
-            topic.is_abandoned()
-        }) {
-            self.retired.push(topic.log);
-        }
-        self.patterns.values().map(|patterns| &patterns.ready_list)
-    }
-
-    /// Removes some logs that only patterns keep, if there are too many. A topic's next event gives it a new one. Call it
-    /// between groups of events: the memory budget can't drop the frames of a removed log, so it must have none to come.
-    pub(super) fn retire_idle(&mut self) {
-        self.matched.sweep(|name| {
-            let Some(topic) = self.topics.get(name).filter(|topic| topic.by_pattern > 0) else { return true };
-            let is_spare = self.topics.len() > MATCHED_TOPICS_MAX && topic.by_name == 0 && topic.log.is_idle();
-            if is_spare {
-                self.retired.extend(self.topics.remove(name).map(|topic| topic.log));
+    /// Undoes [`Self::add`]. A log goes with its last subscription.
+    pub(super) fn remove(&mut self, subject: &Subject, ready_list: Option<&ReadyList>) {
+        let was_last = |entry: &mut Entry| {
+            match ready_list {
+                Some(ready_list) => _ = entry.merges.remove(&address(ready_list)),
+                None => entry.singles -= 1,
             }
-            is_spare
-        });
+            entry.singles == 0 && entry.merges.is_empty()
+        };
+        match subject {
+            Subject::Topic(name) if self.topics.get_mut(name).is_some_and(was_last) => _ = self.topics.remove(name),
+            Subject::Topic(_) => {}
+            Subject::Pattern(pattern) => self.patterns.remove_if(pattern, was_last),
+        }
     }
 
-    pub(super) fn take_retired(&mut self) -> Vec<Arc<TopicLog>> {
-        std::mem::take(&mut self.retired)
+    /// The logs for an event of a topic. Only patterns of the first `shapes_max` shapes are tried.
+    pub(super) fn find(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &Arc<TopicLog>> {
+        self.entries(name, shapes_max).map(|entry| &entry.log)
     }
 
-    pub(super) fn logs(&self) -> impl ExactSizeIterator<Item = &Arc<TopicLog>> {
-        self.topics.values().map(|topic| &topic.log)
+    /// The logs whose patterns [`Self::find`] doesn't try, although they may match one of the names.
+    pub(super) fn left_out<'a>(
+        &self,
+        names: impl Iterator<Item = &'a TopicName>,
+        shapes_max: usize,
+    ) -> impl Iterator<Item = &Arc<TopicLog>> {
+        self.patterns.left_out(names, shapes_max).map(|entry| &entry.log)
     }
 
+    pub(super) fn logs(&self) -> impl Iterator<Item = &Arc<TopicLog>> {
+        self.topics.values().chain(self.patterns.values()).map(|entry| &entry.log)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.topics.is_empty() && self.patterns.is_empty()
+    }
+
+    pub(super) fn log_count(&self) -> usize {
+        self.topics.len() + self.patterns.len()
+    }
+
+    /// A subscription counts once, however many of its patterns match. The readers of the most popular log aren't visited.
     pub(super) fn subscribers(&self, name: &TopicName) -> usize {
-        self.topics.get(name).map_or(0, |topic| topic.by_name + topic.by_pattern)
+        let mut entries: Vec<_> = self.entries(name, usize::MAX).collect();
+        let singles: usize = entries.iter().map(|entry| entry.singles).sum();
+        entries.sort_unstable_by_key(|entry| entry.merges.len());
+        let Some(Entry { merges: most, .. }) = entries.pop() else { return 0 };
+        let others: BTreeSet<_> = entries.iter().flat_map(|entry| entry.merges.difference(most)).collect();
+        singles + most.len() + others.len()
     }
 
-    /// Adds the topic's log to the subscriptions with matching patterns that were added since its last event.
-    fn match_new_patterns(&mut self, name: &TopicName) {
-        let Some((&newest, _)) = self.patterns.last_key_value() else { return };
-        let known = self.topics.get(name).map(|topic| topic.matched);
-        let seen = known.or_else(|| self.unmatched.get(name).copied()).unwrap_or_default();
-        if seen >= newest {
-            return;
-        }
-        let mut matching = self
-            .by_level
-            .candidates(name, seen.next())
-            .into_iter()
-            .filter_map(|id| self.patterns.get(&id))
-            .filter(|patterns| !patterns.selection.topics.contains(name) && patterns.selection.contains(name))
-            .peekable();
-        if known.is_none() && matching.peek().is_none() {
-            if self.unmatched.len() >= Self::UNMATCHED_MAX {
-                self.unmatched.clear();
-            }
-            self.unmatched.insert(name.clone(), newest);
-            return;
-        }
-        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.shared);
-        topic.matched = newest;
-        for Patterns { ready_list, .. } in matching {
-            if topic.by_pattern == 0 {
-                self.matched.insert(name);
-            }
-            topic.by_pattern += 1;
-            let log = Arc::clone(&topic.log);
-            let id = log.add_idle_multi_topic_reader(Arc::clone(ready_list));
-            ready_list.add_log(SubscribedLog { log, id, named: false });
-        }
+    fn entries(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &Entry> {
+        self.topics.get(name).into_iter().chain(self.patterns.matching(name, shapes_max))
     }
 }
 
-impl Topic {
-    /// Whether the topic is deleted, and has no subscription by name.
-    fn is_abandoned(&self) -> bool {
-        self.deleted && self.by_name == 0
-    }
-}
-
-/// A function, not a method, so that the patterns can be borrowed at the same time.
-fn get_or_insert_topic<'a>(
-    topics: &'a mut HashMap<TopicName, Topic>,
-    unmatched: &mut HashMap<TopicName, PatternsId>,
-    name: &TopicName,
-    format: Encoding,
-    shared: &Arc<BrokerShared>,
-) -> &'a mut Topic {
-    topics.entry(name.clone()).or_insert_with(|| Topic {
-        log: Arc::new(TopicLog::new(name.clone(), format, Arc::clone(shared))),
-        by_name: 0,
-        by_pattern: 0,
-        matched: unmatched.remove(name).unwrap_or_default(),
-        deleted: false,
-    })
+fn address(ready_list: &ReadyList) -> usize {
+    std::ptr::from_ref(ready_list).addr()
 }

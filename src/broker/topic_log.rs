@@ -1,14 +1,14 @@
-//! The shared in-memory log of one topic in one payload format. It holds *frames*: encoded SSE events.
+//! The shared in-memory log of one topic or pattern in one payload format. It holds *frames*: encoded SSE events.
 
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::batch::{BatchSlice, Copied, FrameBytes, FrameInfo, Serial};
-use super::chunk::ChunkBuffer;
+use super::batch::{BatchSlice, FrameBytes, FrameInfo, Merged, Serial};
 use super::flush_timer::Job;
 use super::frame::Encoding;
 use super::ready_list::ReadyList;
@@ -16,7 +16,7 @@ use super::ring::Ring;
 use super::subscriber_set::{ReaderId, ReaderState, SubscriberSet};
 use super::write_group::JoinableGroup;
 use super::{BrokerOptions, BrokerShared};
-use crate::domain::{Position, TopicName};
+use crate::domain::{Pattern, Position, Selection, TopicName, lookup_hash};
 
 /// Timers count whole milliseconds, so there is no shorter delay.
 const DELAY_MIN: Duration = Duration::from_millis(1);
@@ -24,7 +24,23 @@ const DELAY_MIN: Duration = Duration::from_millis(1);
 /// If fewer frames arrived during a round, a coalescing delay is not worthwhile.
 const DELAY_FRAMES_MIN: usize = 8;
 
-/// The frames of a topic, and the subscriptions that read them.
+/// Whose events a log holds.
+#[derive(Clone, Debug)]
+pub(super) enum Subject {
+    Topic(TopicName),
+    /// Those of all topics that match.
+    Pattern(Pattern),
+}
+
+impl Subject {
+    /// The logs that a selection reads. A name that one of its patterns matches needs none.
+    pub(super) fn all_of(Selection { topics, patterns }: Selection) -> Vec<Self> {
+        let named = topics.into_iter().filter(|name| !patterns.iter().any(|pattern| pattern.matches(name)));
+        named.map(Self::Topic).chain(patterns.iter().cloned().map(Self::Pattern)).collect()
+    }
+}
+
+/// The frames of a [`Subject`], and the subscriptions that read them.
 ///
 /// A *round* begins when a flush seals the pending frames into immutable batches and wakes all waiting subscribers. It
 /// ends when they are all ready for more, which means that they have written what they got. Frames that arrive in the
@@ -42,7 +58,7 @@ const DELAY_FRAMES_MIN: usize = 8;
 /// Lock order: the broker's map of topic logs, this log, then a subscription's ready list (its queue of logs with new
 /// frames). Methods return wakers instead of waking.
 pub(super) struct TopicLog {
-    name: TopicName,
+    subject: Subject,
     format: Encoding,
     shared: Arc<BrokerShared>,
     state: Mutex<State>,
@@ -53,6 +69,8 @@ pub(super) struct TopicLog {
 #[derive(Debug, Default)]
 struct State {
     ring: Ring,
+    /// For a pattern: a bit for the hash of each topic that has had a frame since the ring was empty.
+    topic_bits: u64,
     readers: SubscriberSet,
     /// The number of the current round.
     round: u64,
@@ -61,9 +79,7 @@ struct State {
     round_began: Option<Instant>,
     /// The round has ended; the next flush waits this long for more frames.
     delay: Option<Duration>,
-    /// The topic is deleted or idle, and nothing more will be appended.
-    retired: bool,
-    /// The position of the message that closed the topic, if any.
+    /// The position of the last message that closed a topic, if any.
     final_message: Option<Position>,
 }
 
@@ -86,17 +102,15 @@ pub(super) enum ParkResult {
     AwaitingFlush,
     /// Not parked: poll again.
     HasData,
-    /// Caught up, and the log is retired. The subscription has been removed from the log.
-    Retired,
 }
 
 impl TopicLog {
-    pub(super) fn new(name: TopicName, format: Encoding, shared: Arc<BrokerShared>) -> Self {
-        Self { name, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
+    pub(super) fn new(subject: Subject, format: Encoding, shared: Arc<BrokerShared>) -> Self {
+        Self { subject, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
     }
 
-    pub(super) fn name(&self) -> &TopicName {
-        &self.name
+    pub(super) fn subject(&self) -> &Subject {
+        &self.subject
     }
 
     pub(super) fn format(&self) -> Encoding {
@@ -105,12 +119,16 @@ impl TopicLog {
 
     /// Adds a frame to the pending ones. Serial numbers must rise over all logs, in the order of the calls: a
     /// subscription that sees a frame of one log relies on all logs with earlier frames being on its ready list.
-    pub(super) fn append(self: &Arc<Self>, info: FrameInfo, frame: FrameBytes<'_>) {
+    pub(super) fn append(self: &Arc<Self>, info: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) {
         let mut state = self.lock();
         if state.readers.is_empty() || info.serial <= state.ring.evicted() {
             return;
         }
-        state.ring.push(info, frame, self.shared.options.batch_bytes_max);
+        let topic = match &self.subject {
+            Subject::Topic(name) => Some(name),
+            Subject::Pattern(_) => topic.inspect(|name| state.topic_bits |= 1 << (lookup_hash(name) % 64)),
+        };
+        state.ring.push(info, topic, frame, self.shared.options.batch_bytes_max);
         state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
     }
 
@@ -149,12 +167,7 @@ impl TopicLog {
 
     /// Adds a subscription to several logs, which polls this one once it has read its history.
     pub(super) fn add_multi_topic_reader(&self, ready_list: Arc<ReadyList>) -> ReaderId {
-        self.lock().readers.add_multi_topic_reader(ready_list, ReaderState::CatchingUp)
-    }
-
-    /// Adds a subscription that learns of this log from its ready list.
-    pub(super) fn add_idle_multi_topic_reader(&self, ready_list: Arc<ReadyList>) -> ReaderId {
-        self.lock().readers.add_multi_topic_reader(ready_list, ReaderState::Idle)
+        self.lock().readers.add_multi_topic_reader(ready_list)
     }
 
     /// Call it before the topic's final message is appended.
@@ -169,11 +182,6 @@ impl TopicLog {
 
     pub(super) fn single_topic_reader_count(&self) -> usize {
         self.lock().readers.single_topic_reader_count()
-    }
-
-    /// Whether every subscription has read all of it, and no longer polls it.
-    pub(super) fn is_idle(&self) -> bool {
-        self.lock().readers.are_all_idle()
     }
 
     pub(super) fn joinable_group(&self) -> &JoinableGroup {
@@ -207,7 +215,7 @@ impl TopicLog {
         wake: &mut Vec<Waker>,
     ) -> Polled<BatchSlice> {
         self.change(|state, shared| {
-            let polled = state.poll(id, after, shared, wake, |ring| self.slice_after(ring, after));
+            let polled = state.poll(id, after, shared, wake, |ring| ring.batch_after(after));
             if let Polled::Pending = polled {
                 state.readers.set_state(id, ReaderState::Waiting);
                 state.readers.set_waker(id, waker);
@@ -238,29 +246,21 @@ impl TopicLog {
     /// The sealed frames after `after` that are in one batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         let state = self.lock();
-        if state.ring.evicted() > after { None } else { self.slice_after(&state.ring, after) }
+        if state.ring.evicted() > after { None } else { state.ring.batch_after(after) }
     }
 
-    fn slice_after(&self, ring: &Ring, after: Serial) -> Option<BatchSlice> {
-        let slice = ring.batch_after(after)?;
-        Some(BatchSlice { chunk: slice.chunk.with_topic(Some(self.name.clone())), ..slice })
-    }
-
-    /// Copies frames after `after`, up to and including `until`, sealed or not. Also returns the serial number of the
-    /// next frame.
-    pub(super) fn copy(
-        &self,
-        after: Serial,
-        until: Serial,
-        bytes_max: usize,
-        out: &mut ChunkBuffer,
-    ) -> Option<(Copied, Option<Serial>)> {
-        let state = self.lock();
-        if state.ring.evicted() > after {
-            return None;
+    /// Copies frames that follow those in `out`, up to and including `until`, sealed or not. Continues with the serial number of
+    /// the next frame. Breaks if `out` is full, or the log has dropped frames that it lacks.
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> ControlFlow<(), Option<Serial>> {
+        let ring = &self.lock().ring;
+        if ring.evicted() > out.serial() {
+            return ControlFlow::Break(());
         }
-        let copied = state.ring.copy(after, until, bytes_max, out)?;
-        Some((copied, state.ring.first_after(copied.serial)))
+        let has_copied = ring.copy(until, bytes_max, out).is_some();
+        match ring.first_after(out.serial()) {
+            Some(next) if next <= until && !has_copied => ControlFlow::Break(()),
+            next => ControlFlow::Continue(next),
+        }
     }
 
     /// Whether a frame was appended after `after`, even if it has been dropped.
@@ -276,9 +276,6 @@ impl TopicLog {
             };
             let (to, parked) = if state.ring.appended() > after {
                 (ReaderState::Waiting, ParkResult::AwaitingFlush)
-            } else if state.retired {
-                state.remove(id, shared, wake);
-                return ParkResult::Retired;
             } else {
                 (ReaderState::Idle, ParkResult::Idle)
             };
@@ -288,27 +285,15 @@ impl TopicLog {
         })
     }
 
-    /// The topic is deleted or idle, and nothing more will be appended: subscriptions may leave once they have read everything.
-    pub(super) fn retire(self: &Arc<Self>, wake: &mut Vec<Waker>) {
-        self.change(|state, _| {
-            state.retired = true;
-            self.wake_all(state, wake);
-        });
-    }
-
     /// Drops all frames. Subscriptions that have not taken everything up to `evicted` are behind.
     pub(super) fn reset(self: &Arc<Self>, evicted: Serial, wake: &mut Vec<Waker>) {
         self.change(|state, _| {
             state.ring.reset(evicted);
             state.round += 1;
             (state.has_timer, state.delay) = (false, None);
-            self.wake_all(state, wake);
+            state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
+            state.readers.wake_waiting(wake);
         });
-    }
-
-    fn wake_all(self: &Arc<Self>, state: &mut State, wake: &mut Vec<Waker>) {
-        state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
-        state.readers.wake_waiting(wake);
     }
 
     /// The last sealed frame, if any batch is kept.
@@ -343,7 +328,7 @@ impl TopicLog {
 
 impl fmt::Debug for TopicLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicLog").field("name", &self.name).field("format", &self.format).finish_non_exhaustive()
+        f.debug_struct("TopicLog").field("subject", &self.subject).field("format", &self.format).finish_non_exhaustive()
     }
 }
 
@@ -378,8 +363,7 @@ impl State {
 
     /// Seals the pending frames and wakes all waiting subscribers.
     fn start_round(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) {
-        let keep_bytes_max = if shared.is_over_budget() { 0 } else { shared.options.ring_bytes_max };
-        let sealed = self.ring.seal(keep_bytes_max);
+        let sealed = self.ring.seal(self.keep_bytes_max(shared));
         shared.counters.flushed(sealed.batches, sealed.frames);
         self.round += 1;
         self.has_timer = false;
@@ -387,6 +371,20 @@ impl State {
         self.delay = None;
         self.readers.wake_waiting(wake);
         self.clear_if_taken();
+    }
+
+    /// What the ring keeps for subscribers that are catching up.
+    ///
+    /// The log of a pattern keeps about as much as those of its topics would, but no more than is free in the first half of the
+    /// budget. So the logs of stalled subscribers even out, and leave room for others.
+    fn keep_bytes_max(&self, shared: &BrokerShared) -> usize {
+        let BrokerOptions { ring_bytes_max, budget_bytes_max, .. } = shared.options;
+        if shared.is_over_budget() {
+            return 0;
+        }
+        let for_topics = ring_bytes_max.saturating_mul(self.topic_bits.count_ones() as usize);
+        let free = (budget_bytes_max / 2).saturating_sub(shared.counters.buffered_bytes());
+        for_topics.min(free).max(ring_bytes_max)
     }
 
     /// How long to wait for more frames after the round that just ended, if that is worthwhile.
@@ -435,6 +433,9 @@ impl State {
     fn clear_if_taken(&mut self) {
         if self.readers.has_taken_all() {
             self.ring.clear();
+            if !self.ring.has_pending() {
+                self.topic_bits = 0;
+            }
         }
     }
 }

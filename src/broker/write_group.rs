@@ -1,4 +1,4 @@
-//! Writes a topic's batches to many subscribers from one task.
+//! Writes a log's batches to many subscribers from one task.
 //!
 //! Waking and polling a subscriber's own task costs a third as much as the write itself, mostly in cache misses. So a
 //! subscription that has caught up with a popular topic joins a *write group*: it suspends its reader of the topic's log, and

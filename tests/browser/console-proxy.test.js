@@ -109,7 +109,7 @@ test('behind a proxy, the console shows the whole cluster', {skip: skip || skipW
     await follow('Topics')
     await page.getByRole('row', {name: /orders:7.*on node [12]/}).waitFor()
     await follow('orders:7')
-    // The page's own stream has a pattern, which counts from the topic's next message on.
+    // The page's own stream has a pattern, and counts too.
     await page.getByText('live', {exact: true}).waitFor()
     await seed.publish('orders:7', {value: 3}, keyed('last'))
     await shows('.tile:last-child dd > *', ['2', 'on reachable nodes'])

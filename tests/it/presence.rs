@@ -423,11 +423,6 @@ async fn occupancy_counts_the_streams_of_all_nodes_even_without_presence() {
     {
         subscribers.push(Subscriber::live(&client, &urls[url], path).await);
     }
-    // A pattern matches a topic from its next message on.
-    let message = client.publish(&urls[0], "plain", json!(1)).await;
-    for subscriber in &subscribers {
-        subscriber.assert_receives(std::slice::from_ref(&message)).await;
-    }
     // Nodes that don't respond in time are left out.
     let counts = async |url: &str, streams: u64, complete: bool| {
         wait_until(&format!("{streams} streams, complete: {complete}"), async || {

@@ -1,5 +1,5 @@
 //! Subscriptions start, read and end on several threads while messages are delivered.
-//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *log* is the in-memory buffer of the latest events of a topic or a pattern, kept while that has subscribers.
 
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -58,7 +58,7 @@ async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_deliv
     let mut fixture = Fixture::with(BrokerOptions::default());
     fixture.run_timer();
     let (unread, mut all_unread) = mpsc::channel(1);
-    let readers: Vec<_> = ["t:0", "t:1", "t:0 t:1", "t:1 t:2 t:3", "t:*", "t:0 **"]
+    let readers: Vec<_> = ["t:0", "t:1", "t:0 t:1", "t:1 t:2 t:3", "t:*", "t:0 *:1", "t:* *:1 **"]
         .iter()
         .flat_map(|selection| [(*selection, 3), (*selection, 50), (*selection, usize::MAX)])
         .map(|(selection, reads_max)| {
@@ -97,7 +97,7 @@ async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_deliv
 #[test]
 fn a_message_that_arrives_while_a_subscription_goes_idle_wakes_it() {
     const ROUNDS: u64 = 3_000;
-    for selection in ["a", "a b", "*"] {
+    for selection in ["a", "a b", "*", "* **"] {
         let mut fixture = Fixture::new();
         let mut subscription = fixture.subscribe(selection);
         let seen_up_to = Arc::new(AtomicU64::new(0));
@@ -120,6 +120,8 @@ fn a_message_that_arrives_while_a_subscription_goes_idle_wakes_it() {
             let deadline = Instant::now() + DEADLINE;
             while seen_up_to.load(Ordering::SeqCst) < round {
                 assert!(Instant::now() < deadline, "{selection}: asleep before message {round}");
+                // Several logs wake their readers through the timer.
+                fixture.poll_timer();
                 std::thread::yield_now();
             }
         }

@@ -1,5 +1,5 @@
 //! When topic logs are flushed. A *round* is one flush cycle: it lasts until all subscribers have written the batch.
-//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *log* is the in-memory buffer of the latest events of a topic or a pattern, kept while that has subscribers.
 
 use super::*;
 
@@ -171,7 +171,7 @@ async fn a_delay_ends_when_the_round_times_out() {
 
 #[test]
 fn a_subscriber_that_leaves_does_not_delay_the_round() {
-    for leaving in ["a", "a b", "a *"] {
+    for leaving in ["a", "a b", "a x:*"] {
         let mut fixture = Fixture::new();
         let wakes = Arc::new(WakeCounter::default());
         let mut stays = fixture.subscribe("a");
@@ -261,7 +261,7 @@ fn messages_without_subscribers_are_not_encoded() {
     let mut fixture = Fixture::new();
     let _other = fixture.subscribe("b c:*");
     fixture.publish(&["a", "a", "c"]);
-    assert_eq!(fixture.broker.stats().logs, 1);
+    assert_eq!(fixture.broker.stats().logs, 2);
     assert_eq!(fixture.broker.stats().frames, 0);
     assert_eq!(fixture.broker.position(), Position::new(3));
 }

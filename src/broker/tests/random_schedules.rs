@@ -1,5 +1,7 @@
-//! A subscription sees exactly what it selected, in whatever order things happen.
-//! `logs` counts the in-memory topic buffers.
+//! A subscription sees exactly what it selected, or learns that it is behind, in whatever order things happen.
+//! `logs` counts the in-memory buffers of topics and patterns.
+
+use std::collections::{HashSet, VecDeque};
 
 use proptest::prelude::*;
 
@@ -29,10 +31,27 @@ enum Step {
     Reset,
 }
 
-const TOPICS: [&str; 5] = ["a", "b", "c:1", "c:2", "d"];
+const TOPICS: [&str; 5] = ["a", "b", "c:1", "c:2", "d:1"];
+
+/// Names, patterns, and both; some overlap in part, some wholly.
+const SELECTIONS: [&str; 13] = [
+    "a",
+    "b",
+    "a b",
+    "a c:1 d:1",
+    "c:1",
+    "c:*",
+    "*",
+    "**",
+    "a c:*",
+    "c:1 c:*",
+    "c:* *:1",
+    "b c:* *:1 *:*",
+    "* c:** **",
+];
 
 fn step() -> impl Strategy<Value = Step> {
-    let selection = prop::sample::select(vec!["a", "b", "a b", "a c:1 d", "c:*", "*", "**", "a c:*", "c:1"]);
+    let selection = prop::sample::select(SELECTIONS.as_slice());
     let format = prop_oneof![3 => Just(PayloadFormat::Full), 1 => Just(PayloadFormat::Value)];
     // Large ones fill the buffer of a merge, and the batches of a log.
     let message = prop_oneof![4 => Just(10), 1 => 0..20_000_usize].prop_map(EventKind::Message);
@@ -52,25 +71,48 @@ fn step() -> impl Strategy<Value = Step> {
 struct Reader {
     subscription: Subscription,
     selection: Selection,
-    expected: Vec<String>,
-    got: Vec<String>,
+    format: PayloadFormat,
+    /// The events that it has yet to get, with their topics.
+    expected: VecDeque<(String, TopicName)>,
     /// It has missed messages, and not yet seen [`Delivery::Behind`].
     lost: bool,
+    may_fall_behind: bool,
 }
 
 impl Reader {
     /// Polls once. `false` if there was nothing.
     fn read(&mut self, last: u64) -> bool {
-        let polled = poll(&mut self.subscription);
-        if self.lost {
-            assert_eq!(polled, Poll::Ready(Delivery::Behind));
-            assert_eq!(self.subscription.resubscribe(), Position::new(last));
-            self.lost = false;
-            return true;
+        match poll(&mut self.subscription) {
+            Poll::Ready(Delivery::Behind) => {
+                assert!(self.lost || self.may_fall_behind && !self.expected.is_empty(), "{:?}", self.selection);
+                assert_eq!(self.subscription.resubscribe(), Position::new(last));
+                (self.lost, self.expected) = Default::default();
+            }
+            _ if self.lost => panic!("{:?} doesn't learn that it is behind", self.selection),
+            Poll::Pending => return false,
+            Poll::Ready(ref delivery @ Delivery::Frames { ref chunk, .. }) => {
+                for id in event_ids(delivery) {
+                    let (expected, topic) = self.expected.pop_front().expect("no more than was published");
+                    assert_eq!(id, expected, "{:?}", self.selection);
+                    assert!(chunk.topic().is_none_or(|named| *named == topic), "{topic} is in {chunk:?}");
+                }
+            }
         }
-        let Poll::Ready(delivery) = polled else { return false };
-        self.got.extend(event_ids(&delivery));
         true
+    }
+}
+
+/// Whatever was published, the broker holds what its subscriptions name, and nothing else.
+fn check_index(broker: &Broker, readers: &[Reader]) {
+    let mut selected = HashSet::new();
+    for Reader { selection: Selection { topics, patterns }, format, .. } in readers {
+        let texts = topics.iter().map(TopicName::as_str).chain(patterns.iter().map(Pattern::as_str));
+        selected.extend(texts.map(|text| (text, format)));
+    }
+    assert!(broker.stats().logs <= selected.len() as u64);
+    for topic in TOPICS.map(name) {
+        let subscribers = readers.iter().filter(|reader| reader.selection.contains(&topic)).count();
+        assert_eq!(broker.subscribers(&topic), subscribers, "{topic}");
     }
 }
 
@@ -78,9 +120,10 @@ async fn pause() {
     tokio::time::sleep(flush_timeout() * 2).await;
 }
 
-async fn run(steps: Vec<Step>) {
-    // So that no reader falls behind.
-    let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 16 << 20, ..BrokerOptions::default() });
+/// `may_fall_behind`: whether the broker has so little memory that readers do.
+async fn run(steps: Vec<Step>, may_fall_behind: bool) {
+    let (ring_bytes_max, budget_bytes_max) = if may_fall_behind { (5_000, 60_000) } else { (16 << 20, 1 << 30) };
+    let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max, budget_bytes_max, ..BrokerOptions::default() });
     fixture.run_timer();
     let mut readers: Vec<Reader> = Vec::new();
     for step in steps {
@@ -89,7 +132,8 @@ async fn run(steps: Vec<Step>) {
                 let selection = select(selection);
                 let subscription = fixture.broker.subscribe(selection.clone(), format);
                 assert_eq!(subscription.start_position(), Position::new(fixture.last));
-                readers.push(Reader { subscription, selection, expected: Vec::new(), got: Vec::new(), lost: false });
+                let expected = VecDeque::new();
+                readers.push(Reader { subscription, selection, format, expected, lost: false, may_fall_behind });
             }
             Step::Deliver(group) => {
                 let mut events = Vec::new();
@@ -104,9 +148,7 @@ async fn run(steps: Vec<Step>) {
                     events.push(event);
                     let Some(mark) = mark else { continue };
                     for reader in readers.iter_mut().filter(|reader| reader.selection.contains(&name(topic))) {
-                        if !reader.lost {
-                            reader.expected.push(format!("{}{mark}", fixture.last));
-                        }
+                        reader.expected.push_back((format!("{}{mark}", fixture.last), name(topic)));
                     }
                 }
                 fixture.producer.deliver(&events);
@@ -126,11 +168,11 @@ async fn run(steps: Vec<Step>) {
                 fixture.last += 10;
                 fixture.producer.reset(Position::new(fixture.last));
                 for reader in &mut readers {
-                    reader.expected.clone_from(&reader.got);
                     reader.lost = true;
                 }
             }
         }
+        check_index(&fixture.broker, &readers);
     }
     for _ in 0..4 {
         for reader in &mut readers {
@@ -139,13 +181,11 @@ async fn run(steps: Vec<Step>) {
         pause().await;
     }
     for reader in &mut readers {
-        assert_eq!(reader.got, reader.expected, "{:?}", reader.selection);
+        assert_eq!(reader.expected, [], "{:?}", reader.selection);
         assert_eq!(reader.subscription.resume_position(), Some(Position::new(fixture.last)));
     }
     assert_eq!(fixture.buffered_bytes(), 0);
     drop(readers);
-    // Topic buffers that were removed are dropped at the next event.
-    fixture.producer.deliver(&[fixture.created("a")]);
     assert_eq!(fixture.broker.stats().logs, 0);
 }
 
@@ -153,12 +193,13 @@ proptest! {
     #[test]
     fn every_subscription_sees_its_topics_in_one_order_without_gaps_or_duplicates(
         steps in prop::collection::vec(step(), 1..120),
+        may_fall_behind: bool,
     ) {
         tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
             .expect("a runtime")
-            .block_on(run(steps));
+            .block_on(run(steps, may_fall_behind));
     }
 }

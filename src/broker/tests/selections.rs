@@ -1,8 +1,11 @@
 //! Selections (a subscription's topic names and patterns), and topics that are created and deleted.
 //! In results, `1` is the first message, and `1!` a topic deletion after it.
-//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *log* is the in-memory buffer of the latest events of a topic or a pattern, kept while that has subscribers.
+
+use std::collections::BTreeSet;
 
 use super::*;
+use crate::broker::Chunk;
 
 #[test]
 fn a_topic_created_later_is_found_by_name_and_by_pattern() {
@@ -28,10 +31,11 @@ fn a_later_pattern_finds_existing_topics() {
     let mut fixture = Fixture::new();
     let mut early = fixture.subscribe_and_drain("a:*");
     fixture.publish(&["a:1", "b:1"]);
+    assert_eq!(drain(&mut early), ["1"]);
     let mut late = fixture.subscribe_and_drain("b:* a:1 a:*");
     fixture.publish(&["a:1", "b:1", "a:2"]);
     assert_eq!(drain(&mut late), ["3", "4", "5"]);
-    assert_eq!(drain(&mut early), ["1", "3", "5"]);
+    assert_eq!(drain(&mut early), ["3", "5"]);
 }
 
 #[test]
@@ -63,7 +67,7 @@ fn each_payload_format_has_its_own_frames() {
 #[test]
 fn subscribers_see_the_deletion_of_a_topic_and_its_messages_once_it_is_recreated() {
     let mut fixture = Fixture::new();
-    let mut subscriptions = ["a", "a b", "*", "a *"].map(|selection| fixture.subscribe(selection));
+    let mut subscriptions = ["a", "a b", "*", "* **"].map(|selection| fixture.subscribe(selection));
     drain_all(&mut subscriptions);
     fixture.publish(&["a"]);
     fixture.producer.deliver(&[fixture.deleted("a")]);
@@ -106,26 +110,82 @@ fn a_pattern_does_not_collect_short_lived_topics() {
     fixture.publish(&["session:last"]);
     assert_eq!(drain(&mut subscription).len(), 1);
     assert_eq!(fixture.broker.stats().logs, 1);
-    let debug = format!("{subscription:?}");
-    assert!(debug.contains("topics: 1"), "{debug}");
 }
 
 #[test]
-fn a_pattern_does_not_keep_a_log_for_every_topic() {
+fn a_pattern_has_one_log_however_many_topics_match_it() {
     let mut fixture = Fixture::new();
     let [mut all, mut named] = ["user:*", "user:7 other"].map(|selection| fixture.subscribe_and_drain(selection));
     for position in 1..=300 {
         fixture.publish(&[&format!("user:{}", position % 100)]);
         assert_eq!(drain(&mut all), [position.to_string()]);
         assert_eq!(drain(&mut named).len(), usize::from(position % 100 == 7));
-        assert!(fixture.broker.stats().logs < 10);
+        assert_eq!(fixture.broker.stats().logs, 3);
     }
+}
+
+#[test]
+fn subscriptions_with_the_same_pattern_write_the_same_bytes() {
+    let mut fixture = Fixture::new();
+    let mut subscriptions =
+        ["a:*", "a:*", "a:1 a:*", "a:* b:*"].map(|selection| fixture.subscribe_and_drain(selection));
+    fixture.publish(&["a:1", "a:2"]);
+    let chunks = subscriptions.each_mut().map(next_chunk);
+    assert!(chunks.iter().all(|chunk| chunk.as_ref().as_ptr() == chunks[0].as_ref().as_ptr()));
+}
+
+#[test]
+fn a_chunk_names_its_topic_only_if_it_has_no_other() {
+    for selection in ["a:*", "a:* **", "a:1 a:2", "a:1 *:2"] {
+        let mut fixture = Fixture::new();
+        let mut subscription = fixture.subscribe_and_drain(selection);
+        for (topics, named) in [(["a:1", "a:1"], Some("a:1")), (["a:1", "a:2"], None), (["a:2", "a:2"], Some("a:2"))] {
+            fixture.publish(&topics);
+            assert_eq!(next_chunk(&mut subscription).topic(), named.map(name).as_ref(), "{selection}");
+            assert!(poll(&mut subscription).is_pending());
+        }
+    }
+}
+
+fn next_chunk(subscription: &mut Subscription) -> Chunk {
+    let Poll::Ready(Delivery::Frames { chunk, .. }) = poll(subscription) else { panic!("frames") };
+    chunk
+}
+
+#[test]
+fn a_reader_of_a_pattern_does_not_keep_those_of_a_name_from_batching_large_messages() {
+    let mut fixture = Fixture::new();
+    let [mut named, _matching] = ["a", "*"].map(|selection| fixture.subscribe_and_drain(selection));
+    fixture.publish_bytes(&["a"; 5], 5_000);
+    assert!(matches!(poll(&mut named), Poll::Ready(delivery) if event_ids(&delivery).len() == 5));
+}
+
+#[test]
+fn countless_patterns_for_one_topic_stay_within_the_budget_and_spare_the_short_ones() {
+    const BUDGET: usize = 2 << 20;
+    const TOPIC: &str = "a:b:c:d:e:f:g:h:i:j";
+    let mut fixture = Fixture::with(BrokerOptions { budget_bytes_max: BUDGET, ..without_delays() });
+    let pattern = |stars: usize| {
+        let levels = TOPIC.split(':').enumerate().map(|(at, level)| if stars >> at & 1 == 1 { "*" } else { level });
+        levels.collect::<Vec<_>>().join(":")
+    };
+    let mut long: Vec<_> = (0..1_024).map(|stars| fixture.subscribe_and_drain(&pattern(stars))).collect();
+    let mut short = fixture.subscribe_and_drain("a:*:c:*:**");
+    fixture.publish(&[TOPIC]);
+    assert!(long.iter_mut().chain([&mut short]).all(|subscription| drain(subscription) == ["1"]));
+
+    fixture.publish(&[TOPIC; 50]);
+    assert!(fixture.buffered_bytes() < 2 * BUDGET as u64, "{}", fixture.buffered_bytes());
+    let all: Vec<_> = (2..=51).map(|id| id.to_string()).collect();
+    assert_eq!(drain(&mut short), all);
+    let outcomes: BTreeSet<_> = long.iter_mut().map(drain).collect();
+    assert_eq!(outcomes, [all, vec!["behind".to_owned()]].into());
 }
 
 #[test]
 fn a_subscription_that_is_dropped_leaves_nothing_behind() {
     let mut fixture = Fixture::new();
-    let selections = ["a", "a b", "*", "a *", "**"];
+    let selections = ["a", "a b", "*", "* **", "**"];
     for mid_write in [false, true] {
         let mut subscriptions = selections.map(|selection| fixture.subscribe(selection));
         drain_all(&mut subscriptions);
@@ -157,10 +217,10 @@ fn an_empty_selection_gets_nothing() {
 #[test]
 fn subscriptions_and_logs_do_not_keep_each_other_alive() {
     let mut fixture = Fixture::new();
-    let subscriptions = ["a", "a b", "*", "a *"].map(|selection| fixture.subscribe(selection));
+    let subscriptions = ["a", "a b", "*", "x:y *"].map(|selection| fixture.subscribe(selection));
     fixture.publish(&["a", "b", "c"]);
     let logs: Vec<_> = fixture.broker.inner.registry.logs().iter().map(Arc::downgrade).collect();
-    assert_eq!(logs.len(), 3);
+    assert_eq!(logs.len(), 4);
     drop((subscriptions, fixture));
     assert!(logs.iter().all(|log| log.upgrade().is_none()));
 }

@@ -41,10 +41,29 @@ async fn a_stalled_subscriber_falls_behind_and_the_others_get_everything() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn stalled_readers_of_patterns_leave_room_for_one_that_is_slow() {
+    let budget = 1_000_000;
+    let mut fixture = Fixture::with(BrokerOptions { budget_bytes_max: budget, ..small() });
+    fixture.run_timer();
+    let mut stalled = ["a:*", "*:*", "a:**"].map(|selection| fixture.subscribe_and_drain(selection));
+    let mut slow = fixture.subscribe_and_drain("b:*");
+    let mut publish = |level: &str, count| {
+        (0..count).for_each(|number| fixture.publish_bytes(&[&format!("{level}:{number}")], 1_000));
+        fixture.buffered_bytes()
+    };
+    assert!(publish("a", 2_000) <= budget as u64 / 2);
+    // Five times as much as the log of a topic keeps.
+    publish("b", 50);
+    tokio::time::sleep(flush_timeout() * 2).await;
+    assert_eq!(drain(&mut slow).len(), 50);
+    assert_eq!(stalled.each_mut().map(drain), [["behind"]; 3]);
+}
+
 #[test]
 fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
     let mut fixture = Fixture::new();
-    let mut subscriptions = ["a", "a b", "*", "b *"].map(|selection| fixture.subscribe(selection));
+    let mut subscriptions = ["a", "a b", "*", "** *"].map(|selection| fixture.subscribe(selection));
     for round in 0..3 {
         fixture.publish(&["a", "b", "a"]);
         for _ in 0..2 {
@@ -117,7 +136,7 @@ async fn many_topics_with_one_stalled_subscriber_each_stay_within_the_budget() {
 fn a_reset_makes_every_subscription_fall_behind() {
     let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
-    let mut subscriptions = ["a", "a b", "*", "x:*", "a *"].map(|selection| fixture.subscribe(selection));
+    let mut subscriptions = ["a", "a b", "*", "x:*", "* **"].map(|selection| fixture.subscribe(selection));
     drain_all(&mut subscriptions);
     fixture.publish(&["a"]);
     // Three take the message, and one doesn't match it: these four wait. The fifth leaves it unread.
@@ -139,7 +158,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
     }
     fixture.publish(&["a", "x:y"]);
     let got = subscriptions.each_mut().map(drain);
-    assert_eq!(got, [vec!["51"], vec!["51"], vec!["51"], vec!["52"], vec!["51"]]);
+    assert_eq!(got, [vec!["51"], vec!["51"], vec!["51"], vec!["52"], vec!["51", "52"]]);
 }
 
 #[test]
@@ -157,8 +176,8 @@ fn a_subscription_made_after_a_reset_begins_there() {
 #[test]
 fn an_idle_subscription_has_a_resume_position_only_when_it_is_caught_up() {
     let mut fixture = Fixture::new();
-    let mut busy = fixture.subscribe("a");
     for selection in ["a", "a b", "a:*", "*"] {
+        let mut busy = fixture.subscribe(selection);
         let mut subscription = fixture.subscribe_and_drain(selection);
         drain(&mut busy);
         fixture.publish(&["other:1"]);
@@ -168,10 +187,8 @@ fn an_idle_subscription_has_a_resume_position_only_when_it_is_caught_up() {
         assert_eq!(subscription.resume_position(), None, "{selection}: sealed");
         drain(&mut subscription);
         fixture.publish(&[topic]);
-        if topic == "a" {
-            assert!(poll(&mut subscription).is_pending(), "the flush waits for the busy subscriber");
-            assert_eq!(subscription.resume_position(), None, "{selection}: pending");
-        }
+        assert!(poll(&mut subscription).is_pending(), "the flush waits for the busy subscriber");
+        assert_eq!(subscription.resume_position(), None, "{selection}: pending");
         drain(&mut busy);
         drain(&mut subscription);
         assert_eq!(subscription.resume_position(), Some(Position::new(fixture.last)), "{selection}");

@@ -48,8 +48,8 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    fn start(fixture: &Fixture) -> Self {
-        let (mut subscription, shared) = (fixture.subscribe("a"), Arc::<Connection>::default());
+    fn start(fixture: &Fixture, selection: &str) -> Self {
+        let (mut subscription, shared) = (fixture.subscribe(selection), Arc::<Connection>::default());
         let (from, connection) = (subscription.start_position(), Arc::clone(&shared));
         let task = tokio::spawn(async move {
             let sink = || -> Option<Box<dyn Sink>> { Some(Box::new(Arc::clone(&shared))) };
@@ -86,9 +86,9 @@ impl Subscriber {
 }
 
 /// Subscribers that have received three messages, one after another.
-async fn after_three_messages(fixture: &mut Fixture, count: usize) -> Vec<Subscriber> {
+async fn after_three_messages(fixture: &mut Fixture, selection: &str, count: usize) -> Vec<Subscriber> {
     fixture.run_timer();
-    let subscribers: Vec<_> = (0..count).map(|_| Subscriber::start(fixture)).collect();
+    let subscribers: Vec<_> = (0..count).map(|_| Subscriber::start(fixture, selection)).collect();
     for last in 1..=3 {
         fixture.publish(&["a"]);
         for subscriber in &subscribers {
@@ -102,7 +102,7 @@ async fn after_three_messages(fixture: &mut Fixture, count: usize) -> Vec<Subscr
 async fn groups_send_from_the_second_message_on_if_a_topic_has_enough_subscribers() {
     for (count, by_group) in [(SUBSCRIBERS_MIN - 1, 0), (SUBSCRIBERS_MIN, 2), (2 * MEMBERS_MAX + 1, 2)] {
         let mut fixture = Fixture::new();
-        let subscribers = after_three_messages(&mut fixture, count).await;
+        let subscribers = after_three_messages(&mut fixture, "a", count).await;
         assert!(subscribers.iter().all(|subscriber| subscriber.sent_by_group() == by_group), "{count}");
         assert_eq!(fixture.broker.stats().delivered_frames, 3 * count as u64);
     }
@@ -112,7 +112,7 @@ async fn groups_send_from_the_second_message_on_if_a_topic_has_enough_subscriber
 async fn groups_dissolve_under_load() {
     for (topics, bytes) in [(["a", "a"].as_slice(), 0), (&["a"], 5_000)] {
         let mut fixture = Fixture::new();
-        let subscribers = after_three_messages(&mut fixture, SUBSCRIBERS_MIN).await;
+        let subscribers = after_three_messages(&mut fixture, "a", SUBSCRIBERS_MIN).await;
         fixture.publish_bytes(topics, bytes);
         for subscriber in subscribers {
             subscriber.receives_up_to(fixture.last).await;
@@ -124,7 +124,7 @@ async fn groups_dissolve_under_load() {
 #[tokio::test]
 async fn members_of_a_group_that_falls_behind_know_where_to_resume() {
     let mut fixture = Fixture::new();
-    let subscribers = after_three_messages(&mut fixture, SUBSCRIBERS_MIN).await;
+    let subscribers = after_three_messages(&mut fixture, "a", SUBSCRIBERS_MIN).await;
     fixture.producer.reset(Position::new(10));
     for Subscriber { task, .. } in subscribers {
         assert_eq!(timeout(Duration::from_secs(60), task).await.expect("woken").expect("no panic"), Position::new(3));
@@ -133,10 +133,10 @@ async fn members_of_a_group_that_falls_behind_know_where_to_resume() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_message_is_missed_or_repeated_while_members_join_leave_and_apply_backpressure() {
-    for (seed, count) in [(1, SUBSCRIBERS_MIN), (2, MEMBERS_MAX + 2)] {
+    for (seed, selection, count) in [(1, "a", SUBSCRIBERS_MIN), (2, "*", MEMBERS_MAX + 2)] {
         let mut rng = Rng::with_seed(seed);
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: usize::MAX, ..without_delays() });
-        let mut subscribers = after_three_messages(&mut fixture, count).await;
+        let mut subscribers = after_three_messages(&mut fixture, selection, count).await;
         let mut sent_by_groups = 0;
         for _ in 0..2_000 {
             fixture.publish(&["a"]);
@@ -149,7 +149,7 @@ async fn no_message_is_missed_or_repeated_while_members_join_leave_and_apply_bac
                 0 => subscriber.connection.is_full.store(true, Ordering::SeqCst),
                 1 => subscriber.connection.interrupt.notify_one(),
                 2 => {
-                    let old = std::mem::replace(subscriber, Subscriber::start(&fixture));
+                    let old = std::mem::replace(subscriber, Subscriber::start(&fixture, selection));
                     fixture.publish(&["a"]);
                     old.receives_up_to(fixture.last).await;
                     sent_by_groups += old.sent_by_group();
