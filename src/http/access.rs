@@ -441,6 +441,19 @@ fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Re
     check_revocation(app, parts, &credential.principal.bearer).map(|()| credential)
 }
 
+/// Whether the credential that a request began with has neither expired nor been revoked since.
+pub(super) fn check_again(app: &App, parts: &Parts) -> Result<(), Problem> {
+    let Some(Caller::Authenticated(credential)) = parts.extensions.get() else { return Ok(()) };
+    let Principal { bearer, expires_at, .. } = &*credential.principal;
+    let checked = match expires_at {
+        Some(at) if *at <= Timestamp::now() => {
+            Err(TokenRejection::Token(RefusedToken::Token(TokenError::Claim(ClaimError::Expired))))
+        }
+        Some(_) | None => check_revocation(app, parts, bearer),
+    };
+    checked.map_err(|rejection| rejection.reject(app))
+}
+
 /// The last check of a verified credential, to whose subject it attributes the request.
 pub(super) fn check_revocation(app: &App, parts: &Parts, identity: &TokenIdentity) -> Result<(), TokenRejection> {
     let is_revoked = app.node.is_revoked(identity);

@@ -11,15 +11,16 @@ use axum::response::{IntoResponse, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Code, Problem};
 use crate::api::Object;
 use crate::text;
 
-/// Time allowed for reading a request body. Enough for 4 MiB over a bad connection, and a limit for slowloris
-/// attacks.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// A request body has this time for each [`READ_STEP_BYTES`], so that a slow link carries any body, and a slowloris attack has
+/// to pay for the time that it holds a connection.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const READ_STEP_BYTES: usize = 16 * 1024;
 
 /// The largest body that holds no messages: a topic's settings take a few hundred bytes.
 const SETTINGS_BYTES_MAX: usize = 16 * 1024;
@@ -37,7 +38,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
         if media_type(request.headers())? != JSON {
             return Err(unsupported(JSON));
         }
-        let text = read(request.into_body(), SETTINGS_BYTES_MAX).await?;
+        let text = read(request.into_body(), SETTINGS_BYTES_MAX, || Ok(())).await?;
         let Object(body) = serde_json::from_slice(&text)?;
         Ok(Self(body))
     }
@@ -69,28 +70,77 @@ pub(super) fn unsupported(expected: &str) -> Problem {
     Problem::new(Code::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
 }
 
-/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read.
-pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
+/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A body that takes
+/// several steps may outlast its sender's token: `authenticate` then has to accept that once more.
+pub(super) async fn read(
+    body: Body,
+    bytes_max: usize,
+    authenticate: impl FnOnce() -> Result<(), Problem>,
+) -> Result<Bytes, Problem> {
     if body.size_hint().lower() > u64::try_from(bytes_max).unwrap_or(u64::MAX) {
         return Err(too_large(bytes_max));
     }
-    match timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(body)) => {
-            let body = body.to_bytes();
-            let text = text::strip_bom(&body);
-            let text = text.map_err(|_| Problem::new(Code::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
-            Ok(body.slice_ref(text))
+    let (mut body, mut chunks, mut bytes) = (Limited::new(body, bytes_max), Vec::new(), 0);
+    let first_deadline = Instant::now() + READ_TIMEOUT;
+    let (mut deadline, mut step_end) = (first_deadline, READ_STEP_BYTES);
+    while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| too_slow())? {
+        let chunk = match frame {
+            Ok(frame) => frame.into_data().unwrap_or_default(),
+            Err(error) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
+            Err(_) => return Err(Problem::new(Code::IncompleteBody, "Send the whole body.")),
+        };
+        bytes += chunk.len();
+        if bytes > step_end {
+            (deadline, step_end) = (Instant::now() + READ_TIMEOUT, bytes.next_multiple_of(READ_STEP_BYTES));
         }
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large(bytes_max)),
-        Ok(Err(_)) => Err(Problem::new(Code::IncompleteBody, "Send the whole body.")),
-        Err(_) => Err(Problem::new(
-            Code::BodyTimeout,
-            format!("Send the whole body within {} seconds.", READ_TIMEOUT.as_secs()),
-        )),
+        chunks.extend((!chunk.is_empty()).then_some(chunk));
     }
+    if deadline != first_deadline && Instant::now() > first_deadline {
+        authenticate()?;
+    }
+    let body = <[Bytes; 1]>::try_from(chunks).map_or_else(|chunks| chunks.concat().into(), |[only]| only);
+    let text = text::strip_bom(&body);
+    let text = text.map_err(|_| Problem::new(Code::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
+    Ok(body.slice_ref(text))
+}
+
+fn too_slow() -> Problem {
+    let (kibibytes, seconds) = (READ_STEP_BYTES / 1024, READ_TIMEOUT.as_secs());
+    Problem::new(Code::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
 }
 
 /// The error for a body, or a line, of more than `bytes_max`.
 pub(super) fn too_large(bytes_max: usize) -> Problem {
     Problem::new(Code::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::{StreamExt, stream};
+
+    use super::*;
+
+    /// Reads a body of which so many bytes come each second, for a minute.
+    async fn read_at(bytes_per_second: usize, is_revoked: bool) -> Result<usize, Code> {
+        let chunks = stream::iter(0..60).then(move |_| async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            Ok::<_, Infallible>(vec![b'x'; bytes_per_second])
+        });
+        let authenticate = || if is_revoked { Err(Problem::new(Code::InvalidToken, "")) } else { Ok(()) };
+        let body = read(Body::from_stream(chunks), usize::MAX, authenticate).await;
+        body.map(|body| body.len()).map_err(|problem| problem.code())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_link_carries_any_body_but_a_trickle_is_refused() {
+        assert_eq!(read_at(4_000, false).await, Ok(240_000));
+        assert_eq!(read_at(1_000, false).await, Err(Code::BodyTimeout));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_body_needs_a_token_that_is_still_valid_at_its_end() {
+        assert_eq!(read_at(4_000, true).await, Err(Code::InvalidToken));
+    }
 }

@@ -28,7 +28,8 @@ pub(super) async fn publish(State(app): State<Arc<App>>, context: HubContext, re
 
 async fn store(app: &App, context: &HubContext, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
-    let grants = context.required_grants(app, &context.hub.publishers, &parts)?;
+    let authenticate = || context.required_grants(app, &context.hub.publishers, &parts);
+    let grants = authenticate()?;
     let requester = Requester::of_hub(&parts, Some(&grants));
     if let Some(connection) = requester.connection.as_ref().filter(|_| grants.is_publisher()) {
         connection.recognize_backend(grants.is_service);
@@ -36,7 +37,7 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
     if body::media_type(&parts.headers)? != FORM {
         return Err(body::unsupported(FORM).with_code(Code::InvalidBody));
     }
-    let update = Update::parse(&body::read(body, BODY_BYTES_MAX).await?)?;
+    let update = Update::parse(&body::read(body, BODY_BYTES_MAX, || authenticate().map(drop)).await?)?;
     if let Some(topic) = update.envelope.topics().find(|topic| !grants.may_publish(topic)) {
         let detail = "Publishing to this topic isn't allowed with this token. Get one that allows it.";
         return Err(Problem::new(Code::Forbidden, detail).with("topic", topic.as_str()));

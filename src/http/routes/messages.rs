@@ -87,7 +87,7 @@ pub(crate) async fn publish(
     if body::media_type(&head.headers)? != NDJSON {
         return Err(body::unsupported(NDJSON));
     }
-    let text = publish::read_batch(&head.headers, body).await?;
+    let text = publish::read_batch(&app, &head, body).await?;
     let lines = publish::numbered_lines(&text)?;
     let mut stored = match store_within_rate(&app, &requester, &lines, age).await {
         Ok(stored) => stored,

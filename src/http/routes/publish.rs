@@ -223,11 +223,11 @@ impl FromRequest<Arc<App>> for Publication {
         match body::media_type(&parts.headers)?.as_str() {
             JSON => {
                 let key = idempotency_key(&parts.headers)?;
-                let text =
-                    body::read(body, message_bytes_max).await.map_err(|problem| problem.limited_by(MESSAGE_LIMIT))?;
+                let text = body::read(body, message_bytes_max, || access::check_again(app, &parts)).await;
+                let text = text.map_err(|problem| problem.limited_by(MESSAGE_LIMIT))?;
                 Ok(Self::One(message(&text, key)?))
             }
-            NDJSON => Ok(Self::Batch(batch(&read_batch(&parts.headers, body).await?, message_bytes_max)?)),
+            NDJSON => Ok(Self::Batch(batch(&read_batch(app, &parts, body).await?, message_bytes_max)?)),
             _ => Err(body::unsupported("application/json` or `application/x-ndjson")),
         }
     }
@@ -255,12 +255,12 @@ fn unquoted(key: &str) -> Cow<'_, str> {
     quoted.chars().filter(keep).collect()
 }
 
-pub(super) async fn read_batch(headers: &HeaderMap, body: Body) -> Result<Bytes, Problem> {
-    if idempotency_key(headers)?.is_some() {
+pub(super) async fn read_batch(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Problem> {
+    if idempotency_key(&parts.headers)?.is_some() {
         let detail = "Give each line of the batch a `key` instead of sending an Idempotency-Key header.";
         return Err(Problem::new(Code::InvalidKey, detail));
     }
-    body::read(body, BATCH_BYTES_MAX).await
+    body::read(body, BATCH_BYTES_MAX, || access::check_again(app, parts)).await
 }
 
 /// The lines of a batch, each with its number. Blank lines are skipped.
