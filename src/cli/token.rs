@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
@@ -17,7 +18,7 @@ use crate::auth::{ClaimError, Credential, Principal, SigningKey, TokenPolicy, Un
 use crate::config::{self, Config, TOKEN_SECRET};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
 use crate::server;
-use crate::text::{Input, PublicText};
+use crate::text::{self, Input, PublicText};
 
 const AFTER_HELP: &str = "\
 To create a key pair, of which nodes need the public key (--token-key-file public.pem):
@@ -64,7 +65,15 @@ pub(super) fn command() -> Command {
                 .arg(switch("admin", "Allow what operators do: metrics, revocations, the console"))
                 .arg(switch("lift", "Allow lifting revocations").requires("admin"))
                 .arg(switch("service", "Mark a backend, to which the limits for one user don't apply"))
-                .arg(option("expires-in", "TIME", "How long the token is valid").default_value("1h").value_parser(ttl))
+                .arg(
+                    option(
+                        "expires-in",
+                        "TIME",
+                        "How long the token is valid, at most REPL_TOKEN_LIFE_MAX unless given",
+                    )
+                    .default_value("1h")
+                    .value_parser(ttl),
+                )
                 .arg(option("id", "TEXT", "Id by which the token can be revoked (jti) [default: a random one]"))
                 .arg(option("key-id", "TEXT", "Id of the signing key (kid)"))
                 .arg(option("audience", "TEXT", "Audience of the token (aud)"))
@@ -92,7 +101,11 @@ fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String>
     let key = signing_key(matches, environment)?;
     let now = Timestamp::now();
     let ttl: Duration = matches.get_one("expires-in").copied().context("--expires-in has a default")?;
-    let max_lifetime = TokenPolicy::default().life_max;
+    let variable = environment.iter().find(|(name, _)| name == "REPL_TOKEN_LIFE_MAX");
+    let max_lifetime = variable.and_then(|(_, value)| config::duration(text::unquoted(value.to_str()?)));
+    let max_lifetime = max_lifetime.unwrap_or(TokenPolicy::default().life_max);
+    let is_default = matches.value_source("expires-in") == Some(ValueSource::DefaultValue);
+    let ttl = if is_default { ttl.min(max_lifetime) } else { ttl };
     if ttl > max_lifetime {
         let why = ClaimError::TooLong { max: max_lifetime };
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));

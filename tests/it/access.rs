@@ -371,6 +371,12 @@ fn tokens_are_created_and_verified_on_the_command_line() {
     let long = token(directory.path(), "create --secret-file secret --expires-in 30d");
     let warning = String::from_utf8(long.stderr).expect("UTF-8");
     assert!(long.status.success() && warning.contains("unless their --token-life-max is longer"), "{warning}");
+    let mut short = Command::new(env!("CARGO_BIN_EXE_repl"));
+    short.current_dir(directory.path()).env("REPL_TOKEN_LIFE_MAX", "20m");
+    let short = short.args(["token", "create", "--secret-file", "secret"]).output().expect("it runs").stdout;
+    let short = String::from_utf8(short).expect("a token");
+    let verified = token(directory.path(), &format!("verify {short} --token-secret-file secret --token-life-max 20m"));
+    assert!(verified.status.success(), "{verified:?}");
     fs::write(directory.path().join("other"), [b'x'; 32]).expect("written");
     let created = create(directory.path(), "--secret-file secret");
     let verified = token(directory.path(), &format!("verify {created} --token-secret-file other"));
