@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
 use super::escape;
+use super::remote::HeldBack;
 use crate::auth::{RefusedToken, TokenError};
 use crate::client::{ClientError, TlsFault};
 
@@ -40,6 +41,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
              surrounding whitespace. Base64 and hex are not decoded.",
         );
     }
+    let is_held_back = error.is::<HeldBack>();
     let error = error.downcast_ref::<ClientError>()?;
     if let Some(fault) = error.tls_fault() {
         return Some(match fault {
@@ -54,6 +56,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         });
     }
     match error {
+        ClientError::Timeout(_) if is_held_back => Some(
+            "Turn off the buffering of responses in the proxy: docs/reverse-proxy.md, or /docs/reverse-proxy of a node, has the settings.",
+        ),
         ClientError::Unanswered { .. } | ClientError::Timeout(_) | ClientError::Garbled(_) => Some(
             "Is a broker running there? To choose another server, use --server, REPL_SERVER or a context (repl context add). \
              `repl dev` starts a cluster for testing.",
@@ -65,6 +70,9 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             "To send a token, use --token-file, REPL_TOKEN or a context (repl context add). `repl token verify` checks a \
              token.",
         ),
+        ClientError::Problem { status, .. } if status.is_redirection() => {
+            Some("Redirects are not followed. If a node has that address, name it with --server.")
+        }
         ClientError::Problem { code, .. } if code == "topic-not-found" => {
             Some("`repl topic create TOPIC` creates it; `repl topic list` shows the existing ones.")
         }

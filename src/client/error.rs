@@ -10,6 +10,9 @@ use thiserror::Error;
 use super::{Idempotent, Server, TlsFault};
 use crate::text::SecretUrl;
 
+/// A maintenance page may ask for hours.
+const FOREIGN_PAUSE_MAX: Duration = Duration::from_secs(15);
+
 /// Why a request failed, or a stream ended.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -25,7 +28,7 @@ pub enum ClientError {
     },
     #[error("no response within {} s", .0.as_secs_f32())]
     Timeout(Duration),
-    /// The server refused the request, with these problem details (RFC 9457).
+    /// The server refused the request, with these problem details (RFC 9457). If it is no node, the code is the status.
     #[error("{detail} ({code})")]
     Problem {
         status: StatusCode,
@@ -58,8 +61,8 @@ impl ClientError {
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = header(RETRY_AFTER).and_then(|seconds| seconds.parse().ok());
         let detail = match header(LOCATION).map(SecretUrl::new) {
-            Some(location) => format!("The server redirects to {location:?}. Use that address instead."),
-            None => "The server refused the request without a reason.".to_owned(),
+            Some(location) => format!("A proxy or another server redirects to {location:?}, and no node responded."),
+            None => "A proxy or another server refused the request, and no node responded.".to_owned(),
         };
         Some(Self::Problem {
             status,
@@ -70,22 +73,36 @@ impl ClientError {
         })
     }
 
-    /// Adds the details in the body.
+    /// Adds the details in the body, if that is a node's.
     pub(super) fn with_details(self, body: &Value) -> Self {
         let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
         let line = body.get("line").and_then(Value::as_u64).and_then(|line| usize::try_from(line).ok());
         // The caller knows the number of the line in its own input.
         let location = line.map(|line| format!("Line {line}: ")).unwrap_or_default();
         let description = || Some(format!("{}. {}", text("title")?, text("detail")?.trim_start_matches(&location)));
+        let is_of_node = text("type").is_some_and(|kind| kind.starts_with("urn:repl:problem:"));
+        match (self, text("code").zip(description()).filter(|_| is_of_node)) {
+            (Self::Problem { status, retry_after, .. }, Some((code, detail))) => {
+                Self::Problem { status, code, detail, line, retry_after }
+            }
+            (error, _) => error,
+        }
+    }
+
+    /// Whether the response is not a node's.
+    pub(super) fn is_foreign(&self) -> bool {
+        matches!(self, Self::Garbled(_))
+            || matches!(self, Self::Problem { status, code, .. } if code == status.as_str())
+    }
+
+    /// Whether a smaller body may get through: this one took too long, or exceeds the limit of a proxy.
+    pub(super) fn may_be_due_to_size(&self) -> bool {
         match self {
-            Self::Problem { status, code, detail, line: unset, retry_after } => Self::Problem {
-                status,
-                code: text("code").unwrap_or(code),
-                detail: description().unwrap_or(detail),
-                line: line.or(unset),
-                retry_after,
-            },
-            error => error,
+            Self::Timeout(_) | Self::Problem { status: StatusCode::REQUEST_TIMEOUT, .. } => true,
+            Self::Problem { status, .. } => *status == StatusCode::PAYLOAD_TOO_LARGE && self.is_foreign(),
+            // A server that refuses a body may close the connection while it is being sent.
+            Self::Unanswered { .. } => !self.is_connect_error(),
+            Self::Setup(_) | Self::Ended(_) | Self::Garbled(_) => false,
         }
     }
 
@@ -130,6 +147,7 @@ impl ClientError {
     }
 
     pub(super) fn retry_after(&self) -> Duration {
-        if let Self::Problem { retry_after, .. } = self { *retry_after } else { Duration::ZERO }
+        let Self::Problem { retry_after, .. } = *self else { return Duration::ZERO };
+        if self.is_foreign() { retry_after.min(FOREIGN_PAUSE_MAX) } else { retry_after }
     }
 }

@@ -83,8 +83,11 @@ impl Failover {
             Some(retry_timeout) => since.elapsed() + pause >= retry_timeout,
             None => !self.has_connected && self.backoff.all_failed(servers),
         };
+        let may_be_right_address = self.has_connected || !self.backoff.all_failed(servers);
+        let may_pass =
+            |error: &ClientError| error.is_temporary(Idempotent::YES) || error.is_foreign() && may_be_right_address;
         match (error, self.retry_timeout) {
-            (Some(error), _) if is_exhausted || !error.is_temporary(Idempotent::YES) => Err(error),
+            (Some(error), _) if is_exhausted || !may_pass(&error) => Err(error),
             (None, Some(retry_timeout)) if is_exhausted => Err(ClientError::Timeout(retry_timeout)),
             (error, _) => Ok((pause, error)),
         }

@@ -1,32 +1,36 @@
 //! A client for the public HTTP API, used by commands such as `repl pub` and `repl sub`.
 //!
 //! It knows several servers, and switches to the next one when one fails. Requests are retried until a deadline if they are
-//! idempotent. A [`Subscription`] reconnects and resumes without gaps or duplicates.
+//! idempotent. A [`Subscription`] reconnects and resumes without gaps or duplicates. Once a node has served the client, a response
+//! that is not a node's, such as a router's 404, counts as a lost connection.
 
+mod batch;
 mod certificates;
 mod error;
 mod failover;
+mod retry;
 mod server;
 pub(crate) mod sse;
 mod status_stream;
 mod stream;
 mod subscription;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use reqwest::header::AUTHORIZATION;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, RequestBuilder, Response, StatusCode};
+use reqwest::{Body, Certificate, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::timeout;
 
 pub use reqwest::{Method, header};
 
+pub(crate) use self::batch::Atomic;
+use self::batch::Batches;
 pub use self::certificates::Certificates;
 pub use self::error::ClientError;
-use self::failover::Backoff;
+use self::retry::{Contact, Retry};
 pub use self::server::{Server, ServerError};
 pub use self::status_stream::{StatusEvent, StatusStream};
 pub(crate) use self::subscription::Step;
@@ -41,14 +45,15 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// For the response of one server, or the head of a stream. Longer than a node waits before it gives up on a write.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server may be silent: before the head of a response, and within its body. Longer than a node waits before it gives
+/// up on a write.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The slowest link that a request allows for: half of 64 kbit/s.
+const SLOWEST_BYTES_PER_SECOND: usize = 4_000;
 
 /// Default deadline of a request, including retries.
 const DEFAULT_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a request is retried before that is reported.
-const REPORT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// How to connect to a cluster.
 #[derive(Clone, Debug)]
@@ -72,8 +77,8 @@ pub struct Client {
     on_retry: fn(&ClientError),
     /// The first one is the current server.
     servers: Mutex<Vec<Server>>,
-    /// Whether a server has ever responded.
-    has_connected: AtomicBool,
+    contact: parking_lot::Mutex<Contact>,
+    batches: parking_lot::Mutex<Batches>,
 }
 
 /// Whether a request can be repeated without a further effect. If not, it is only retried if it was certainly not executed.
@@ -109,7 +114,8 @@ impl Client {
             retry_timeout,
             on_retry: |_| (),
             servers: Mutex::new(servers),
-            has_connected: AtomicBool::new(false),
+            contact: Contact::None.into(),
+            batches: Batches::default().into(),
         })
     }
 
@@ -131,42 +137,28 @@ impl Client {
         idempotent: Idempotent,
         customize: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Value, ClientError> {
-        let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
-        let (begun, mut reported) = (Instant::now(), false);
-        let (mut deadline, mut is_in_doubt) = (begun + retry_timeout, false);
-        let mut backoff = Backoff::default();
-        let mut last = ClientError::Timeout(retry_timeout);
+        let mut retry = Retry::new(self, idempotent);
         loop {
-            let response = async { read(self.server(), self.request(method.clone(), route, &customize).await?).await };
-            let error = match timeout_at(deadline, with_response_timeout(response)).await {
-                Ok(Err(error)) if error.is_temporary(idempotent) => error,
-                Ok(result) => return result,
-                Err(_) => return Err(last),
-            };
-            let servers = self.next_server();
-            let pause = backoff.pause(servers).max(error.retry_after());
-            // If an earlier attempt may have been stored, the caller has to learn that, and its keys may expire meanwhile.
-            if !(is_in_doubt && error.is_publish_rate()) {
-                last = error;
+            match retry.attempt(method.clone(), route, &customize).await {
+                Ok(json) => {
+                    self.had_contact(Contact::Node);
+                    return Ok(json);
+                }
+                Err(error) => retry.pause(error).await?,
             }
-            is_in_doubt |= !last.is_temporary(Idempotent::NO);
-            if self.retry_timeout.is_none() && last.is_publish_rate() {
-                deadline += pause;
-            }
-            // More likely the address is wrong, or no broker was started, than that all nodes are restarting.
-            let never_connected = self.retry_timeout.is_none() && !self.has_connected.load(Ordering::Relaxed);
-            if never_connected && last.is_connect_error() && backoff.all_failed(servers) {
-                return Err(last);
-            }
-            if Instant::now() + pause >= deadline {
-                return Err(last);
-            }
-            if !reported && begun.elapsed().max(pause) > REPORT_RETRY_AFTER {
-                reported = true;
-                (self.on_retry)(&last);
-            }
-            sleep(pause).await;
         }
+    }
+
+    /// As [`Self::send`], to a route that responds with 204. Any other success is not a node's.
+    pub(crate) async fn execute(
+        &self,
+        method: Method,
+        route: &str,
+        idempotent: Idempotent,
+        customize: impl Fn(RequestBuilder) -> RequestBuilder,
+    ) -> Result<(), ClientError> {
+        let response = self.send(method, route, idempotent, customize).await?;
+        if response.is_null() { Ok(()) } else { Err(ClientError::Garbled(self.server())) }
     }
 
     /// Sends a GET to the current server, without retries.
@@ -192,7 +184,7 @@ impl Client {
     /// Applies the deadline to a request without retries.
     async fn with_deadline<T>(&self, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
         let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
-        timeout(retry_timeout, with_response_timeout(request)).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
+        timeout(retry_timeout, request).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
     }
 
     /// Sends a request to the current server.
@@ -202,15 +194,38 @@ impl Client {
         route: &str,
         customize: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, ClientError> {
+        self.request_after(0, method, route, customize).await
+    }
+
+    /// As [`Self::request`], after so many attempts have timed out.
+    async fn request_after(
+        &self,
+        timeouts: u32,
+        method: Method,
+        route: &str,
+        customize: impl Fn(RequestBuilder) -> RequestBuilder,
+    ) -> Result<Response, ClientError> {
         let server = self.server();
         let mut request = self.http.request(method, server.url(route));
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let response = customize(request).send().await;
-        let response = response.map_err(|source| ClientError::unanswered(&server, source))?;
-        self.has_connected.store(true, Ordering::Relaxed);
+        let transport_error = |source| ClientError::unanswered(&server, source);
+        let request = customize(request).build().map_err(transport_error)?;
+        let wait = response_timeout(request.body().and_then(Body::as_bytes).map_or(0, <[u8]>::len), timeouts);
+        let response = timeout(wait, self.http.execute(request)).await.map_err(|_| ClientError::Timeout(wait))?;
+        let response = response.map_err(transport_error)?;
+        self.had_contact(Contact::Server);
         Ok(response)
+    }
+
+    fn contact(&self) -> Contact {
+        *self.contact.lock()
+    }
+
+    fn had_contact(&self, with: Contact) {
+        let mut contact = self.contact.lock();
+        *contact = with.max(*contact);
     }
 
     /// The current server.
@@ -252,9 +267,11 @@ impl Client {
     }
 }
 
-/// Limits the time for a single response: a server may accept a connection and then hang.
-async fn with_response_timeout<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-    timeout(RESPONSE_TIMEOUT, request).await.unwrap_or(Err(ClientError::Timeout(RESPONSE_TIMEOUT)))
+/// How long to wait for the head of a response. A server that hangs looks like a body that is still on its way, so each timeout
+/// makes the wait longer, up to what the slowest link needs.
+fn response_timeout(body_bytes: usize, timeouts: u32) -> Duration {
+    let upload = Duration::from_secs(u64::try_from(body_bytes / SLOWEST_BYTES_PER_SECOND).unwrap_or(u64::MAX));
+    SILENCE_MAX.saturating_mul(4_u32.saturating_pow(timeouts)).min(SILENCE_MAX.saturating_add(upload))
 }
 
 async fn read(server: Server, response: Response) -> Result<Value, ClientError> {
@@ -271,12 +288,12 @@ async fn read(server: Server, response: Response) -> Result<Value, ClientError> 
 
 async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, ClientError> {
     let mut body = Vec::new();
-    let transport_error = |source| ClientError::unanswered(server, source);
-    while let Some(bytes) = response.chunk().await.map_err(transport_error)? {
+    loop {
+        let bytes = timeout(SILENCE_MAX, response.chunk()).await.map_err(|_| ClientError::Timeout(SILENCE_MAX))?;
+        let Some(bytes) = bytes.map_err(|source| ClientError::unanswered(server, source))? else { return Ok(body) };
         body.extend_from_slice(&bytes);
         if body.len() > RESPONSE_BYTES_MAX {
             return Err(ClientError::Garbled(server.clone()));
         }
     }
-    Ok(body)
 }

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
-use reqwest::header::ACCEPT;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Method, RequestBuilder, Response};
 use tokio::time::timeout;
 
 use super::sse::{Parser, SseEvent};
-use super::{Client, ClientError, Server, read, with_response_timeout};
+use super::{Client, ClientError, Server, read};
+
+const EVENT_STREAM: &str = "text/event-stream";
 
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) server: Server,
     response: Response,
     parser: Parser,
+    has_begun: bool,
 }
 
 impl Stream {
@@ -24,22 +27,25 @@ impl Stream {
         customize: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Self, ClientError> {
         let server = client.server();
-        let response =
-            client.request(Method::GET, route, |request| customize(request.header(ACCEPT, "text/event-stream")));
-        let response = with_response_timeout(response).await?;
-        if response.status().is_success() {
-            return Ok(Self { server, response, parser: Parser::default() });
+        let request = |request: RequestBuilder| customize(request.header(ACCEPT, EVENT_STREAM));
+        let response = client.request(Method::GET, route, request).await?;
+        if !response.status().is_success() {
+            return Err(read(server, response).await.expect_err("the status is no success"));
         }
-        match with_response_timeout(read(server, response)).await {
-            Ok(_) => unreachable!("the status is no success"),
-            Err(error) => Err(error),
+        if !response
+            .headers()
+            .get(CONTENT_TYPE)
+            .is_some_and(|kind| kind.as_bytes().starts_with(EVENT_STREAM.as_bytes()))
+        {
+            return Err(ClientError::Garbled(server));
         }
+        Ok(Self { server, response, parser: Parser::default(), has_begun: false })
     }
 
     /// Waits for data, and calls `each` with every complete event and the stream's last id. Safe to cancel.
     ///
     /// # Errors
-    /// The connection broke. `None` if the stream ended normally, or was silent for too long.
+    /// The connection broke, or the stream never began. `None` if it ended normally, or has been silent for too long.
     pub(super) async fn next(
         &mut self,
         idle_timeout: Duration,
@@ -47,10 +53,12 @@ impl Stream {
     ) -> Result<(), Option<ClientError>> {
         match timeout(idle_timeout, self.response.chunk()).await {
             Ok(Ok(Some(bytes))) => {
+                self.has_begun = true;
                 let is_valid = self.parser.feed(&bytes, each);
                 if is_valid { Ok(()) } else { Err(Some(ClientError::Garbled(self.server.clone()))) }
             }
             Ok(Err(source)) => Err(Some(ClientError::unanswered(&self.server, source))),
+            Err(_) if !self.has_begun => Err(Some(ClientError::Timeout(idle_timeout))),
             Ok(Ok(None)) | Err(_) => Err(None),
         }
     }

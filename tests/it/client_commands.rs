@@ -23,14 +23,14 @@ pub(crate) fn repl(servers: &str, args: &[&str]) -> Command {
 }
 
 /// Runs a command. Returns its exit code and its standard output.
-async fn run(command: Command) -> (Option<i32>, String) {
+pub(crate) async fn run(command: Command) -> (Option<i32>, String) {
     let Output { status, stdout, stderr } = run_command(command).await;
     eprint!("{}", String::from_utf8_lossy(&stderr));
     (status.code(), String::from_utf8(stdout).expect("UTF-8"))
 }
 
 /// As [`run`], with this standard input.
-async fn run_with_input(mut command: Command, input: &str) -> (Option<i32>, String) {
+pub(crate) async fn run_with_input(mut command: Command, input: &str) -> (Option<i32>, String) {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
     // A command with invalid arguments exits without reading.
     let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
@@ -469,7 +469,9 @@ async fn a_command_that_retries_says_why() {
 #[tokio::test]
 async fn a_timeout_reports_the_last_problem_that_a_server_returned() {
     let problem =
-        json!({"title": "The cluster has no leader", "detail": "Ask again.", "code": "no-leader"}).to_string();
+        json!({
+        "type": "urn:repl:problem:no-leader", "title": "The cluster has no leader", "detail": "Ask again.", "code": "no-leader",
+    }).to_string();
     let response = format!(
         "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{problem}",
         problem.len()

@@ -21,6 +21,7 @@ mod cli;
 mod client_commands;
 mod clocks;
 mod cluster;
+mod commands_behind_a_proxy;
 mod config;
 mod containers;
 mod context;

@@ -42,6 +42,10 @@ const CODES: [u8; 4] = [exit::UNREACHABLE, exit::NOT_FOUND, exit::NOT_ALLOWED, e
 #[error("{0}")]
 pub(super) struct TimedOut(String);
 
+#[derive(Debug, Error)]
+#[error("the server responds to other requests, but its stream doesn't arrive")]
+pub(super) struct HeldBack;
+
 /// A gap that `--exit-at-gap` doesn't go past.
 #[derive(Debug, Error)]
 #[error("{0}")]
@@ -109,7 +113,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
     let client = Client::new(options?)?.with_retry_callback(lines::report_retry);
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(async {
-        match name {
+        let done = match name {
             "pub" => publish::run(matches, &client).await,
             "sub" => subscribe::run(matches, &client).await,
             "policy" => policy::run(matches, &client).await,
@@ -119,6 +123,12 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
             "streams" => streams::run(matches, &client).await,
             "top" => top::run(matches, &client).await,
             _ => topic::run(matches, &client).await,
+        };
+        match done {
+            Err(error) if matches!(name, "sub" | "top") && is_held_back(&client, &error).await => {
+                Err(error.context(HeldBack))
+            }
+            done => done,
         }
     });
     match done {
@@ -126,6 +136,11 @@ pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> any
         Err(error) if name != "pub" && lines::is_broken_pipe(&error) => Ok(String::new().into()),
         done => done.map(CommandOutput::from),
     }
+}
+
+/// Whether a stream has timed out at a server that is alive, as behind a proxy that buffers.
+async fn is_held_back(client: &Client, error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(ClientError::Timeout(_))) && client.get_once("/livez").await.is_ok()
 }
 
 /// The exit code for an error of a client. `None` for other errors.

@@ -45,7 +45,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             client.send(Method::PUT, &route()?, Idempotent::YES, |request| request.json(&body)).await?
         }
         "delete" => {
-            client.send(Method::DELETE, &route()?, Idempotent::NO, |request| request).await?;
+            client.execute(Method::DELETE, &route()?, Idempotent::NO, |request| request).await?;
             return Ok(String::new());
         }
         _ => client.send(Method::GET, &route()?, Idempotent::YES, |request| request).await?,

@@ -13,12 +13,11 @@ use uuid::Uuid;
 
 use super::input::{self, BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, read_lines, read_whole};
 use super::{answer, read, route};
-use crate::api::messages::BatchBody;
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::exit::UsageError;
 use crate::cli::output::{is_json, pluralize};
 use crate::cli::report::notice;
-use crate::client::{Client, ClientError, Idempotent, Message, Method, header};
+use crate::client::{Atomic, Client, ClientError, Idempotent, Message, Method, header};
 use crate::domain::json_error;
 
 /// Takes lines that name their topics.
@@ -44,9 +43,10 @@ Examples:
     repl pub orders --jsonl --context other # copy a topic to another cluster
 
 Each message is sent with a key (--key, or a random one), so that it is stored only once even if it has to be sent again. With \
---lines and --jsonl, lines that are available at the same time, up to 1,000, are either all stored or none of them.
+--lines and --jsonl, lines that are available at the same time go in one batch, which is stored whole or not at all: up to 1,000, \
+and fewer after a batch has failed on its way.
 
-With --jsonl and no TOPIC, that holds for the whole input: it is sent when it ends, and nothing is sent if it has more than 1,000 \
+With --jsonl and no TOPIC, the whole input is one batch: it is sent when it ends, and nothing is sent if it has more than 1,000 \
 lines or 4 MiB. For a longer input, or a pipe that stays open, add --batches. Then a failure leaves the earlier batches stored.";
 
 pub(super) fn command() -> Command {
@@ -138,19 +138,24 @@ async fn publish_all(
 ) -> anyhow::Result<()> {
     let mut published = 0;
     let is_one_batch = template.mode == InputMode::Addressed && !matches.get_flag("batches");
+    let atomic = if is_one_batch { Atomic::Yes } else { Atomic::No };
+    let mut batch = Vec::new();
     loop {
-        let batch = if is_one_batch {
-            only_batch(&mut lines, template).await.context("nothing was published")?
-        } else {
-            next_batch(&mut lines, template).await
-        };
+        if batch.is_empty() {
+            let lines = match atomic {
+                Atomic::Yes => only_batch(&mut lines, template).await.context("nothing was published")?,
+                Atomic::No => next_batch(&mut lines, template).await,
+            };
+            let valid = |Line { number, text }| anyhow::Ok((number, text.with_context(|| refused(number))?));
+            let lines: anyhow::Result<_> = lines.into_iter().map(valid).collect();
+            batch = lines.map_err(|error| with_progress(error, published))?;
+        }
         if batch.is_empty() {
             return Ok(());
         }
-        let messages = batch.len();
-        let stored = publish(client, route, batch).await;
-        let stored = stored.map_err(|error| with_progress(error, published))?;
-        published += messages;
+        let stored = publish(client, route, &batch, atomic).await.map_err(|error| with_progress(error, published))?;
+        batch.drain(..stored.len());
+        published += stored.len();
         if is_json(matches) {
             stored
                 .iter()
@@ -179,20 +184,15 @@ fn file_name_error(value: &str) -> Option<UsageError> {
     is_file.then(|| UsageError::new(format!("{value} is a file, not a message: did you mean `--file {value}`?")))
 }
 
-pub(super) async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> anyhow::Result<Vec<Value>> {
-    let refused = |number: u64| format!("can't publish line {number}");
-    let (numbers, texts): (Vec<_>, Vec<_>) = batch.into_iter().map(|line| (line.number, line.text)).unzip();
-    let mut body = String::new();
-    for (number, text) in numbers.iter().zip(texts) {
-        body += &text.with_context(|| refused(*number))?;
-        body.push('\n');
-    }
-    let stored = client
-        .send(Method::POST, route, Idempotent::YES, |request| {
-            request.header(header::CONTENT_TYPE, "application/x-ndjson").body(body.clone())
-        })
-        .await;
-    let stored = stored.map_err(|error| {
+/// Publishes the first lines of a batch, as [`Client::send_batch`] does. Each has its number in the input.
+pub(super) async fn publish(
+    client: &Client,
+    route: &str,
+    batch: &[(u64, String)],
+    atomic: Atomic,
+) -> anyhow::Result<Vec<Value>> {
+    let lines: Vec<_> = batch.iter().map(|(_, text)| text.as_str()).collect();
+    client.send_batch(route, &lines, atomic).await.map_err(|error| {
         let is_to_many = route == MANY_TOPICS_ROUTE;
         if is_to_many && matches!(&error, ClientError::Problem { code, .. } if code == "route-not-found") {
             let server = client.server();
@@ -200,14 +200,15 @@ pub(super) async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> a
                 "{server} is too old to publish to many topics at once: upgrade its cluster, or name a TOPIC"
             );
         }
-        let line = error.line().and_then(|line| numbers.iter().zip(body.lines()).nth(line.checked_sub(1)?));
+        let line = error.line().and_then(|line| batch.get(line.checked_sub(1)?));
         let Some((number, text)) = line else { return anyhow!(error) };
         let topic = topic_of(text).filter(|_| is_to_many).map(|topic| format!(" to {topic}")).unwrap_or_default();
         anyhow!(error).context(refused(*number) + &topic)
-    })?;
-    let BatchBody { messages } = read(client, &stored)?;
-    let all = Some(messages).filter(|messages| messages.len() == numbers.len());
-    Ok(all.ok_or_else(|| ClientError::Garbled(client.server()))?)
+    })
+}
+
+fn refused(line: u64) -> String {
+    format!("can't publish line {line}")
 }
 
 /// The topic that a line names.

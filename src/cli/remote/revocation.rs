@@ -36,9 +36,9 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     let argument = |name| matches.get_one::<String>(name).cloned();
     let target = NewRevocation { token: argument("id"), subject: argument("subject"), ticket: None };
     match command {
-        "add" => client.send(Method::POST, ROUTE, Idempotent::YES, |request| request.json(&target)).await?,
-        _ => client.send(Method::DELETE, ROUTE, Idempotent::NO, |request| request.query(&target)).await?,
-    };
+        "add" => client.execute(Method::POST, ROUTE, Idempotent::YES, |request| request.json(&target)).await?,
+        _ => client.execute(Method::DELETE, ROUTE, Idempotent::NO, |request| request.query(&target)).await?,
+    }
     Ok(String::new())
 }
 

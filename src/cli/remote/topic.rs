@@ -55,7 +55,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             client.send(Method::PATCH, &route(name()?), Idempotent::NO, |request| request.json(&body)).await?
         }
         "delete" => {
-            client.send(Method::DELETE, &route(name()?), Idempotent::NO, |request| request).await?;
+            client.execute(Method::DELETE, &route(name()?), Idempotent::NO, |request| request).await?;
             return Ok(String::new());
         }
         _ => client.send(Method::GET, &route(name()?), Idempotent::YES, |request| request).await?,

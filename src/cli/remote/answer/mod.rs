@@ -15,13 +15,13 @@ use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::{self, Receiver};
 use uuid::Uuid;
 
-use super::input::{BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, READ_AHEAD_LINES};
+use super::input::{BATCH_BYTES_MAX, BATCH_LINES_MAX, READ_AHEAD_LINES};
 use super::publish::{publish, with_progress};
 use super::{lines, read};
 use crate::api::messages::BatchMessage;
 use crate::cli::report::notice;
 use crate::client::sse::SseEvent;
-use crate::client::{Client, ClientError};
+use crate::client::{Atomic, Client, ClientError};
 use crate::domain::Part;
 
 /// The largest `--message-bytes-max`.
@@ -157,13 +157,13 @@ impl Writer<'_> {
             let batch = self.next_batch(lines_max);
             let count = batch.len();
             let number = self.own_keys.is_none().then(|| format!("?writerSeq={}", self.confirmed + 1));
-            match publish(self.client, &[self.route, &number.unwrap_or_default()].concat(), batch).await {
+            match publish(self.client, &[self.route, &number.unwrap_or_default()].concat(), &batch, Atomic::No).await {
                 Ok(stored) => {
-                    self.unconfirmed.drain(..count);
-                    self.confirmed += count;
+                    self.unconfirmed.drain(..stored.len());
+                    self.confirmed += stored.len();
                     stored.iter().try_for_each(|stored| self.confirm(stored))?;
                 }
-                // A batch is refused as a whole because of one line, or because of its size, perhaps by a proxy.
+                // A batch is refused as a whole because of one line, or because of its size.
                 Err(error) if count > 1 && (is_too_large(&error) || names_line(&error)) => lines_max = count / 2,
                 Err(error) => {
                     let whole = self.unconfirmed.front().filter(|_| is_too_large(&error));
@@ -177,14 +177,14 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn next_batch(&self, lines_max: usize) -> Vec<Line> {
+    fn next_batch(&self, lines_max: usize) -> Vec<(u64, String)> {
         let mut bytes = 0;
         let fits = |message: &&Outgoing| {
             let before = bytes;
             bytes += message.json.len();
             before < BATCH_BYTES_MAX / 4
         };
-        let line = |message: &Outgoing| Line { number: message.piece, text: Ok(message.json.clone()) };
+        let line = |message: &Outgoing| (message.piece, message.json.clone());
         self.unconfirmed.iter().take(lines_max).take_while(fits).map(line).collect()
     }
 
@@ -227,7 +227,7 @@ fn code_of(error: &anyhow::Error) -> Option<&str> {
 }
 
 fn is_too_large(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(ClientError::Problem { status, .. }) if status.as_u16() == 413)
+    code_of(error) == Some("too-large")
 }
 
 fn names_line(error: &anyhow::Error) -> bool {

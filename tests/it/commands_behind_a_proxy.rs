@@ -1,0 +1,123 @@
+//! `repl sub` and `repl pub` behind a proxy that answers by itself, limits bodies, or buffers.
+
+use std::io::Write;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures_util::StreamExt;
+use http_body_util::BodyExt;
+use tokio::net::TcpListener;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+
+use crate::cli::{Running, run_command};
+use crate::client_commands::{repl, run, run_with_input};
+use crate::cluster::{Cluster, wait_until};
+
+const BODY_BYTES_MAX: usize = 10_000;
+
+#[derive(Default)]
+struct Proxy {
+    node: String,
+    buffers: bool,
+    /// With which it answers by itself, unless it is 0.
+    status: AtomicU16,
+    /// How many GETs and other requests have got that status.
+    answered: [AtomicUsize; 2],
+    ends_responses: Notify,
+}
+
+impl Proxy {
+    /// Returns its address.
+    async fn start(cluster: &Cluster, buffers: bool) -> (Arc<Self>, String) {
+        let proxy = Arc::new(Self { node: cluster.url(0).to_owned(), buffers, ..Self::default() });
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        tokio::spawn(axum::serve(listener, Router::new().fallback(respond).with_state(proxy.clone())).into_future());
+        (proxy, address)
+    }
+}
+
+async fn respond(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let body = to_bytes(body, usize::MAX).await.expect("a body");
+    if let Ok(status) = StatusCode::from_u16(proxy.status.load(Ordering::SeqCst)) {
+        proxy.answered[usize::from(head.method != "GET")].fetch_add(1, Ordering::SeqCst);
+        return (status, [("location", "/portal")], r#"{"code":"x","title":"X","detail":"X."}"#).into_response();
+    }
+    if body.len() > BODY_BYTES_MAX {
+        return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+    }
+    let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().expect("a client");
+    let request = http.request(head.method, format!("{}{}", proxy.node, head.uri)).headers(head.headers).body(body);
+    let (head, body) = Response::<reqwest::Body>::from(request.send().await.expect("the node responds")).into_parts();
+    if proxy.buffers {
+        return (head, body.collect().await.map(|body| body.to_bytes()).unwrap_or_default()).into_response();
+    }
+    let body = body.into_data_stream().take_until(async move { proxy.ends_responses.notified().await });
+    (head, Body::from_stream(body)).into_response()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_status_of_the_proxy_ends_only_commands_that_no_node_has_served() {
+    let cluster = Cluster::of(1).await;
+    cluster.client.ensure_topic(cluster.url(0), "a").await;
+    let (proxy, address) = Proxy::start(&cluster, false).await;
+    let reader = Running::start(&mut repl(&address, &["sub", "a", "--from", "earliest", "--format", "got {value}"]));
+    let mut writer = repl(&address, &["pub", "a", "--lines"]).stdin(Stdio::piped()).spawn().expect("it runs");
+    let mut lines = writer.stdin.take().expect("a pipe");
+    // The writer sends the second one when the first is confirmed.
+    for line in 0..2 {
+        writeln!(lines, "{line}").expect("written");
+        reader.read_until(&format!("got {line}"));
+    }
+
+    for status in [404, 302, 200, 401, 413] {
+        let answered = || proxy.answered.each_ref().map(|count| count.load(Ordering::SeqCst));
+        let [streams, publishes] = answered();
+        proxy.status.store(status, Ordering::SeqCst);
+        proxy.ends_responses.notify_waiters();
+        writeln!(lines, "{status}").expect("written");
+        let retried = async || (answered()[0] > streams && answered()[1] > publishes).then_some(());
+        wait_until("both commands get the status", retried).await;
+        for args in [&["sub", "a"][..], &["pub", "a", "1"], &["topic", "delete", "a"]] {
+            let output = run_command(repl(&address, args)).await;
+            let error = String::from_utf8_lossy(&output.stderr);
+            let names_it = error.contains("A proxy or another server") || error.contains("is it a repl server?");
+            assert!(!output.status.success() && names_it && !error.contains("retrying"), "{status}: {error}");
+        }
+        proxy.status.store(0, Ordering::SeqCst);
+        reader.read_until(&format!("got {status}"));
+    }
+    drop(lines);
+    assert!(spawn_blocking(move || writer.wait()).await.expect("no panic").expect("it ends").success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pub_sends_smaller_batches_to_a_proxy_that_limits_bodies() {
+    let cluster = Cluster::of(1).await;
+    cluster.client.ensure_topic_with_retention(cluster.url(0), "a", 1_000).await;
+    let (_, address) = Proxy::start(&cluster, false).await;
+    let lines: String = (1..=1_000).map(|number| format!("{number}\n")).collect();
+    assert_eq!(run_with_input(repl(&address, &["pub", "a", "--lines"]), &lines).await.0, Some(0));
+    // This batch is promised to be stored whole, or not at all.
+    let addressed = "{\"topic\":\"a\",\"value\":0}\n".repeat(500);
+    assert_eq!(run_with_input(repl(&address, &["pub", "--jsonl"]), &addressed).await.0, Some(1));
+    let read = ["sub", "a", "--from", "earliest", "--exit-at-ready", "--format", "{value}"];
+    assert_eq!(run(repl(&address, &read)).await, (Some(0), lines));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sub_names_a_proxy_that_buffers() {
+    let cluster = Cluster::of(1).await;
+    let (_, address) = Proxy::start(&cluster, true).await;
+    let output = run_command(repl(&address, &["sub", "a"])).await;
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(7) && error.contains("Turn off the buffering"), "{error}");
+}
