@@ -203,7 +203,7 @@ impl Broker {
         position.get() <= self.inner.shared.last_final_message.load(Ordering::Acquire)
     }
 
-    /// The number of subscriptions to a topic, by name or by pattern.
+    /// The number of subscriptions to a topic, by name or by pattern. Beyond 512 shapes of patterns, long ones don't count.
     #[must_use]
     pub fn subscribers(&self, topic: &TopicName) -> usize {
         self.inner.registry.subscribers(topic)

@@ -1,6 +1,7 @@
 //! Routes events to the in-memory topic logs, and orders them relative to new subscriptions.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
@@ -59,7 +60,7 @@ pub(super) struct Append<'a> {
 pub(super) struct Routed<'a> {
     /// In the order of their serial numbers.
     pub(super) appends: Vec<Append<'a>>,
-    /// Logs whose filters or patterns were too costly to try, each with the last such event. Their subscribers look for
+    /// Logs whose filters or patterns were too costly to try, each with the event. Their subscribers look for
     /// themselves, in history.
     pub(super) undecided: Vec<(Arc<TopicLog>, Serial)>,
     /// The position of the last event.
@@ -85,7 +86,8 @@ impl Registry {
         format: Encoding,
     ) -> (StartPoint, Arc<TopicLog>, ReaderId) {
         let mut state = self.lock();
-        let log = state.index(format).add(subject, None);
+        let index = state.index(format);
+        let log = index.add(&index.admit(subject), None);
         let id = log.add_single_topic_reader();
         (state.head, log, id)
     }
@@ -110,12 +112,15 @@ impl Registry {
         ready_list: &Arc<ReadyList>,
     ) -> (StartPoint, Box<[SubscribedLog]>) {
         let mut state = self.lock();
+        let (index, mut admitted) = (state.index(format), BTreeSet::new());
         let add = |subject| {
-            let log = state.index(format).add(subject, Some(ready_list));
+            let subject = index.admit(subject);
+            // Several patterns may have the same substitute.
+            let log = admitted.insert(subject.clone()).then(|| index.add(&subject, Some(ready_list)))?;
             let id = log.add_multi_topic_reader(Arc::clone(ready_list));
-            (log, id)
+            Some((log, id))
         };
-        let subscribed = subjects.iter().map(add).collect();
+        let subscribed = subjects.iter().filter_map(add).collect();
         (state.head, subscribed)
     }
 
@@ -183,6 +188,7 @@ impl Registry {
             for index in indexes.iter().filter(|index| !index.is_empty()) {
                 let logs = index.find(name, shapes_max);
                 appends.extend(logs.map(|log| Append { log: Arc::clone(log), serial, position, event }));
+                undecided.extend(index.substitutes(name).map(|log| (Arc::clone(log), serial)));
             }
         }
         for index in indexes.iter().filter(|index| !index.is_empty()) {

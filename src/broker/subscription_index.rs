@@ -17,6 +17,7 @@ pub(super) struct SubscriptionIndex {
     shared: Arc<BrokerShared>,
     topics: HashMap<TopicName, Entry>,
     patterns: PatternIndex<Entry>,
+    substitutes: PatternIndex<Entry>,
 }
 
 #[derive(Debug)]
@@ -30,7 +31,19 @@ struct Entry {
 
 impl SubscriptionIndex {
     pub(super) fn new(format: Encoding, shared: Arc<BrokerShared>) -> Self {
-        Self { format, shared, topics: HashMap::new(), patterns: PatternIndex::default() }
+        Self {
+            format,
+            shared,
+            topics: HashMap::new(),
+            patterns: PatternIndex::default(),
+            substitutes: PatternIndex::default(),
+        }
+    }
+
+    /// The subject whose log a subscription reads in place of this one.
+    pub(super) fn admit(&self, subject: &Subject) -> Subject {
+        let substitute = if let Subject::Pattern(pattern) = subject { self.patterns.substitute(pattern) } else { None };
+        substitute.map_or_else(|| subject.clone(), Subject::Substitute)
     }
 
     /// The log for one more subscription, which has a ready list if it reads several.
@@ -42,6 +55,7 @@ impl SubscriptionIndex {
         let entry = match subject {
             Subject::Topic(name) => self.topics.entry(name.clone()).or_insert_with(new),
             Subject::Pattern(pattern) => self.patterns.get_or_insert_with(pattern, new),
+            Subject::Substitute(pattern) => self.substitutes.get_or_insert_with(pattern, new),
         };
         match ready_list {
             Some(ready_list) => _ = entry.merges.insert(address(ready_list)),
@@ -63,12 +77,18 @@ impl SubscriptionIndex {
             Subject::Topic(name) if self.topics.get_mut(name).is_some_and(was_last) => _ = self.topics.remove(name),
             Subject::Topic(_) => {}
             Subject::Pattern(pattern) => self.patterns.remove_if(pattern, was_last),
+            Subject::Substitute(pattern) => self.substitutes.remove_if(pattern, was_last),
         }
     }
 
     /// The logs for an event of a topic. Only patterns of the first `shapes_max` shapes are tried.
     pub(super) fn find(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &Arc<TopicLog>> {
         self.entries(name, shapes_max).map(|entry| &entry.log)
+    }
+
+    /// The logs of the [substitutes](Subject::Substitute) that match.
+    pub(super) fn substitutes(&self, name: &TopicName) -> impl Iterator<Item = &Arc<TopicLog>> {
+        self.substitutes.matching(name, usize::MAX).map(|entry| &entry.log)
     }
 
     /// The logs whose patterns [`Self::find`] doesn't try, although they may match one of the names.
@@ -81,15 +101,15 @@ impl SubscriptionIndex {
     }
 
     pub(super) fn logs(&self) -> impl Iterator<Item = &Arc<TopicLog>> {
-        self.topics.values().chain(self.patterns.values()).map(|entry| &entry.log)
+        self.topics.values().chain(self.patterns.values()).chain(self.substitutes.values()).map(|entry| &entry.log)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.topics.is_empty() && self.patterns.is_empty()
+        self.topics.is_empty() && self.patterns.is_empty() && self.substitutes.is_empty()
     }
 
     pub(super) fn log_count(&self) -> usize {
-        self.topics.len() + self.patterns.len()
+        self.topics.len() + self.patterns.len() + self.substitutes.len()
     }
 
     /// A subscription counts once, however many of its patterns match. The readers of the most popular log aren't visited.

@@ -25,11 +25,13 @@ const DELAY_MIN: Duration = Duration::from_millis(1);
 const DELAY_FRAMES_MIN: usize = 8;
 
 /// Whose events a log holds.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Topic(TopicName),
     /// Those of all topics that match.
     Pattern(Pattern),
+    /// None. It stands in for patterns that the index has no room for, and is reset by each event that may concern them.
+    Substitute(Pattern),
 }
 
 impl Subject {
@@ -126,7 +128,9 @@ impl TopicLog {
         }
         let topic = match &self.subject {
             Subject::Topic(name) => Some(name),
-            Subject::Pattern(_) => topic.inspect(|name| state.topic_bits |= 1 << (lookup_hash(name) % 64)),
+            Subject::Pattern(_) | Subject::Substitute(_) => {
+                topic.inspect(|name| state.topic_bits |= 1 << (lookup_hash(name) % 64))
+            }
         };
         state.ring.push(info, topic, frame, self.shared.options.batch_bytes_max);
         state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));

@@ -5,6 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Pattern, TopicName};
 
+/// Patterns of so many levels have only 93 shapes, and always have room.
+const SHORT_LEVELS: usize = 5;
+
+/// Longer ones have countless shapes. A new one has room while there are fewer than this.
+const SHAPES_MAX: usize = 512;
+
 /// A value for each of some patterns. Of all patterns with one [`Shape`], at most one matches a name, and the name says which.
 /// So a name costs one lookup for each shape, however many patterns there are.
 #[derive(Debug)]
@@ -26,16 +32,28 @@ impl<T> Default for PatternIndex<T> {
 }
 
 impl<T> PatternIndex<T> {
+    /// If it has no room for the shape of a pattern: a short one that matches the same names, and more.
+    pub(crate) fn substitute(&self, pattern: &Pattern) -> Option<Pattern> {
+        if self.0.len() < SHAPES_MAX || self.0.contains_key(&Shape::of(pattern)) {
+            return None;
+        }
+        let (end, _) = pattern.as_str().match_indices(':').nth(SHORT_LEVELS - 1)?;
+        let (first_levels, _) = pattern.as_str().split_at(end);
+        Some(Pattern::parse(&format!("{first_levels}:**")).unwrap_or_else(|_| Pattern::all()))
+    }
+
     pub(crate) fn get_or_insert_with(&mut self, pattern: &Pattern, new: impl FnOnce() -> T) -> &mut T {
         let shape = Shape::of(pattern);
-        let literals = shape.literals(pattern.as_str());
+        let mut literals = String::new();
+        shape.write_literals(pattern.as_str(), &mut literals);
         self.0.entry(shape).or_default().entry(literals).or_insert_with(new)
     }
 
     /// Changes the value of a pattern, and removes it if `is_spent` says so.
     pub(crate) fn remove_if(&mut self, pattern: &Pattern, is_spent: impl FnOnce(&mut T) -> bool) {
         let Entry::Occupied(mut values) = self.0.entry(Shape::of(pattern)) else { return };
-        let literals = values.key().literals(pattern.as_str());
+        let mut literals = String::new();
+        values.key().write_literals(pattern.as_str(), &mut literals);
         if values.get_mut().get_mut(&literals).is_some_and(is_spent) {
             values.get_mut().remove(&literals);
         }
@@ -49,7 +67,11 @@ impl<T> PatternIndex<T> {
         let length = if self.is_empty() || name.is_internal() { 0 } else { name.levels().count() };
         let shapes = self.up_to(length).take(shapes_max);
         let fitting = shapes.filter(move |(shape, _)| shape.is_open || shape.length == length);
-        fitting.filter_map(|(shape, values)| values.get(&shape.literals(name.as_str())))
+        let mut literals = String::new();
+        fitting.filter_map(move |(shape, values)| {
+            shape.write_literals(name.as_str(), &mut literals);
+            values.get(&literals)
+        })
     }
 
     /// The values that [`Self::matching`] leaves out although their patterns may match one of the names.
@@ -85,14 +107,14 @@ impl Shape {
         Self { length: is_literal.len(), is_open: pattern.length().is_none(), is_literal }
     }
 
-    /// The levels of a name or a pattern at which this shape has no wildcard.
-    fn literals(&self, text: &str) -> String {
-        let mut literals = String::with_capacity(text.len() + 1);
+    /// Replaces `literals` with the levels of a name or a pattern at which this shape has no wildcard.
+    fn write_literals(&self, text: &str, literals: &mut String) {
+        literals.clear();
+        literals.reserve(text.len() + 1);
         for (_, level) in self.is_literal.iter().zip(text.split(':')).filter(|(is_literal, _)| **is_literal) {
             literals.push_str(level);
             literals.push(':');
         }
-        literals
     }
 }
 

@@ -160,23 +160,42 @@ fn a_reader_of_a_pattern_does_not_keep_those_of_a_name_from_batching_large_messa
     assert!(matches!(poll(&mut named), Poll::Ready(delivery) if event_ids(&delivery).len() == 5));
 }
 
-#[test]
-fn countless_patterns_for_one_topic_stay_within_the_budget_and_spare_the_short_ones() {
-    const BUDGET: usize = 2 << 20;
-    const TOPIC: &str = "a:b:c:d:e:f:g:h:i:j";
-    let mut fixture = Fixture::with(BrokerOptions { budget_bytes_max: BUDGET, ..without_delays() });
-    let pattern = |stars: usize| {
-        let levels = TOPIC.split(':').enumerate().map(|(at, level)| if stars >> at & 1 == 1 { "*" } else { level });
-        levels.collect::<Vec<_>>().join(":")
-    };
-    let mut long: Vec<_> = (0..1_024).map(|stars| fixture.subscribe_and_drain(&pattern(stars))).collect();
-    let mut short = fixture.subscribe_and_drain("a:*:c:*:**");
-    fixture.publish(&[TOPIC]);
-    assert!(long.iter_mut().chain([&mut short]).all(|subscription| drain(subscription) == ["1"]));
+/// One of the patterns that match `a:b:c:d:e:f:g:h:i:j:k:l`. The bits say which levels are wildcards.
+fn long_pattern(stars: usize) -> String {
+    let levels = ('a'..='l').enumerate().map(|(at, level)| if (stars >> at) & 1 == 1 { '*' } else { level });
+    levels.map(String::from).collect::<Vec<_>>().join(":")
+}
 
-    fixture.publish(&[TOPIC; 50]);
+#[test]
+fn countless_shapes_of_patterns_get_few_logs_and_their_readers_are_told_of_what_may_concern_them() {
+    let mut fixture = Fixture::new();
+    let all: Vec<_> = (0..4_096).map(long_pattern).collect();
+    let mut long: Vec<_> = all.chunks(256).map(|patterns| fixture.subscribe_and_drain(&patterns.join(" "))).collect();
+    let [mut short, mut other] = ["a:*:c:*:**", "x:b:c:d:e:f:*"].map(|pattern| fixture.subscribe_and_drain(pattern));
+    // The first five levels have 32 shapes.
+    assert_eq!(fixture.broker.stats().logs, 512 + 32 + 2);
+
+    fixture.publish(&[&long_pattern(0)]);
+    let (own_logs, substituted) = long.split_at_mut(2);
+    assert!(own_logs.iter_mut().chain([&mut short]).all(|subscription| drain(subscription) == ["1"]));
+    assert!(substituted.iter_mut().all(|subscription| drain(subscription) == ["behind"]));
+    assert_eq!(other.resume_position(), Some(Position::new(1)));
+    fixture.publish(&["x:b:c:d:e:f:g"]);
+    assert_eq!(drain(&mut other), ["behind"]);
+
+    drop((long, short, other));
+    assert_eq!(fixture.broker.stats().logs, 0);
+}
+
+#[test]
+fn the_copies_for_hundreds_of_patterns_stay_within_the_budget_at_the_cost_of_the_longest() {
+    const BUDGET: usize = 1 << 20;
+    let mut fixture = Fixture::with(BrokerOptions { budget_bytes_max: BUDGET, ..without_delays() });
+    let mut long: Vec<_> = (0..500).map(|stars| fixture.subscribe_and_drain(&long_pattern(stars))).collect();
+    let mut short = fixture.subscribe_and_drain("a:*:c:*:**");
+    fixture.publish(&[long_pattern(0).as_str(); 50]);
     assert!(fixture.buffered_bytes() < 2 * BUDGET as u64, "{}", fixture.buffered_bytes());
-    let all: Vec<_> = (2..=51).map(|id| id.to_string()).collect();
+    let all: Vec<_> = (1..=50).map(|id| id.to_string()).collect();
     assert_eq!(drain(&mut short), all);
     let outcomes: BTreeSet<_> = long.iter_mut().map(drain).collect();
     assert_eq!(outcomes, [all, vec!["behind".to_owned()]].into());
