@@ -1,5 +1,5 @@
 //! Thousands of topics, most of them quiet. In each round a few get messages or are deleted, and then a reader
-//! [visits](super::visit) from an earlier round. One more reader follows all of it.
+//! [visits](super::visit) from an earlier round. One more reader follows all of it, or a whole [crowd] does.
 //!
 //! A topic is named `many:NUMBER:KIND`, and the policy of its kind says how it loses messages.
 
@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::breach::Breach;
 use super::caller::{Call, Caller};
+use super::crowd;
 use super::scene::{Actor, pass};
 use super::situation::Situation;
 use super::testbed::Testbed;
@@ -22,10 +23,10 @@ use crate::cluster::{wait_until, with_timeout};
 const KINDS: [&str; 8] = ["kept", "last", "kept", "aging", "kept", "last", "doomed", "idle"];
 
 /// What visits read.
-const SELECTIONS: [&str; 6] = ["*", "kept", "last", "aging", "doomed", "idle"];
+pub(super) const SELECTIONS: [&str; 6] = ["*", "kept", "last", "aging", "doomed", "idle"];
 
 const PAUSE: Duration = Duration::from_millis(500);
-const REQUEST_LINES_MAX: usize = 1000;
+pub(super) const REQUEST_LINES_MAX: usize = 1000;
 
 /// A round stirs so many new topics, and half of those of the round before.
 const STIRRED: usize = 12;
@@ -48,7 +49,7 @@ const RECENT_ROUNDS: usize = 6;
 
 pub(super) struct Multitude {
     rounds: Actor<QuietMultitude>,
-    follower: Actor<Visit>,
+    followers: Vec<Actor<Visit>>,
 }
 
 /// All that it has published.
@@ -76,12 +77,15 @@ impl Multitude {
         }
         let mut all = QuietMultitude { caller, published: Vec::new(), cursors: Vec::new() };
         let cursor = with_timeout("a first message", all.publish(&[ROUNDS.to_owned()], 0)).await;
-        let follower = Actor::start(|_| Visit::read(all.caller.fork(), "*", cursor, u64::MAX));
+        let mut followers = vec![Actor::start(|_| Visit::new("*", &cursor).read(all.caller.fork(), u64::MAX))];
+        if all.caller.scene.world.crowd {
+            followers.extend(crowd::followers(&mut all.caller, &cursor));
+        }
         for topics in Vec::from_iter((0..all.caller.scene.world.multitude).map(name)).chunks(REQUEST_LINES_MAX) {
             with_timeout("topics are created", all.publish(topics, 0)).await;
         }
         with_timeout("the first round ends", all.end_round(0)).await;
-        Self { rounds: Actor::start(|stop| all.run(stop)), follower }
+        Self { rounds: Actor::start(|stop| all.run(stop)), followers }
     }
 
     /// Ends with a round that no fault and no flood disturbs, so that each world has losses of every kind among quiet topics.
@@ -95,7 +99,10 @@ impl Multitude {
             wait_until("the wave of topics expires", has_expired).await;
         }
         with_timeout("the last round", quiet.last_round()).await;
-        quiet.judge(&self.follower.stop("the follower of the multitude catches up").await);
+        for follower in self.followers {
+            quiet.judge(&follower.stop("a follower of the multitude catches up").await);
+        }
+        testbed.journal.count_if(testbed.world.crowd, Situation::PatternCrowd);
         quiet
     }
 }
@@ -180,7 +187,7 @@ impl QuietMultitude {
 
     /// `from`: the index of a cursor.
     async fn visit(&mut self, kind: &'static str, from: usize, round: u64) {
-        let visit = Visit::read(self.caller.fork(), kind, self.cursors[from].clone(), round).await;
+        let visit = Visit::new(kind, &self.cursors[from]).read(self.caller.fork(), round).await;
         self.judge(&visit);
         let (scene, (newest, _)) = (&self.caller.scene, self.published.last().expect("a message"));
         // A node then looks at the topics that were active, and not at all that match.
@@ -198,6 +205,6 @@ impl QuietMultitude {
     }
 }
 
-fn name(number: usize) -> String {
+pub(super) fn name(number: usize) -> String {
     format!("many:{number}:{}", KINDS[number % KINDS.len()])
 }

@@ -12,7 +12,7 @@ use super::honesty::{self, Flow};
 use super::scene::pass;
 use super::testbed::Testbed;
 use super::world::{Feature, KIB, MIB};
-use super::{presence, topics};
+use super::{crowd, presence, topics};
 use crate::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
 use crate::erasure::files_with;
 
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DESCRIPTORS_SLACK: u64 = 24;
 
 /// Caches fill, and the allocator keeps pages.
-const MEMORY_SLACK_KIB: u64 = 96 * KIB;
+pub(super) const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 
 /// For each topic of a multitude. A checkpoint takes 4 KiB for a row, and a deletion changes two.
 const MEMORY_SLACK_PER_TOPIC_KIB: u64 = 10;
@@ -81,6 +81,9 @@ pub(super) async fn delete_hoard(caller: &mut Caller) {
 /// Deletes all topics, and waits until each node is at rest.
 pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) {
     let (world, nodes) = (caller.scene.world.clone(), &testbed.cluster.nodes);
+    if world.crowd {
+        crowd::check_rest(testbed, &mut caller).await;
+    }
     // So that every world has space to free.
     with_timeout("a hoard", hoard(&mut caller, 2 * SEGMENTS_BYTES_MAX)).await;
     testbed.wait_until_level().await;
@@ -136,7 +139,7 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
     if let Some((what, used, limit)) = limits.into_iter().find(|(_, used, limit)| used > limit) {
         return Some(format!("{used} {what}, more than {limit}"));
     }
-    for gauge in ["repl_http_streams", "repl_presence_members", "repl_slow_subscribers"] {
+    for gauge in ["repl_http_streams", "repl_presence_members", "repl_slow_subscribers", "repl_fanout_kept_bytes"] {
         let value = testbed.cluster.client.metric(node.url(), &format!("{gauge} ")).await;
         if value != Some(0) {
             return Some(format!("{gauge} is {value:?}"));

@@ -40,6 +40,10 @@ pub(super) enum Situation {
     GapOfTooManyTopics,
     /// Their tombstones were merged, so it named none.
     GapOfForgottenTopics,
+    /// Dozens of readers of patterns followed thousands of topics through the faults.
+    PatternCrowd,
+    /// Hundreds were idle after a message of each of those topics.
+    PatternCrowdAtRest,
     /// Thousands of messages of one topic were evicted at once.
     EvictionInBlocks,
     /// Before `repl.ready`, a gap came right before a message that was older than two checkpoints.
@@ -85,6 +89,8 @@ impl Situation {
             Self::GapAmongQuietTopics,
             Self::GapOfTooManyTopics,
             Self::GapOfForgottenTopics,
+            Self::PatternCrowd,
+            Self::PatternCrowdAtRest,
             Self::EvictionInBlocks,
             Self::StoreReadDuringEviction,
             Self::RawStreamResumed,

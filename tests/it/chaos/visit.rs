@@ -21,6 +21,8 @@ pub(super) type Published = (u64, String);
 pub(super) struct Visit {
     /// The last level of the names that it reads, or `*`.
     kind: &'static str,
+    /// Whether it has a second pattern, which matches nothing that the first doesn't.
+    is_overlapping: bool,
     cursor: String,
     seen: Vec<Seen>,
 }
@@ -31,26 +33,33 @@ enum Seen {
 }
 
 impl Visit {
-    /// Reads from a cursor to the end of a round, through as many streams as that takes.
-    pub(super) async fn read(caller: Caller, kind: &'static str, cursor: String, round: u64) -> Self {
-        let mut visit = Self { kind, cursor, seen: Vec::new() };
-        let mut source = EventSource::new(caller, &visit.path());
+    pub(super) fn new(kind: &'static str, cursor: &str) -> Self {
+        Self { kind, is_overlapping: false, cursor: cursor.to_owned(), seen: Vec::new() }
+    }
+
+    pub(super) fn overlapping(self) -> Self {
+        Self { is_overlapping: true, ..self }
+    }
+
+    /// Reads from its cursor to the end of a round, through as many streams as that takes.
+    pub(super) async fn read(mut self, caller: Caller, round: u64) -> Self {
+        let mut source = EventSource::new(caller, &self.path());
         loop {
             let event = match source.next().await {
                 Ok(event) => event,
                 Err(status) => {
-                    source.caller.scene.journal.breach(Breach::Unexpected(format!("{}: {status}", visit.path())));
-                    return visit;
+                    source.caller.scene.journal.breach(Breach::Unexpected(format!("{}: {status}", self.path())));
+                    return self;
                 }
             };
             if event.kind == "repl.gap" {
-                visit.seen.push(Seen::Gap(texts(&event.json()["topics"])));
+                self.seen.push(Seen::Gap(texts(&event.json()["topics"])));
             } else if event.kind == "message" {
                 let Message { id, topic, value, .. } = serde_json::from_str(&event.data).expect("a message");
                 let is_last = topic == ROUNDS && value.as_u64() >= Some(round);
-                visit.seen.push(Seen::Message((position(&id), topic)));
+                self.seen.push(Seen::Message((position(&id), topic)));
                 if is_last {
-                    return visit;
+                    return self;
                 }
             }
         }
@@ -97,7 +106,13 @@ impl Visit {
     }
 
     fn path(&self) -> String {
-        format!("/sse?match=many:*:{}&topic={ROUNDS}&after={}", self.kind, self.cursor)
+        let Self { kind, cursor, .. } = self;
+        let second = match *kind {
+            _ if !self.is_overlapping => String::new(),
+            "*" => "&match=*:*:last".to_owned(),
+            _ => format!("&match=*:*:{kind}"),
+        };
+        format!("/sse?match=many:*:{kind}{second}&topic={ROUNDS}&after={cursor}")
     }
 
     fn selects(&self, topic: &str) -> bool {
@@ -147,7 +162,7 @@ fn a_visit_needs_each_message_once_or_a_gap_that_covers_it() {
             'u' => Seen::Gap(Vec::new()),
             digit => Seen::Message(published[digit as usize - '1' as usize].clone()),
         });
-        let violations = Visit { kind: "*", cursor: "e-0".to_owned(), seen: seen.collect() }.check(&published, true);
+        let violations = Visit { seen: seen.collect(), ..Visit::new("*", "e-0") }.check(&published, true);
         violations.into_iter().map(|violation| Breach::Guarantee(violation).name()).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(["12345", "n345", "u45", "1n345", "n2u45"].map(breaches), [""; 5]);

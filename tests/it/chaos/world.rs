@@ -41,6 +41,8 @@ pub(super) struct World {
     pub(super) key_limit: Option<KeyLimit>,
     /// The number of topics in the [multitude](super::multitude). Zero: it has none.
     pub(super) multitude: usize,
+    /// Whether a [crowd](super::crowd) reads the multitude by patterns.
+    pub(super) crowd: bool,
     /// Whether answers have [two writers](rivals), and nodes keep hardly any keys.
     pub(super) rivals: bool,
     pub(super) grace: Duration,
@@ -178,6 +180,7 @@ impl World {
             erase_within: None,
             key_limit: None,
             multitude: 0,
+            crowd: false,
             rivals: false,
             grace: Duration::from_millis(one_of(rng, &[100, 2000, 10_000])),
             disk_bytes: one_of(rng, &[Some(64 * MIB), Some(64 * MIB), Some(128 * MIB), None]),
@@ -199,6 +202,7 @@ impl World {
             (world.multitude, world.disk_bytes) = (multitude, world.disk_bytes.and(Some(MULTITUDE_DISK_BYTES)));
         }
         world.rivals = rng.bool() && world.has(Feature::ShortKeys);
+        world.crowd = rng.bool() && world.multitude > 0;
         world
     }
 
@@ -213,6 +217,7 @@ impl World {
             erase_within: None,
             key_limit: None,
             multitude: 0,
+            crowd: false,
             rivals: false,
             grace: Duration::from_millis(100),
             disk_bytes: None,
@@ -271,7 +276,8 @@ impl fmt::Display for World {
             self.checkpoint_bytes / KIB,
             self.erase_within
         )?;
-        writeln!(f, "  scale:    {} more topics, keys limited for {:?}", self.multitude, self.key_limit)?;
+        let crowd = if self.crowd { " with a crowd" } else { "" };
+        writeln!(f, "  scale:    {} more topics{crowd}, keys limited for {:?}", self.multitude, self.key_limit)?;
         writeln!(f, "  features: {features:?}{}", if self.rivals { ", and rivals" } else { "" })?;
         writeln!(f, "  clients:  {protocols:?}, subscribers {paces:?}, receiver {receiver:?}")?;
         let faults: Vec<String> = self.disturbances.iter().map(Disturbance::to_string).collect();
