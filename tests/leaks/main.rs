@@ -26,7 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use self::user::{Load, User};
+use self::user::{Load, MATCHED_TOPICS, User};
 use self::wait::{wait_until, with_timeout};
 
 #[global_allocator]
@@ -42,11 +42,12 @@ const DESCRIPTORS_SLACK: usize = 16;
 ///
 /// A node remembers up to 11,000 deleted topics, and 2,000 summaries of older ones. A leak into a `Vec` or a `HashMap` shows
 /// only when that doubles, so the topics, the messages and the streams each pass a power of two while they are measured.
-const PLAN: [(Load, usize, usize); 4] = [
+const PLAN: [(Load, usize, usize); 5] = [
     (Load::DeletedTopics, 14_000, 9_000),
     (Load::ExpiredTopics, 1_000, 4_000),
     (Load::MessagesWithKeys, 1_000, 9_000),
     (Load::Streams, 500, 1_600),
+    (Load::MatchedTopics, 1_000, MATCHED_TOPICS - 1_000),
 ];
 
 /// The memory of a checkpoint is freed during later ones, so the lowest of several counts is taken.

@@ -5,9 +5,23 @@ use std::ops::Range;
 use futures_util::future::join_all;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 use crate::client::Client;
 use crate::wait::{wait_until, with_timeout};
+
+/// The topics of [`Load::MatchedTopics`].
+pub(crate) const MATCHED_TOPICS: usize = 5_000;
+
+/// Its streams: with the same pattern, with another one, with two that overlap, and with a name besides.
+const FOLLOWERS: [&str; 5] = [
+    "match=matched:*",
+    "match=matched:*",
+    "match=matched:**",
+    "match=matched:*&match=*:*",
+    "match=matched:*&topic=busy",
+];
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Load {
@@ -17,13 +31,15 @@ pub(crate) enum Load {
     MessagesWithKeys,
     /// Each has a user, a topic and a pattern of its own, and is a member of a topic with the others.
     Streams,
+    /// Topics that exist already, and store nothing, get a message. Streams with patterns read it, and stay open.
+    MatchedTopics,
 }
 
 impl Load {
     /// How many items exist together. It is always the same, so that tables grow no further.
     fn at_once(self) -> usize {
         match self {
-            Self::DeletedTopics | Self::ExpiredTopics | Self::MessagesWithKeys => 1_000,
+            Self::DeletedTopics | Self::ExpiredTopics | Self::MessagesWithKeys | Self::MatchedTopics => 1_000,
             Self::Streams => 50,
         }
     }
@@ -34,6 +50,8 @@ pub(crate) struct User {
     node: String,
     /// The number of the next item. No name and no key occurs twice.
     next: usize,
+    /// Bare sockets, since the buffers of an HTTP client grow as it reads.
+    followers: Vec<BufReader<TcpStream>>,
 }
 
 impl User {
@@ -42,7 +60,7 @@ impl User {
         for topic in ["busy", "filler"] {
             client.ensure_topic(&node, topic).await;
         }
-        Self { client, node, next: 0 }
+        Self { client, node, next: 0, followers: Vec::new() }
     }
 
     /// Returns when that many items have come and gone.
@@ -65,8 +83,9 @@ impl User {
                         |item| format!("as=user-{item}&topic=quiet:{item}&match=quiet:{item}:*&topic=busy&tail=1");
                     join_all(items.map(async |item| self.open(&query(item)).await)).await;
                 }
+                Load::MatchedTopics => self.match_topics(items).await,
             }
-            self.wait_for_metric("repl_http_streams ", 0).await;
+            self.wait_for_metric("repl_http_streams ", self.followers.len() as u64).await;
         }
     }
 
@@ -90,6 +109,30 @@ impl User {
         self.wait_for_metric("repl_topics ", others).await;
     }
 
+    /// The first call creates the topics, and then opens the streams.
+    async fn match_topics(&mut self, items: Range<usize>) {
+        let line = |item: usize| json!({ "topic": format!("matched:{}", item % MATCHED_TOPICS), "value": 1 });
+        if self.followers.is_empty() {
+            let policy = json!({ "autoCreate": true, "retention": { "maxMessages": 0 } });
+            self.client.send(self.request(Method::PUT, "/policies/matched:*").json(&policy)).await.expect(201);
+            for first in (0..MATCHED_TOPICS).step_by(items.len()) {
+                self.store((first..first + items.len()).map(line)).await;
+            }
+            for query in FOLLOWERS {
+                let socket = TcpStream::connect(self.node.trim_start_matches("http://")).await.expect("connected");
+                let mut follower = BufReader::new(socket);
+                let request = format!("GET /sse?{query} HTTP/1.0\r\nhost: localhost\r\n\r\n");
+                follower.write_all(request.as_bytes()).await.expect("sent");
+                read_line(&mut follower, "event: repl.ready").await;
+                self.followers.push(follower);
+            }
+        }
+        let last = self.store(items.map(line)).await;
+        for follower in &mut self.followers {
+            read_line(follower, &format!("id: {last}")).await;
+        }
+    }
+
     /// Opens a stream, and reads until it is live.
     async fn open(&self, query: &str) -> Response {
         let response = self.request(Method::GET, &format!("/sse?{query}")).send().await;
@@ -100,11 +143,15 @@ impl User {
 
     /// Publishes in one request, and reads the stream up to the last of these messages.
     async fn publish(&self, lines: impl Iterator<Item = Value>, stream: &mut Response) {
+        read_until(stream, &format!("id: {}\n", self.store(lines).await)).await;
+    }
+
+    /// Publishes in one request. Returns the last id.
+    async fn store(&self, lines: impl Iterator<Item = Value>) -> String {
         let request = self.request(Method::POST, "/messages").header("content-type", "application/x-ndjson");
         let body: String = lines.map(|line| format!("{line}\n")).collect();
         let stored = self.client.send(request.body(body)).await.expect(201).json();
-        let last = stored["messages"].as_array().and_then(|all| all.last()?["id"].as_str()).expect("an id");
-        read_until(stream, &format!("id: {last}\n")).await;
+        stored["messages"].as_array().and_then(|all| all.last()?["id"].as_str()).expect("an id").to_owned()
     }
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
@@ -118,6 +165,11 @@ impl User {
     async fn wait_for_metric(&self, name: &str, value: u64) {
         wait_until(&format!("{name}{value}"), async || (self.metric(name).await == value).then_some(())).await;
     }
+}
+
+async fn read_line(socket: &mut BufReader<TcpStream>, line: &str) {
+    let mut lines = socket.lines();
+    while with_timeout(line, lines.next_line()).await.expect("no error").expect("no end") != line {}
 }
 
 async fn read_until(stream: &mut Response, text: &str) {
