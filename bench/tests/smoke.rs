@@ -231,8 +231,11 @@ fn stored_messages_are_replayed_handed_on_and_deleted() {
 #[test]
 fn each_operation_has_a_cost_at_two_sizes() {
     let rows = rows("costs --size 10 --seconds 0.02");
-    assert_eq!(rows.len(), 11);
-    for row in &rows {
+    assert_eq!(rows.len(), 14);
+    let (times, memories) = rows.split_at(11);
+    // A few streams may fit into memory that the node has already.
+    assert!(memories.iter().all(|row| ["small", "large"].iter().all(|size| row[size]["kib_per_stream"].is_f64())));
+    for row in times {
         assert_positive(&row["small"], &["cpu_us", "longest_publish_us"]);
         assert_positive(&row["large"], &["cpu_us", "longest_publish_us"]);
     }

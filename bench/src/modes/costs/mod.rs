@@ -3,6 +3,7 @@
 //! Each operation is measured beside some things that it is not about, and on a new node beside ten times as many. The
 //! ratio of the two should be near 1. Like the other modes, this one fails for a wrong answer, never for a slow one.
 
+mod memory;
 mod node;
 mod operations;
 
@@ -11,6 +12,7 @@ use serde::Serialize;
 
 use self::node::{Cost, Node};
 use self::operations::Operation;
+use crate::meter::counts::ratio;
 use crate::print_progress;
 use crate::report::{self, Report, Row, ms, number};
 use crate::systems::{Setup, System};
@@ -57,29 +59,34 @@ async fn measure(
     let mut cost_beside = async |count: usize| {
         let what = format!("costs: {name}, beside {count} {beside}");
         print_progress(format_args!("{what}"));
-        let node = Node::start(options, if operation.is_beside_streams() { count } else { 0 }).await?;
+        let streams = operation.streams(count, options.size);
+        let node = Node::start(options, streams).await?;
         report.version(&node.running);
-        operation.measure(&node, count).await.context(what)
+        operation.measure(&node, count, streams).await.context(what)
     };
     let count = operation.count(options.size);
     let (small, large) = (cost_beside(count).await?, cost_beside(10 * count).await?);
-    Ok(Measurement { operation: name, beside, count, small, large, ratio: large.cpu_us / small.cpu_us })
+    Ok(Measurement { operation: name, beside, count, small, large, ratio: ratio(large.figure(), small.figure()) })
 }
 
 impl Row for Measurement {
     const COLUMNS: &'static [&'static str] =
-        &["operation", "beside", "N", "CPU µs at N", "at 10 N", "ratio", "longest publish ms at N", "at 10 N"];
+        &["operation", "beside", "N", "unit", "at N", "at 10 N", "ratio", "longest publish ms at N", "at 10 N"];
 
     fn cells(&self) -> Vec<String> {
         let Self { operation, beside, count, small, large, ratio } = *self;
-        let mut cells = vec![operation.to_owned(), beside.to_owned(), report::count(count)];
-        cells.extend([small.cpu_us, large.cpu_us, ratio].map(number));
-        cells.extend([small.longest_publish_us, large.longest_publish_us].map(ms));
+        let mut cells = vec![operation.to_owned(), beside.to_owned(), report::count(count), small.unit().to_owned()];
+        cells.extend([small.figure(), large.figure(), ratio].map(number));
+        cells.extend([small, large].map(|cost| match cost {
+            Cost::Time { longest_publish_us, .. } => ms(longest_publish_us),
+            Cost::Memory { .. } => report::optional(None),
+        }));
         cells
     }
 
     fn violation(&self) -> Option<String> {
-        let events = self.small.false_losses + self.large.false_losses;
+        let false_losses = |cost| if let Cost::Time { false_losses, .. } = cost { false_losses } else { 0 };
+        let events = false_losses(self.small) + false_losses(self.large);
         (events > 0).then(|| format!("{}: {events} events reported a loss, though nothing was lost", self.operation))
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Options;
 use crate::load::subscribers::{ensure_descriptors, source_address};
-use crate::meter::process::ThreadTimes;
+use crate::meter::process::{self, ThreadTimes};
 use crate::systems::{RunningSystem, Setup, System};
 use crate::wire::http::Connection;
 use crate::wire::{Client, Event, Stream, SubscribeEndpoint, SubscribedWhen};
@@ -54,21 +54,43 @@ pub(super) struct Node<'a> {
     pub(super) running: RunningSystem,
     /// The header of a token that may do everything.
     pub(super) admin: String,
+    pub(super) pid: u32,
     options: &'a Options,
     secret: NamedTempFile,
     address: SocketAddr,
-    pid: u32,
     false_losses: Cell<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Cost {
-    /// The node's CPU time for one operation.
-    pub(super) cpu_us: f64,
-    /// Of publishes to an unrelated topic, while the operation is repeated.
-    pub(super) longest_publish_us: u64,
-    /// `repl.gap` and `repl.topic` events. No operation has a reason for one.
-    pub(super) false_losses: u64,
+#[serde(untagged)]
+pub(super) enum Cost {
+    Time {
+        /// The node's CPU time for one operation.
+        cpu_us: f64,
+        /// Of publishes to an unrelated topic, while the operation is repeated.
+        longest_publish_us: u64,
+        /// `repl.gap` and `repl.topic` events. No operation has a reason for one.
+        false_losses: u64,
+    },
+    Memory {
+        /// How much the node's resident memory has grown.
+        kib_per_stream: f64,
+    },
+}
+
+impl Cost {
+    pub(super) fn figure(self) -> f64 {
+        match self {
+            Self::Time { cpu_us: figure, .. } | Self::Memory { kib_per_stream: figure } => figure,
+        }
+    }
+
+    pub(super) fn unit(self) -> &'static str {
+        match self {
+            Self::Time { .. } => "CPU µs",
+            Self::Memory { .. } => "KiB/stream",
+        }
+    }
 }
 
 /// A `POST` request.
@@ -94,7 +116,7 @@ impl<'a> Node<'a> {
         let running = System::ReplHub.start(&setup, streams + 4 * CONCURRENCY).await?;
         let cluster = running.cluster.as_ref().context("it is repl")?;
         let (address, pid) = cluster.addresses().into_iter().zip(cluster.pids()).next().context("it runs")?;
-        Ok(Self { running, admin, options, secret, address, pid, false_losses: Cell::new(0) })
+        Ok(Self { running, admin, pid, options, secret, address, false_losses: Cell::new(0) })
     }
 
     /// Repeats an operation, which gets a new number each time: first alone, then beside a publisher.
@@ -108,7 +130,7 @@ impl<'a> Node<'a> {
             }
             anyhow::Ok(count)
         };
-        timeout(TIMEOUT, self.wait_until_idle()).await.context("the node did not become idle")??;
+        self.wait_until_idle().await?;
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
             let before = ThreadTimes::read(self.pid)?;
@@ -126,7 +148,7 @@ impl<'a> Node<'a> {
         let repeated = repeat(duration, ROUNDS * OPERATIONS_PER_ROUND_MAX).await;
         stopping.store(true, Ordering::Relaxed);
         repeated?;
-        Ok(Cost {
+        Ok(Cost::Time {
             cpu_us: median.as_secs_f64() * 1e6,
             longest_publish_us: publisher.await.context("the publisher panicked")??,
             false_losses: self.false_losses.get(),
@@ -177,12 +199,17 @@ impl<'a> Node<'a> {
         tasks.join_all().await.into_iter().collect()
     }
 
-    /// Opens a stream, and checks that it gets this many messages before `repl.ready`.
-    pub(super) async fn open(&self, path: &str, headers: &str, missed: usize) -> Result<Stream> {
+    /// Asks for a stream, and reads nothing of it.
+    pub(super) async fn request_stream(&self, path: &str, headers: &str) -> Result<Stream> {
         let (servers, subscribed_when) = (vec![self.address], SubscribedWhen::ServerConfirms);
         let client = Client::default().with_headers(headers);
         let endpoint = SubscribeEndpoint::Sse { servers, path: path.to_owned(), subscribed_when, client };
-        let (mut stream, mut messages) = (endpoint.open(source_address(0)?, 0).await?, 0);
+        endpoint.open(source_address(0)?, 0).await
+    }
+
+    /// Opens a stream, and checks that it gets this many messages before `repl.ready`.
+    pub(super) async fn open(&self, path: &str, headers: &str, missed: usize) -> Result<Stream> {
+        let (mut stream, mut messages) = (self.request_stream(path, headers).await?, 0);
         let count = |event: Event<'_>| match event {
             Event::Message(_) => messages += 1,
             // These don't end the measurement, so that a version that sends them can be compared.
@@ -194,14 +221,22 @@ impl<'a> Node<'a> {
         Ok(stream)
     }
 
+    /// Its resident memory, once it is idle.
+    pub(super) async fn settled_kib(&self) -> Result<u64> {
+        self.wait_until_idle().await?;
+        Ok(process::memory(self.pid)?.rss_kib)
+    }
+
     /// Waits for the end of the work that the set-up has caused, such as checkpoints.
-    async fn wait_until_idle(&self) -> Result<()> {
+    pub(super) async fn wait_until_idle(&self) -> Result<()> {
+        let began = Instant::now();
         loop {
             let before = ThreadTimes::read(self.pid)?;
             sleep(IDLE_FOR).await;
             if ThreadTimes::read(self.pid)?.since(&before) < IDLE_FOR / 10 {
                 return Ok(());
             }
+            ensure!(began.elapsed() < TIMEOUT, "the node did not become idle");
         }
     }
 }

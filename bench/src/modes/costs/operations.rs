@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::memory;
 use super::node::{Cost, Node, Post};
 use crate::systems::{HUB_PATH, HUB_TOKEN};
 use crate::wire::{Event, Stream};
@@ -13,6 +14,11 @@ const PATTERNS: usize = 256;
 
 /// Each user's token costs a process.
 const STREAMS_PER_USER: usize = 10;
+
+const IDLE_STREAMS_MAX: usize = 5_000;
+
+/// All have to start before the node closes the first one for not reading.
+const RESUMING_STREAMS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
@@ -28,10 +34,14 @@ pub(super) enum Operation {
     ResumeEverything,
     Verify,
     LowerLimit,
+    /// This one and the rest measure memory.
+    IdleByName,
+    IdleByPattern,
+    ResumingByPattern,
 }
 
 impl Operation {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Resume,
         Self::ResumeAfterDeletions,
         Self::List,
@@ -43,6 +53,9 @@ impl Operation {
         Self::ResumeEverything,
         Self::Verify,
         Self::LowerLimit,
+        Self::IdleByName,
+        Self::IdleByPattern,
+        Self::ResumingByPattern,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -58,19 +71,22 @@ impl Operation {
             Self::ResumeEverything => "resume everything",
             Self::Verify => "cluster verify",
             Self::LowerLimit => "fill a topic and lower its limit",
+            Self::IdleByName => "memory of an idle stream by name",
+            Self::IdleByPattern => "memory of an idle stream by pattern",
+            Self::ResumingByPattern => "memory of a resuming stream by pattern",
         }
     }
 
     pub(super) fn beside(self) -> &'static str {
         match self {
-            Self::Resume | Self::List => "other topics",
+            Self::Resume | Self::List | Self::IdleByName => "other topics",
             Self::ResumeAfterDeletions => "deleted topics",
             Self::FirstPublish => "pattern streams",
             Self::Revoke => "streams and tickets",
             Self::HubPublishToTemplate => "other templates",
             Self::HubPublishToUrlPattern => "other hosts",
             Self::HubResume => "other updates",
-            Self::ResumeEverything => "matching topics",
+            Self::ResumeEverything | Self::IdleByPattern | Self::ResumingByPattern => "matching topics",
             Self::Verify => "topics",
             Self::LowerLimit => "its messages",
         }
@@ -80,17 +96,29 @@ impl Operation {
     pub(super) fn count(self, topics: usize) -> usize {
         match self {
             Self::LowerLimit => 20 * topics,
+            Self::IdleByName | Self::IdleByPattern => topics.div_ceil(10),
             _ if self.is_beside_streams() => topics.div_ceil(10),
             _ => topics,
         }
     }
 
-    pub(super) fn is_beside_streams(self) -> bool {
+    /// How many streams it keeps open beside `count` things. `topics` as for [`Self::count`].
+    pub(super) fn streams(self, count: usize, topics: usize) -> usize {
+        match self {
+            // So many that the node's other memory, which varies by megabytes, hardly counts.
+            Self::IdleByName | Self::IdleByPattern => topics.div_ceil(2).min(IDLE_STREAMS_MAX),
+            Self::ResumingByPattern => topics.min(RESUMING_STREAMS_MAX),
+            _ if self.is_beside_streams() => count,
+            _ => 0,
+        }
+    }
+
+    fn is_beside_streams(self) -> bool {
         matches!(self, Self::FirstPublish | Self::Revoke | Self::HubPublishToTemplate | Self::HubPublishToUrlPattern)
     }
 
     /// Measures it beside this many things, on an empty node.
-    pub(super) async fn measure(self, node: &Node<'_>, count: usize) -> Result<Cost> {
+    pub(super) async fn measure(self, node: &Node<'_>, count: usize, streams: usize) -> Result<Cost> {
         match self {
             Self::Resume => resume(node, count).await,
             Self::ResumeAfterDeletions => resume_after_deletions(node, count).await,
@@ -109,6 +137,9 @@ impl Operation {
             Self::ResumeEverything => resume_everything(node, count).await,
             Self::Verify => verify(node, count).await,
             Self::LowerLimit => lower_limit(node, count).await,
+            Self::IdleByName => memory::idle(node, count, streams, true).await,
+            Self::IdleByPattern => memory::idle(node, count, streams, false).await,
+            Self::ResumingByPattern => memory::resuming(node, count, streams).await,
         }
     }
 }
@@ -273,7 +304,12 @@ async fn deliver(node: &Node<'_>, mut streams: Vec<Stream>, post: impl Fn(usize,
     .await
 }
 
-async fn open_all(node: &Node<'_>, count: usize, headers: &str, path: impl Fn(usize) -> String) -> Result<Vec<Stream>> {
+pub(super) async fn open_all(
+    node: &Node<'_>,
+    count: usize,
+    headers: &str,
+    path: impl Fn(usize) -> String,
+) -> Result<Vec<Stream>> {
     let mut streams = Vec::with_capacity(count);
     for number in 0..count {
         streams.push(node.open(&path(number), headers, 0).await?);
@@ -281,7 +317,7 @@ async fn open_all(node: &Node<'_>, count: usize, headers: &str, path: impl Fn(us
     Ok(streams)
 }
 
-async fn read_until(stream: &mut Stream, is_expected: impl Fn(Event<'_>) -> bool) -> Result<()> {
+pub(super) async fn read_until(stream: &mut Stream, is_expected: impl Fn(Event<'_>) -> bool) -> Result<()> {
     let mut arrived = false;
     while !arrived {
         let read = stream.read(|event| arrived |= is_expected(event)).await;
@@ -294,7 +330,7 @@ async fn read_until(stream: &mut Stream, is_expected: impl Fn(Event<'_>) -> bool
 }
 
 /// Publishes a message, and returns its cursor.
-async fn cursor_of(node: &Node<'_>, topic: &str) -> Result<String> {
+pub(super) async fn cursor_of(node: &Node<'_>, topic: &str) -> Result<String> {
     #[derive(Deserialize)]
     struct Message {
         id: String,
