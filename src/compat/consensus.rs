@@ -1,10 +1,17 @@
 //! Old names and types in [`crate::consensus`].
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::state::released_outcome;
+use crate::broker::Producer;
 use crate::consensus::{
-    BackupSummary, ClusterNode, Consensus, NewClusterError, Progress, ProposeError, RecoveryPoint, Role, inspect_backup,
+    BackupSummary, ClusterNode, Consensus, Erasure, NewClusterError, Options, Progress, ProposeError, Recovered,
+    RecoveryPoint, Role, StartError, inspect_backup,
 };
 use crate::domain::{LogIndex, NodeId};
 use crate::state::{EncodedCommand, Outcome};
@@ -35,6 +42,25 @@ pub struct Proposed {
 }
 
 impl Consensus {
+    /// Starts consensus with the state that [`recover`](crate::consensus::recover) returned. If the log is empty,
+    /// `initial_members`, if any, become the first members. `producer` delivers applied events to the broker.
+    ///
+    /// Tasks run in `tasks` until `stop`, which a storage fault cancels too.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing was changed on disk.
+    pub async fn start(
+        options: Options,
+        recovered: Recovered,
+        producer: Producer,
+        initial_members: Option<BTreeMap<NodeId, ClusterNode>>,
+        tasks: &TaskTracker,
+        stop: CancellationToken,
+    ) -> Result<Self, StartError> {
+        let never = Erasure::new(Duration::MAX);
+        Box::pin(Self::launch(options, never, recovered, producer, initial_members, tasks, stop)).await
+    }
+
     /// Proposes encoded commands, in one entry and in this order. Returns when this node has applied them.
     ///
     /// # Errors

@@ -8,7 +8,7 @@
 //! propose → proposer → openraft ─→ log_storage → storage::Log     (flushed, here and on a majority)
 //!                         │  └──→ network → rpc                   (followers; receive.rs at their end)
 //!                         └ committed → state_machine → replica → state::Machine → broker
-//!                          compaction → checkpoint: replica → storage::Store, then the log is purged
+//!                              upkeep → checkpoint: replica → storage::Store, then the log is purged
 //! ```
 //!
 //! Invariants:
@@ -55,18 +55,19 @@ pub use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
 pub use self::codec::CodecError;
 pub use self::disk::checkpoint::CheckpointOptions;
-pub use self::disk::compaction::CompactionError;
-pub(crate) use self::disk::disk_space::Headroom;
 pub(crate) use self::disk::erasure::{Erasure, Obstacle};
 use self::disk::exports::SnapshotExports;
 use self::disk::log_storage::LogStorage;
 pub use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
 };
+pub(crate) use self::disk::plan::{Headroom, Room};
 pub use self::disk::recovery::{Recovered, RecoveryError, recover};
 pub use self::disk::replica::{CheckpointError, Progress, Replica};
 pub use self::disk::snapshot::SnapshotError;
 use self::disk::state_machine::StateMachine;
+pub use self::disk::upkeep::CompactionError;
+use self::disk::upkeep::Keeper;
 pub use self::leadership::Leadership;
 pub use self::membership::VOTERS_MAX;
 pub use self::options::{Options, Timing};
@@ -175,8 +176,9 @@ impl Consensus {
     ///
     /// # Errors
     /// See [`StartError`]. Nothing was changed on disk.
-    pub async fn start(
+    pub(crate) async fn launch(
         options: Options,
+        erasure: Erasure,
         recovered: Recovered,
         producer: Producer,
         initial_members: Option<BTreeMap<NodeId, ClusterNode>>,
@@ -268,9 +270,9 @@ impl Consensus {
         task::spawn_until(tasks, &stop, consensus.clone().manage_membership());
         task::spawn_until(tasks, &stop, consensus.clone().watch_elections(backoff));
         task::spawn(tasks, consensus.clone().watch_disk(stop.clone()));
-        let compacting = consensus.clone();
+        let keeper = Keeper::new(consensus.clone(), checkpoint, erasure.within);
         task::spawn(tasks, async move {
-            let ended = compacting.compact(checkpoint, stop.clone()).await;
+            let ended = keeper.run(stop.clone()).await;
             if let Err(error) = ended
                 && !(stop.is_cancelled() && matches!(error, CompactionError::Stopped))
             {

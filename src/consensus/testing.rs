@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use super::{CheckpointOptions, ClusterNode, Consensus, Options, Peers, Timing, recover};
+use super::{CheckpointOptions, ClusterNode, Consensus, Erasure, Options, Peers, Timing, recover};
 use crate::broker::{Broker, BrokerOptions};
 use crate::domain::{Epoch, NodeId};
 use crate::rpc::Endpoint;
@@ -56,8 +56,9 @@ pub(super) async fn start_first_node_on(
     };
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let voters = (1..).map(NodeId::new).zip([ClusterNode::default()].into_iter().chain(second)).collect();
-    let consensus =
-        Box::pin(Consensus::start(options, recovered, producer, Some(voters), &tasks, stop)).await.expect("it starts");
+    let launch =
+        Consensus::launch(options, Erasure::new(Duration::MAX), recovered, producer, Some(voters), &tasks, stop);
+    let consensus = Box::pin(launch).await.expect("it starts");
     assert!(timeout(TEST_TIMEOUT, consensus.wait(|now| now.leader == Some(node))).await.expect("it is elected"));
     consensus
 }

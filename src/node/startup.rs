@@ -124,8 +124,16 @@ impl Node {
         let Startup { settings, tasks, stop, .. } = &startup;
         tasks.spawn_on(stop.clone().run_until_cancelled_owned(timer.run()), &settings.fan_out);
         let options = startup.consensus_options(identity, peers);
-        let consensus =
-            Box::pin(Consensus::start(options, recovered, sink, initial_members, tasks, stop.clone())).await?;
+        let consensus = Box::pin(Consensus::launch(
+            options,
+            settings.erasure,
+            recovered,
+            sink,
+            initial_members,
+            tasks,
+            stop.clone(),
+        ))
+        .await?;
         startup.retire_plan(planned, node)?;
 
         let node = startup.into_node(epoch, consensus, broker, has_joined);
@@ -237,7 +245,7 @@ impl Startup {
             // For idempotency keys.
             key_window: self.settings.key_window,
             quotas: self.settings.quotas,
-            checkpoint: self.settings.erasure.adjust(self.settings.checkpoint),
+            checkpoint: self.settings.checkpoint,
             export_dir: self.dir.export_dir(),
             incoming_dir: self.dir.incoming_dir(),
         }

@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use super::checkpoint;
+use super::plan::Room;
 use crate::consensus::Consensus;
 
 /// A write that takes longer means that the disk is stalled. By then publishes have timed out, by default.
@@ -22,26 +24,17 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// How often a disk is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a snapshot is not fetched again into the same space, in case something else had taken that for a moment.
-const MISFIT_TTL: Duration = Duration::from_secs(10 * 60);
+/// The most that an import writes before it has freed as much of its file.
+const IMPORT_BYTES: u64 = 32 * 1024 * 1024;
 
-/// The free space above the watermark.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Headroom {
-    #[default]
-    Plenty,
-    /// Deleted messages leave the disk at once, and the log keeps only what followers are known to need.
-    Low,
-    /// Publishes are refused. The log keeps nothing for followers.
-    None,
-}
+/// How long later snapshots are taken to grow as much as one that didn't fit.
+const MISFIT_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// Whether checkpoints wait for disk space.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct DiskSpace {
     is_full: watch::Sender<bool>,
-    /// With the free bytes above the watermark. `None` until it is measured.
-    headroom: watch::Sender<Option<(Headroom, u64)>>,
+    room: watch::Sender<Room>,
     /// The size of the last snapshot, if it was refused for lack of space. Otherwise zero.
     refused_snapshot: AtomicU64,
     misfit: watch::Sender<Option<Misfit>>,
@@ -49,11 +42,11 @@ pub(in crate::consensus) struct DiskSpace {
     stopping: CancellationToken,
 }
 
-/// A snapshot that turned out not to fit: as a store, short messages take half as much again.
+/// A snapshot whose rows turned out not to fit: as a store, topics and short messages take up to twice as much.
 #[derive(Clone, Copy, Debug)]
 struct Misfit {
     bytes: u64,
-    room: u64,
+    needed_bytes: u64,
     at: Instant,
 }
 
@@ -68,20 +61,20 @@ impl DiskSpace {
         self.is_full.send_if_modified(std::mem::take);
     }
 
-    pub(super) fn headroom(&self) -> Headroom {
-        self.headroom.borrow().map(|(headroom, _)| headroom).unwrap_or_default()
+    pub(super) fn room(&self) -> Room {
+        *self.room.borrow()
     }
 
-    pub(super) fn spare_bytes(&self) -> u64 {
-        self.headroom.borrow().map_or(u64::MAX, |(_, spare)| spare)
-    }
-
-    /// `tried_room`: the free space, if the snapshot had seemed to fit into it.
-    pub(super) fn record_refused_snapshot(&self, bytes: u64, tried_room: Option<u64>) {
+    pub(super) fn record_refused_snapshot(&self, bytes: u64) {
         self.refused_snapshot.store(bytes, Ordering::Relaxed);
-        if let Some(room) = tried_room {
-            self.misfit.send_replace(Some(Misfit { bytes, room, at: Instant::now() }));
-        }
+    }
+
+    pub(super) fn record_misfit(&self, bytes: u64, needed_bytes: u64) {
+        self.misfit.send_replace(Some(Misfit { bytes, needed_bytes, at: Instant::now() }));
+    }
+
+    pub(super) fn refused_snapshot(&self) -> Option<u64> {
+        Some(self.refused_snapshot.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// To be called when the node applies something, and so needs no snapshot.
@@ -89,22 +82,27 @@ impl DiskSpace {
         self.refused_snapshot.store(0, Ordering::Relaxed);
     }
 
-    /// The free space from which a snapshot of this size is worth another attempt: a sixteenth more than one has failed with.
+    /// The free space from which a snapshot of this size is worth fetching.
     pub(super) fn needed_for_snapshot(&self, bytes: u64) -> u64 {
-        let Some(misfit) = self.misfit.borrow().filter(|misfit| misfit.at.elapsed() < MISFIT_TTL) else { return 0 };
-        let needed = u128::from(misfit.room + misfit.room / 16) * u128::from(bytes) / u128::from(misfit.bytes.max(1));
-        u64::try_from(needed).unwrap_or(u64::MAX)
+        let misfit = self.misfit.borrow().filter(|misfit| misfit.at.elapsed() < MISFIT_TTL);
+        let needed_bytes = misfit.map_or(0, |misfit| scale(misfit.needed_bytes, bytes, misfit.bytes));
+        needed_bytes.max(bytes.saturating_add(IMPORT_BYTES.min(bytes)))
     }
 }
 
 impl Consensus {
-    pub(crate) fn set_headroom(&self, headroom: Headroom, spare_bytes: u64) {
-        self.inner.replica.disk_space().headroom.send_replace(Some((headroom, spare_bytes)));
+    pub(crate) fn set_room(&self, room: Room) {
+        self.inner.replica.disk_space().room.send_replace(room);
     }
 
     /// The size of a snapshot that this node needs, and has no room for.
     pub(crate) fn refused_snapshot(&self) -> Option<u64> {
-        Some(self.inner.replica.disk_space().refused_snapshot.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+        self.inner.replica.disk_space().refused_snapshot()
+    }
+
+    /// What the next checkpoint writes.
+    pub(crate) fn checkpoint_bytes(&self) -> u64 {
+        checkpoint::needed_bytes(&self.inner.replica)
     }
 
     /// Bytes that the log has written since the start.
@@ -172,4 +170,9 @@ impl Consensus {
             self.inner.raft.runtime_config().heartbeat(can_store);
         }
     }
+}
+
+/// `bytes`, grown or shrunk as something else has.
+pub(in crate::consensus) fn scale(bytes: u64, now: u64, before: u64) -> u64 {
+    u64::try_from(u128::from(bytes) * u128::from(now) / u128::from(before.max(1))).unwrap_or(u64::MAX)
 }

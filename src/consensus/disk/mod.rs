@@ -1,14 +1,13 @@
 //! What consensus keeps: the log, the replica and its checkpoints, snapshots, and the way back from them at a start.
 
 pub(super) mod checkpoint;
-mod commit_thread;
-pub(super) mod compaction;
 pub(super) mod disk_space;
 pub(super) mod erasure;
 pub(super) mod exports;
 pub(super) mod loading;
 pub(super) mod log_storage;
 pub(super) mod new_cluster;
+pub(super) mod plan;
 pub(super) mod recovery;
 pub(super) mod repair;
 pub(super) mod replica;
@@ -16,4 +15,4 @@ pub(super) mod replica;
 mod scale_tests;
 pub(super) mod snapshot;
 pub(super) mod state_machine;
-mod throttle;
+pub(super) mod upkeep;

@@ -1,0 +1,263 @@
+//! The one loop that keeps the disk small, and takes what was deleted out of its files: it measures, asks for a
+//! [plan](super::plan), and carries that out.
+
+use openraft::async_runtime::WatchReceiver;
+use thiserror::Error;
+use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::checkpoint::{self, CheckpointOptions};
+use super::plan::{Ages, Followers, Headroom, Unstored, Upkeep, Usage, plan};
+use super::replica::CheckpointError;
+use super::{repair, snapshot};
+use crate::consensus::{Consensus, Inner};
+use crate::domain::LogIndex;
+use crate::storage::{Store, StoreError};
+use crate::task;
+
+/// No more checkpoints can be taken: this node must stop.
+#[derive(Debug, Error)]
+pub enum CompactionError {
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error("consensus has stopped")]
+    Stopped,
+}
+
+/// How often a plan is made. At 100 MB/s a checkpoint is late by 20 MB.
+const ROUND: Duration = Duration::from_millis(200);
+
+/// After this time a checkpoint goes on in the background: it may wait for the space that the next steps free.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
+
+/// A follower that is silent for longer doesn't respond.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A follower may take this long to restart, or to catch up after a snapshot.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The pause after segments could not be rewritten.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+
+/// The same if a step has found damage. The store then repairs that segment or passes over it, and others may free space.
+const REPAIR_TIME: Duration = Duration::from_secs(2);
+
+/// The pace of a sweep, unless the store is too large for it.
+const SWEEP_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
+
+/// With less free space the log isn't rolled early: if that failed, no purge could be written.
+const ROLL_BYTES: u64 = 1024 * 1024;
+
+/// What the loop remembers between its rounds.
+pub(in crate::consensus) struct Keeper {
+    consensus: Consensus,
+    limits: CheckpointOptions,
+    /// See [`Ages::bound`].
+    bound: Duration,
+    checkpointed_at: Instant,
+    /// What the log had written when the last checkpoint began.
+    logged_bytes: u64,
+    /// What the log was asked to purge.
+    purged: Option<u64>,
+    had_headroom_at: Instant,
+    tidied_at: Instant,
+    reclaim_at: Instant,
+    sweep_at: Instant,
+}
+
+impl Keeper {
+    pub(in crate::consensus) fn new(consensus: Consensus, limits: CheckpointOptions, bound: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            logged_bytes: consensus.written_bytes(),
+            consensus,
+            limits,
+            bound,
+            checkpointed_at: now,
+            purged: None,
+            had_headroom_at: now,
+            tidied_at: now,
+            reclaim_at: now,
+            sweep_at: now,
+        }
+    }
+
+    /// After `stop`, takes a last checkpoint, so that the next start is fast.
+    pub(in crate::consensus) async fn run(mut self, stop: CancellationToken) -> Result<(), CompactionError> {
+        let replica = &self.consensus.replica().clone();
+        let mut rounds = interval(ROUND.min(self.bound / 32));
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while stop.run_until_cancelled(rounds.tick()).await.is_some() {
+            let (disk, begun) = (self.usage(), Instant::now());
+            if disk.room.headroom != Headroom::None {
+                self.had_headroom_at = Instant::now();
+            }
+            for step in plan(&disk, &self.ages(), &self.followers()) {
+                self.carry_out(step, begun.elapsed().clamp(ROUND, CHECKPOINT_WAIT)).await?;
+            }
+        }
+        if checkpoint::has_room(replica).await {
+            checkpoint::take(replica).await?;
+            repair::before_stop(replica).await?;
+        }
+        Ok(())
+    }
+
+    fn usage(&self) -> Usage {
+        let Inner { raft, log, replica, .. } = &*self.consensus.inner;
+        let stored = raft.metrics().borrow_watched().snapshot;
+        let (rows, freed_bytes) = replica.read(|machine| (machine.changed_rows(), machine.freed_bytes()));
+        let (bytes, logged_bytes) = (checkpoint::needed_bytes(replica), log.written_bytes() - self.logged_bytes);
+        let unstored = Unstored { rows, bytes, freed_bytes, logged_bytes };
+        Usage {
+            limits: self.limits,
+            room: replica.disk_space().room(),
+            unstored: (replica.read_state(|state| state.applied) > stored).then_some(unstored),
+            store_bytes: replica.store().segments_bytes(),
+            log_bytes: log.metrics().disk_bytes,
+            before_kept: log.last_before(self.limits.log_keep_segments).map(LogIndex::get),
+            before_newest: log.last_before(1).map(LogIndex::get),
+        }
+    }
+
+    fn ages(&self) -> Ages {
+        let Inner { log, replica, .. } = &*self.consensus.inner;
+        Ages {
+            bound: self.bound,
+            checkpoint: self.checkpointed_at.elapsed(),
+            newest_log_segment: log.newest_segment_age().unwrap_or_default(),
+            last_old_entry: ago(self.bound / 2).and_then(|time| log.last_closed_before(time)).map(LogIndex::get),
+            unswept: replica.store().unswept_since().map(|since| since.elapsed()).unwrap_or_default(),
+            incoming: self.tidied_at.elapsed(),
+            shortage: self.had_headroom_at.elapsed(),
+        }
+    }
+
+    fn followers(&self) -> Followers {
+        let Inner { raft, exports, node, .. } = &*self.consensus.inner;
+        let metrics = raft.metrics().borrow_watched().clone();
+        let replicated = |silence_max| {
+            let followers = metrics.replication.iter().flatten().filter(|(member, _)| *member != node);
+            let alive =
+                followers.filter(|(member, _)| self.consensus.responded_within(&metrics, **member, silence_max));
+            alive.map(|(_, matched)| matched.map(|id| id.index)).fold(Some(u64::MAX), Option::min)
+        };
+        Followers {
+            responding: replicated(RESPONSE_TIME_MAX),
+            expected: replicated(ABSENCE_MAX),
+            is_catching_up: exports.is_follower_catching_up(),
+            had_snapshot: exports.is_in_use(ABSENCE_MAX.max(self.bound / 8)),
+        }
+    }
+
+    /// Rewriting may go on for `turn`: as long as the earlier steps of the round took, so that slow checkpoints don't starve it.
+    async fn carry_out(&mut self, step: Upkeep, turn: Duration) -> Result<(), CompactionError> {
+        let Inner { log, replica, exports, installing, incoming_dir, .. } = &*self.consensus.inner;
+        match step {
+            Upkeep::Checkpoint => self.checkpoint().await?,
+            Upkeep::RollLog => {
+                let store = replica.store();
+                let space = task::spawn_blocking(move || store.space()).await.expect("measuring never panics");
+                if space.is_ok_and(|space| space.free >= ROLL_BYTES) {
+                    log.roll();
+                }
+            }
+            Upkeep::PurgeLog { upto } => self.purge(upto).await?,
+            Upkeep::RemoveIncoming => {
+                if let Ok(_no_transfer) = installing.try_lock() {
+                    // A transfer that can't remove them reports it.
+                    let _ = snapshot::remove_files(incoming_dir, None).await;
+                    self.tidied_at = Instant::now();
+                }
+            }
+            Upkeep::DropSnapshots { age_max, bytes_max } => {
+                exports.remove_unwanted(bytes_max);
+                exports.remove_older_than(age_max);
+            }
+            Upkeep::RemoveSetAside { age, why } => {
+                let set_aside = replica.store().predecessors();
+                task::spawn_blocking(move || set_aside.remove(age, why)).await.expect("removing never panics");
+            }
+            Upkeep::Reclaim { spare_bytes, is_urgent } => {
+                let reclaim = move |store: &Store, free| {
+                    // Unless it is urgent, it leaves the disk to the log for half of the time.
+                    let (begun, pause_max) = (Instant::now(), if is_urgent { Duration::ZERO } else { ROUND });
+                    Ok(store.reclaim(free, spare_bytes)?.then(|| pause_max.min(begun.elapsed() * 2)))
+                };
+                self.reclaim_at = self.rewrite(self.reclaim_at, turn, reclaim).await?;
+            }
+            Upkeep::Sweep { age } => {
+                let time = self.bound / 8;
+                let sweep = move |store: &Store, free| {
+                    let Some(before) = ago(age) else { return Ok(None) };
+                    Ok(store.sweep(before, free)?.map(|bytes| pace(bytes, store.segments_bytes(), time)))
+                };
+                self.sweep_at = self.rewrite(self.sweep_at, turn, sweep).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Through Raft, whose snapshots are checkpoints. Without room for one, purging and deleting go on until there is some.
+    async fn checkpoint(&mut self) -> Result<(), CompactionError> {
+        let Inner { raft, log, replica, .. } = &*self.consensus.inner;
+        let (stored, logged_bytes) = (raft.metrics().borrow_watched().snapshot, log.written_bytes());
+        if checkpoint::has_room(replica).await {
+            raft.trigger().snapshot().await.map_err(|_| CompactionError::Stopped)?;
+            let wait = raft.wait(Some(CHECKPOINT_WAIT));
+            if wait.metrics(|now| now.snapshot > stored, "a newer snapshot").await.is_ok() {
+                (self.checkpointed_at, self.logged_bytes) = (Instant::now(), logged_bytes);
+            }
+        }
+        Ok(())
+    }
+
+    async fn purge(&mut self, upto: u64) -> Result<(), CompactionError> {
+        let Inner { raft, exports, .. } = &*self.consensus.inner;
+        let stored = raft.metrics().borrow_watched().snapshot.map(|id| id.index);
+        let Some(upto) = stored.min(Some(upto)).filter(|upto| Some(*upto) > self.purged) else { return Ok(()) };
+        self.purged = Some(upto);
+        exports.withdraw_before(upto);
+        info!(entry = upto, "purging the log");
+        raft.trigger().purge_log(upto).await.map_err(|_| CompactionError::Stopped)
+    }
+
+    /// Repeats a step from `due` on, for `turn` at most, and returns when the next one is due. A step gets the free bytes of the
+    /// disk, and returns the pause after it, or `None` if there was nothing to do.
+    async fn rewrite(
+        &self,
+        due: Instant,
+        turn: Duration,
+        step: impl Fn(&Store, u64) -> Result<Option<Duration>, StoreError> + Copy + Send + 'static,
+    ) -> Result<Instant, CheckpointError> {
+        let (replica, begun) = (self.consensus.replica(), Instant::now());
+        // The time since the last round counts for the pauses.
+        let mut due = due.max(begun.checked_sub(turn).unwrap_or(begun));
+        while due <= Instant::now() && begun.elapsed() < turn {
+            let store = replica.store();
+            let step = move || (store.space().and_then(|space| step(&store, space.free)), store.has_failed());
+            match task::spawn_blocking(step).await.expect("rewriting never panics") {
+                (Ok(Some(pause)), _) => due += pause,
+                (Ok(None) | Err(StoreError::Replaced), _) => break,
+                (Err(error), false) => {
+                    warn!(error = &error as &dyn std::error::Error, "can't compact the store");
+                    let is_damage = matches!(error, StoreError::Damaged { .. });
+                    due = Instant::now() + if is_damage { REPAIR_TIME } else { RETRY_AFTER }.min(self.bound / 8);
+                }
+                (Err(error), true) => return Err(replica.fail(error)),
+            }
+        }
+        Ok(due)
+    }
+}
+
+fn ago(time: Duration) -> Option<std::time::Instant> {
+    std::time::Instant::now().checked_sub(time)
+}
+
+/// The pause after reading `bytes`, so that all `store_bytes` take no longer than `time`.
+fn pace(bytes: u64, store_bytes: u64, time: Duration) -> Duration {
+    let usual = Duration::from_micros(bytes.saturating_mul(1_000_000) / SWEEP_BYTES_PER_SECOND);
+    usual.min(time / u32::try_from(store_bytes / bytes.max(1)).unwrap_or(u32::MAX).max(1))
+}
