@@ -13,11 +13,18 @@ pub(crate) struct DiskUse {
     pub(crate) free: u64,
     pub(crate) watermark: u64,
     /// The messages of all topics.
-    pub(crate) kept: u64,
-    /// Deleted messages that the node can free.
+    pub(crate) messages: u64,
+    /// The number of topics.
+    pub(crate) topics: usize,
+    /// What the store keeps beside the messages: rows of topics and members, idempotency keys, and the tables of segments.
+    pub(crate) records: u64,
+    /// Deleted messages and topics that the node can free.
     pub(crate) dead: u64,
-    /// Deleted messages in files that a backup or a snapshot reads.
+    /// Deleted ones in files that a backup or a snapshot reads.
     pub(crate) held: u64,
+    pub(crate) log: u64,
+    /// All other files, also those of other programs.
+    pub(crate) other: u64,
 }
 
 impl Finding {
@@ -44,16 +51,21 @@ impl Finding {
     }
 
     pub(crate) fn disk_low(node: NodeId, disk: DiskUse) -> Self {
-        let [free, watermark, kept, dead, held] =
-            [disk.free, disk.watermark, disk.kept, disk.dead, disk.held].map(format_bytes);
+        let DiskUse { topics, .. } = disk;
+        let [free, watermark, messages, records, dead, held, log, other] =
+            [disk.free, disk.watermark, disk.messages, disk.records, disk.dead, disk.held, disk.log, disk.other]
+                .map(format_bytes);
         let text = format!("The disk of node {node} has only {free} free.");
         let remedy = if disk.held > disk.watermark / 4 {
             format!("A backup or a snapshot holds {held} of deleted messages. Let it finish, or stop it")
-        } else if disk.kept + disk.dead < disk.watermark / 4 {
-            format!("Its topics hold only {kept}. Remove other files from the disk, or enlarge it")
+        } else if disk.messages + disk.records + disk.dead < disk.watermark / 4 {
+            let kept = format_bytes(disk.messages + disk.records);
+            format!("Its topics hold only {kept}, and other files {other}. Remove those from the disk, or enlarge it")
         } else {
+            let remedy = if disk.records > disk.messages { "Delete topics, let them expire" } else { FREE_SPACE };
             format!(
-                "Its topics hold {kept}, and it frees {dead} of deleted messages as needed. {FREE_SPACE}, or enlarge it"
+                "Messages take {messages}, the records of {topics} topics {records}, the log {log}, and other files \
+                 {other}. It frees {dead} of deleted data as needed. {remedy}, or enlarge the disk"
             )
         };
         let advice =
@@ -88,6 +100,12 @@ impl Finding {
         } else {
             "It fetches them from another node, if one has them. Check its disk."
         };
+        Self { cause: Some(cause), ..Self::new(FindingCode::StoreDamaged, Some(node), text, advice) }
+    }
+
+    pub(crate) fn topics_lost(node: NodeId, cause: String) -> Self {
+        let text = format!("Node {node} has lost topics at its start, with their messages.");
+        let advice = "Create them again, or restore a backup. Check its disk. A restart ends this finding.";
         Self { cause: Some(cause), ..Self::new(FindingCode::StoreDamaged, Some(node), text, advice) }
     }
 

@@ -55,6 +55,12 @@ impl Problem {
         Self { kind: Box::new(kind), detail, extras: Vec::new(), is_retry: false, wait: Duration::ZERO }
     }
 
+    pub(super) fn no_room_for_changes() -> Self {
+        let detail = "Nothing was changed: the disks have no room for the next checkpoint. Free some space, or delete \
+                      large topics one by one.";
+        Self::of(ProblemType::STORAGE_FULL, detail.to_owned())
+    }
+
     /// Adds a member to the JSON object.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::{debug, error, info};
 
 use super::{Inner, Node, Role, ticker};
@@ -35,7 +36,6 @@ impl Node {
         task::spawn_until(tasks, stop, self.clone().keep_policies());
         task::spawn_until(tasks, stop, self.clone().log_format());
         task::spawn_until(tasks, stop, self.clone().repair());
-        task::spawn_until(tasks, stop, self.inner.consensus.clone().erase(self.inner.settings.erasure));
     }
 
     pub(super) fn has_started_serving(&self) -> bool {
@@ -97,10 +97,9 @@ impl Node {
             // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
             let now = consensus.clock().now();
             let is_due = || consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
-            if !consensus.is_leader() || !is_due() {
+            if !consensus.is_leader() || !is_due() || !self.admit_change(Instant::now() + TICK_INTERVAL).await {
                 continue;
             }
-            self.admit_bulk(TICK_INTERVAL).await;
             // One entry expires only so many. If it fails, the next tick tries again.
             if consensus.replicate(vec![Command::Tick.encode()]).await.is_ok()
                 && is_due()

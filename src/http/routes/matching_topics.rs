@@ -96,10 +96,12 @@ async fn write_all(
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
     let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
-    let mut writes =
-        stream::iter(topics).map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
-    let (mut topics, mut is_stopping) = (0, false);
+    let count = topics.len();
+    let admitted = stream::iter(topics).take_while(|_| app.node.admit_change(app.write_deadline())).boxed();
+    let mut writes = admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
+    let (mut topics, mut tried, mut is_stopping) = (0, 0, false);
     while let Some(written) = writes.next().await {
+        tried += 1;
         match written {
             // The others may have been written, or still be in flight.
             Err(WriteError::Stopping) => is_stopping = true,
@@ -109,7 +111,10 @@ async fn write_all(
     if is_stopping && topics == 0 {
         return Err(WriteError::Stopping.into());
     }
-    Ok(Json(BulkResult { topics, more: (has_more || is_stopping).then_some(true) }))
+    if tried == 0 && count > 0 {
+        return Err(Problem::no_room_for_changes());
+    }
+    Ok(Json(BulkResult { topics, more: (has_more || is_stopping || tried < count).then_some(true) }))
 }
 
 impl Write {

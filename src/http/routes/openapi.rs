@@ -172,7 +172,7 @@ pub(crate) fn describe() -> OpenApi {
         };
         let newer = match id {
             "publish" => vec![ProblemType::STORAGE_FULL, ProblemType::WRITER_SEQ_REUSED],
-            "publishAll" => vec![ProblemType::STORAGE_FULL],
+            "publishAll" | "changeTopics" | "deleteTopics" => vec![ProblemType::STORAGE_FULL],
             "liftRevocation" => vec![ProblemType::REVOCATION_NOT_FOUND],
             "setPolicy" | "deletePolicy" => vec![ProblemType::POLICY_DECLARED],
             _ => vec![],

@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::consensus::{Headroom, SnapshotError};
+use crate::consensus::SnapshotError;
 use crate::health::Finding;
 use crate::node::Node;
 use crate::state::Machine;
@@ -122,8 +122,8 @@ impl Node {
         (!stalled.is_empty()).then(|| Finding::backup_stalled(self.inner.consensus.node(), ENDED_AFTER))
     }
 
-    pub(super) fn end_stalled_backups(&self, headroom: Headroom) {
-        let limit = if headroom == Headroom::Plenty { ENDED_AFTER } else { ENDED_WITHOUT_SPACE_AFTER };
+    pub(super) fn end_stalled_backups(&self, is_space_low: bool) {
+        let limit = if is_space_low { ENDED_WITHOUT_SPACE_AFTER } else { ENDED_AFTER };
         for reading in self.inner.backups.stalled_for(limit) {
             warn!("ended a backup that was not read for {} s: it kept deleted messages on disk", limit.as_secs());
             end(&reading);
@@ -167,6 +167,7 @@ impl Node {
         // One entry expires only so many. The first brings the leader's time, which may be behind this node's.
         let mut now = consensus.clock().now();
         while consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now)
+            && self.admit_change(deadline()).await
             && Box::pin(self.write(&Command::Tick, deadline())).await.is_ok()
         {
             now = now.min(consensus.replica().read(Machine::time));

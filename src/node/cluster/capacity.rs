@@ -3,14 +3,19 @@
 //! Each node reports how much it can still write above its disk's *watermark*. All nodes write the same log, so the node that
 //! takes a publish knows how much of that they have used up since. It refuses when those with room are no majority. A single
 //! small disk stops no writes: it fills, and its node drops out, as any failed one.
+//!
+//! Deleting, changing and expiring topics free space only after a checkpoint has taken some. So they are admitted in portions,
+//! which shrink with the free space of a majority.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
-use crate::consensus::Headroom;
+use crate::consensus::{Headroom, Room};
 use crate::domain::NodeId;
 use crate::health::{DiskUse, Finding};
 use crate::node::{Node, Role, ticker};
@@ -28,6 +33,12 @@ const COPIES: u64 = 2;
 /// Space is reported as low when the stored messages can't grow by this fraction.
 const GROWTH_DIVISOR: u64 = 4;
 
+/// What a changed row takes in a checkpoint, about.
+const ROW_BYTES: u64 = 256;
+
+/// Changes may take this fraction of the room in each interval. Other nodes report theirs after five.
+const PORTION_DIVISOR: u64 = 8;
+
 const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The disk of a node, in bytes.
@@ -43,8 +54,14 @@ pub(crate) struct Disk {
 impl Disk {
     fn new(Space { free, size }: Space, unstored: u64) -> Self {
         let disk = Self { free, size, spare: 0 };
-        // A checkpoint asks for more than its messages: for their index, and for sled.
-        Self { spare: free.saturating_sub(disk.watermark() + unstored + unstored / 2), ..disk }
+        Self { spare: free.saturating_sub(disk.watermark() + unstored), ..disk }
+    }
+
+    /// How many rows may change in an interval, beside those that have. Half of the watermark is for rewriting segments, but changes
+    /// go on slowly within it, and whatever messages are yet to be stored: they may be the only way to more room.
+    fn portion(self, changed_rows: u64) -> u64 {
+        let room = self.free.saturating_sub(changed_rows * ROW_BYTES);
+        room.saturating_sub(self.watermark() / 2).max(room / PORTION_DIVISOR).div_ceil(PORTION_DIVISOR * ROW_BYTES)
     }
 
     /// `refused_bytes`: the size of a publish for which there should be room.
@@ -80,11 +97,18 @@ pub(in crate::node) struct Capacity {
     certain_until: AtomicU64,
     /// The size of the last publish that was refused for disks. The finding lasts while there is no room for it.
     refused_bytes: AtomicU64,
+    /// Changes of topics are admitted until so many rows have changed since the last checkpoint.
+    changed_rows_max: watch::Sender<u64>,
 }
 
 impl Default for Capacity {
     fn default() -> Self {
-        Self { own: Mutex::default(), certain_until: AtomicU64::new(u64::MAX), refused_bytes: AtomicU64::new(1) }
+        Self {
+            own: Mutex::default(),
+            certain_until: AtomicU64::new(u64::MAX),
+            refused_bytes: AtomicU64::new(1),
+            changed_rows_max: watch::Sender::new(u64::MAX),
+        }
     }
 }
 
@@ -111,6 +135,20 @@ impl Node {
         no_room.filter(|_| !consensus.replica().read(are_duplicates)).map_or(Ok(()), Err)
     }
 
+    /// Waits until the next checkpoint has room for deleting, changing or expiring more topics. `false` at the deadline.
+    pub(crate) async fn admit_change(&self, deadline: Instant) -> bool {
+        let mut rows_max = self.inner.capacity.changed_rows_max.subscribe();
+        loop {
+            let max = *rows_max.borrow_and_update();
+            if (self.inner.consensus.replica().read(Machine::changed_rows) as u64) < max {
+                return true;
+            }
+            if timeout_at(deadline, rows_max.changed()).await.is_err() {
+                return false;
+            }
+        }
+    }
+
     /// The disk of a member, if it has reported it.
     pub(crate) fn disk_of(&self, node: NodeId) -> Option<Disk> {
         self.measured(node).map(|(disk, _)| disk)
@@ -121,10 +159,7 @@ impl Node {
         let (consensus, node) = (&self.inner.consensus, self.inner.consensus.node());
         let kept = consensus.replica().read(Machine::retained_bytes);
         let is_low = |disk: &Disk| disk.spare < disk.watermark() + kept / GROWTH_DIVISOR && !consensus.is_disk_full();
-        let low = self.disk_of(node).filter(is_low).map(|disk| {
-            let DeadBytes { mixed, held } = consensus.replica().store().dead_bytes();
-            Finding::disk_low(node, DiskUse { free: disk.free, watermark: disk.watermark(), kept, dead: mixed, held })
-        });
+        let low = self.disk_of(node).filter(is_low).map(|disk| Finding::disk_low(node, self.disk_use(disk)));
         let total_max = self.inner.settings.total_bytes_max;
         let near_limit =
             total_max.filter(|max| kept + kept / GROWTH_DIVISOR > *max).map(|max| Finding::total_limit(kept, max));
@@ -140,7 +175,8 @@ impl Node {
         let mut ticks = ticker(MEASURE_INTERVAL);
         loop {
             ticks.tick().await;
-            let (written, unstored) = (consensus.written_bytes(), consensus.replica().read(Machine::changed_bytes));
+            let (written, unstored) = (consensus.written_bytes(), consensus.checkpoint_bytes());
+            let rows = consensus.replica().read(Machine::changed_rows) as u64;
             let (path, ballast) = (self.inner.dir.path().to_owned(), self.inner.dir.ballast());
             let measure = move || Space::of(&path).inspect(|space| ballast.adjust(*space));
             // If the directory is gone, the log reports it.
@@ -148,10 +184,42 @@ impl Node {
             let disk = Disk::new(space, unstored);
             *capacity.own.lock().expect(LOCK) = Some((disk, written));
             let headroom = disk.headroom(capacity.refused_bytes.load(Ordering::Relaxed));
-            consensus.set_headroom(headroom, disk.spare);
-            self.end_stalled_backups(headroom);
+            consensus.set_room(Room { free: disk.free, spare: disk.spare, headroom });
+            self.end_stalled_backups(headroom != Headroom::Plenty);
             let first_full = self.voters().filter_map(|node| self.measured(node)).map(full_at).min();
             capacity.certain_until.store(first_full.unwrap_or(u64::MAX), Ordering::Relaxed);
+            capacity.changed_rows_max.send_replace(self.portion_of_majority(rows).saturating_add(rows));
+        }
+    }
+
+    /// The largest [portion](Disk::portion) that a majority has room for. Other nodes don't report what they have yet to store.
+    fn portion_of_majority(&self, own_rows: u64) -> u64 {
+        let portion = |node: NodeId| {
+            let rows = if node == self.inner.consensus.node() { own_rows } else { 0 };
+            self.disk_of(node).map_or(u64::MAX, |disk| disk.portion(rows))
+        };
+        let view = self.cluster();
+        let mut portions: Vec<_> =
+            view.voters().filter(|node| node.state.is_reachable()).map(|node| portion(node.id)).collect();
+        portions.sort_unstable();
+        portions.into_iter().nth_back(view.voters().count() / 2).unwrap_or(u64::MAX)
+    }
+
+    fn disk_use(&self, disk: Disk) -> DiskUse {
+        let (consensus, store) = (&self.inner.consensus, self.inner.consensus.replica().store());
+        let (messages, topics) = consensus.replica().read(|machine| (machine.retained_bytes(), machine.topic_count()));
+        let (DeadBytes { mixed: dead, held }, stored) = (store.dead_bytes(), store.segments_bytes());
+        let log = consensus.log_metrics().disk_bytes;
+        DiskUse {
+            free: disk.free,
+            watermark: disk.watermark(),
+            messages,
+            topics,
+            records: stored.saturating_sub(messages + dead + held),
+            dead,
+            held,
+            log,
+            other: disk.size.saturating_sub(disk.free + stored + log),
         }
     }
 
