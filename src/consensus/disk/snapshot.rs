@@ -13,6 +13,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::fs;
 use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
 use super::disk_space::DiskSpace;
@@ -34,10 +35,14 @@ pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 /// Timeout of one chunk. 1 MiB in 10 s is 100 KB/s: with less, a follower could not keep up anyway.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most that an import writes before it has freed as much of its file.
-const IMPORT_BYTES: u64 = 32 * 1024 * 1024;
+/// How often a node that had no room for a snapshot looks whether it has some, and when it asks whether that has shrunk.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(2 * 60);
 
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How a follower refuses a snapshot that it has no room for. Released versions say the same, and the leader has only this text.
+pub(in crate::consensus) const FILE_REFUSAL: &str = "the snapshot's file can't be read or written";
 
 /// Why a damaged store that was set aside is removed.
 pub(super) const NEEDS_THE_ROOM: &str = "a snapshot of another node needs the room";
@@ -55,7 +60,7 @@ pub enum SnapshotError {
     /// A chunk is corrupt, or the partial file of an earlier attempt is.
     #[error("the snapshot was damaged in transit or on disk")]
     Damaged,
-    #[error("the snapshot's file can't be read or written")]
+    #[error("{FILE_REFUSAL}")]
     File(#[from] io::Error),
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -115,8 +120,7 @@ impl Received {
     }
 }
 
-/// Fetches an offered snapshot into `dir`, and reads it into new files of the store. Damaged stores that were set aside give way,
-/// if that is enough. `store` is called as late as possible.
+/// Fetches an offered snapshot into `dir`, and reads it into new files of the store. `store` is called as late as possible.
 pub(in crate::consensus) async fn receive(
     source: &Peer,
     offer: &SnapshotOffer,
@@ -125,26 +129,11 @@ pub(in crate::consensus) async fn receive(
     space: &DiskSpace,
 ) -> Result<Received, SnapshotError> {
     let path = file_for(offer, dir).await?;
-    let fetched = fs::metadata(&path).await.map_or(0, |metadata| metadata.len());
-    let needed = space.needed_for_snapshot(offer.bytes).max(offer.bytes + IMPORT_BYTES.min(offer.bytes));
-    let measure = || Space::of(dir).map(|space| space.free + fetched);
-    let mut room = measure()?;
-    if room < needed {
-        let set_aside = store()?.predecessors();
-        let make_room = move || {
-            if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed) {
-                set_aside.remove(Duration::ZERO, NEEDS_THE_ROOM);
-            }
-        };
-        task::spawn_blocking(make_room).await.expect("removing never panics");
-        room = measure()?;
-    }
     let attempt = async {
-        if room < needed {
-            let why = format!("it needs at least {needed} bytes of free space");
-            return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
-        }
-        fetch(source, offer, &path).await?;
+        make_room(space.needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
+        // Only the rows tell what they need. If writing them fails, another program may have taken the room for a moment.
+        let needed = fetch(source, offer, &path).await?;
+        make_room(needed, dir, &path, &store).await.inspect_err(|_| space.record_misfit(offer.bytes, needed))?;
         let (store, file) = (store()?, path.clone());
         task::spawn_blocking(move || Received::read(&store, &file)).await.expect("an import never panics")
     };
@@ -153,12 +142,48 @@ pub(in crate::consensus) async fn receive(
             Err(SnapshotError::Rows("they don't match the offer".to_owned()))
         }
         Err(error) if error.is_disk_full() => {
-            space.record_refused_snapshot(offer.bytes, (room >= needed).then_some(room));
+            space.record_refused_snapshot(offer.bytes);
             // It may be gone already.
             let _ = fs::remove_file(&path).await;
             Err(error)
         }
         received => received,
+    }
+}
+
+/// Fails unless `dir` has so many bytes, with those of the file at `path`. Damaged stores that were set aside give way, if that is
+/// enough.
+async fn make_room(
+    needed: u64,
+    dir: &Path,
+    path: &Path,
+    store: impl Fn() -> Result<Store, StoreError>,
+) -> Result<(), SnapshotError> {
+    let fetched = fs::metadata(path).await.map_or(0, |metadata| metadata.len());
+    let measure = || Space::of(dir).map(|space| space.free + fetched);
+    let room = measure()?;
+    if room < needed {
+        let set_aside = store()?.predecessors();
+        let give_way = move || {
+            if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed) {
+                set_aside.remove(Duration::ZERO, NEEDS_THE_ROOM);
+            }
+        };
+        task::spawn_blocking(give_way).await.expect("removing never panics");
+    }
+    if measure()? < needed {
+        let why = format!("it needs at least {needed} bytes of free space");
+        return Err(SnapshotError::from(io::Error::new(io::ErrorKind::StorageFull, why)));
+    }
+    Ok(())
+}
+
+/// Waits until there is room in `dir` for the snapshot that was refused last, if any. Asking for one makes its source export it.
+pub(super) async fn wait_for_room(dir: &Path, space: &DiskSpace) {
+    let needed = space.refused_snapshot().map_or(0, |bytes| space.needed_for_snapshot(bytes));
+    let begun = Instant::now();
+    while Space::of(dir).is_ok_and(|now| now.free < needed) && begun.elapsed() < ROOM_WAIT_MAX {
+        sleep(ROOM_CHECK_INTERVAL).await;
     }
 }
 
@@ -181,8 +206,9 @@ pub(super) async fn remove_files(dir: &Path, kept: Option<&Path>) -> io::Result<
     Ok(())
 }
 
-/// Resumes an earlier attempt. Verifies the whole file, since a power cut may have damaged the earlier part.
-async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), SnapshotError> {
+/// Resumes an earlier attempt. Verifies the whole file, since a power cut may have damaged the earlier part. Returns the disk
+/// space that its import needs.
+async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64, SnapshotError> {
     let mut file = fs::OpenOptions::new().create(true).append(true).open(path).await?;
     let (mut offset, mut unsynced) = (file.metadata().await?.len(), Unsynced::default());
     while offset < offer.bytes {
@@ -199,16 +225,15 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), 
     }
     file.flush().await?;
     let fetched = path.to_owned();
-    let verified = task::spawn_blocking(move || storage::verify_export(&fetched));
-    if let Err(error) = verified.await.expect("verifying never panics") {
+    let verified = task::spawn_blocking(move || storage::import_bytes(&fetched)).await.expect("verifying never panics");
+    if verified.is_err() {
         // The next attempt starts from scratch.
         fs::remove_file(path).await?;
-        return Err(match error {
-            StoreError::BadExport { .. } => SnapshotError::Damaged,
-            error => error.into(),
-        });
     }
-    Ok(())
+    verified.map_err(|error| match error {
+        StoreError::BadExport { .. } => SnapshotError::Damaged,
+        error => error.into(),
+    })
 }
 
 /// Replaces this node's state, on disk and in memory, by a received snapshot.

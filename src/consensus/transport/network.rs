@@ -16,13 +16,16 @@ use openraft::raft::{
 };
 use openraft::{EntryPayload, OptionalSend};
 use tokio::time::{Instant, sleep};
+use tracing::debug;
 
 use super::call::{AskError, Call};
 use super::peers::Peers;
 use super::piggyback::Piggyback;
 use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Timed, TransferLeader};
+use crate::consensus::disk::disk_space::scale;
 use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
+use crate::consensus::disk::snapshot::FILE_REFUSAL;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::log_clock::LogClock;
 use crate::consensus::timing::runtime::scale_timeout;
@@ -46,6 +49,9 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(2);
 const SNAPSHOT_PAUSE_FACTOR: u32 = 4;
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(2 * 60);
+
+/// After this time a follower that has no room gets a new snapshot all the same, in case its size was estimated too high.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// An append whose proposals have this size takes longer to send than it takes to ask whether the follower needs it.
 const PROBE_BYTES_MIN: usize = 1024 * 1024;
@@ -178,7 +184,7 @@ impl Connection {
         let transfer = network.exports.begin_transfer();
         // A damaged store is being repaired: openraft tries again.
         let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
-        let export_time = begun.elapsed();
+        let (export_time, kept_bytes) = (begun.elapsed(), self.kept_bytes());
         let request = InstallSnapshot { vote, offer, source: network.own_address.clone() };
         let reply = match self.call(&request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
             Ok(reply) => reply,
@@ -197,9 +203,32 @@ impl Connection {
                 drop(transfer);
                 self.network.exports.remove_older_than(Duration::ZERO);
                 sleep(SNAPSHOT_PAUSE_MAX.min(SNAPSHOT_PAUSE_MIN + export_time * SNAPSHOT_PAUSE_FACTOR)).await;
+                self.wait_for_room(request, kept_bytes).await;
                 Err(Unreachable::from_string(reason).into())
             }
         }
+    }
+
+    /// Waits until a follower has room for a snapshot, before another one is exported for it. It is offered one that doesn't
+    /// exist, with the size of the refused one by what the store has gained or lost since: a follower checks its room first.
+    async fn wait_for_room(&self, mut refused: InstallSnapshot, kept_before: u64) {
+        let (bytes, begun) = (refused.offer.bytes, Instant::now());
+        refused.offer.digest = [0; 32];
+        // One that is still exported costs nothing, and its transfer can resume.
+        while self.network.exports.current().is_none() && begun.elapsed() < ROOM_WAIT_MAX {
+            refused.offer.bytes = scale(bytes, self.kept_bytes().max(1), kept_before).max(1);
+            if !matches!(self.peer().ask(&refused, APPEND_TIMEOUT).await, Ok(Err(reason)) if reason == FILE_REFUSAL) {
+                return;
+            }
+            debug!(peer = self.target.get(), "a follower has no room for a snapshot");
+            sleep(SNAPSHOT_PAUSE_MIN).await;
+        }
+    }
+
+    /// The living rows of the store.
+    fn kept_bytes(&self) -> u64 {
+        let store = self.network.replica.store();
+        store.segments_bytes().saturating_sub(store.dead_bytes().mixed)
     }
 }
 

@@ -18,7 +18,7 @@ use super::wire::{
     Append, AppendReply, InstallSnapshot, OpenSnapshot, RaftCall, RequestPreVote, RequestVote, Timed, TransferLeader,
 };
 use crate::consensus::Consensus;
-use crate::consensus::disk::snapshot;
+use crate::consensus::disk::snapshot::{self, SnapshotError};
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::runtime::RaftInstant;
 use crate::consensus::types::{Raft, TypeConfig, Vote};
@@ -105,7 +105,8 @@ impl Consensus {
             let (dir, space) = (&self.inner.incoming_dir, replica.disk_space());
             let received = Box::pin(snapshot::receive(&source, &offer, dir, || Ok(replica.store()), space)).await;
             SnapshotData::Received(Box::new(received.map_err(|error| {
-                if !(has_refused && error.is_disk_full()) {
+                // After a refusal, the leader offers a snapshot that doesn't exist, to learn whether there is room.
+                if !(has_refused && (error.is_disk_full() || matches!(error, SnapshotError::Gone))) {
                     warn!(error = &error as &dyn std::error::Error, "can't fetch the snapshot");
                 }
                 error.to_string()
