@@ -175,11 +175,15 @@ fn log(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let (replica, disk) = (node.consensus().replica(), node.disk_of(view.node).unwrap_or_default());
     out.gauge("retained_bytes", "Size of the messages of all topics", replica.read(Machine::retained_bytes))?;
-    out.gauge("store_disk_bytes", "Size of the stored messages and keys on disk", replica.store().segments_bytes())?;
+    out.gauge(
+        "store_disk_bytes",
+        "Size of the stored messages, keys and topics on disk",
+        replica.store().segments_bytes(),
+    )?;
     let dead = replica.store().dead_bytes();
     out.gauge(
         "store_dead_bytes",
-        "Size of the deleted messages and keys that are still on disk",
+        "Size of the deleted messages, keys and topics that are still on disk",
         dead.mixed + dead.held,
     )?;
     let help = "Size of the damaged stores that were replaced, and are still on disk";

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::access::Access;
 use super::log::Command;
 use super::persist::digest::RecentDigests;
-use super::persist::salvage::StandIns;
+use super::persist::salvage::{LostTopic, StandIns};
 use super::presence::{LostChanges, Presence};
 use super::topics::deleted_messages::DeletedMessages;
 use super::topics::expiry::PACED_TOPICS_MIN;
@@ -53,6 +53,7 @@ pub struct Machine {
     /// The entry as of which it was restored, or 0.
     pub(super) restored: LogIndex,
     pub(super) stand_ins: BTreeMap<TopicId, StandIns>,
+    pub(super) lost_topics: Vec<LostTopic>,
     /// Recent hashes of the state, to compare nodes.
     pub(super) recent_digests: RecentDigests,
 }
@@ -86,6 +87,7 @@ impl Machine {
             deleted_messages: DeletedMessages::default(),
             restored: LogIndex::default(),
             stand_ins: BTreeMap::new(),
+            lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
         }
     }

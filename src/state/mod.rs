@@ -58,7 +58,7 @@ pub(crate) use persist::repair::{Hurt, MissingMessages, PackedRows, RowContent, 
 pub(crate) use persist::restore::MachineBuilder;
 pub use persist::restore::{Inconsistency, RestoreError};
 pub use persist::rows;
-pub(crate) use persist::salvage::Salvage;
+pub(crate) use persist::salvage::{LostTopic, Salvage};
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,

@@ -1,7 +1,7 @@
 //! What a node keeps on disk: its identity, the Raft log, and the checkpoint store.
 //!
 //! Storage handles bytes and [`LogIndex`](crate::domain::LogIndex). It knows neither the types of Raft nor the content of
-//! entries. About rows (the store's key-value pairs) it asks [`crate::state`] which are packed, what their summaries are, and
+//! entries. About rows (the store's key-value pairs) it asks [`crate::state`] which are packed or numbered, what their summaries are, and
 //! which part of one is evicted.
 
 mod data_dir;
@@ -21,6 +21,6 @@ pub(crate) use space::{Ballast, Space};
 pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
 };
-pub(crate) use store::{DamagedRow, DeadBytes, FrozenRows, Import, ScrubOccasion, VirtualExport};
+pub(crate) use store::{DamagedRow, DeadBytes, FrozenRows, Import, VirtualExport, import_bytes};
 
 pub use crate::compat::storage::*;

@@ -55,7 +55,9 @@ pub(crate) fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     let mut kinds = BTreeMap::new();
     for file in files.into_iter().filter(|file| fs::metadata(file).is_ok_and(|file| file.len() > 0)) {
         let name = file.strip_prefix(dir).expect("a path inside the directory").to_str().expect("ASCII").to_owned();
-        if ["state-damaged-", "state/building", "state/temp-"].iter().any(|prefix| name.starts_with(prefix)) {
+        if ["state-damaged-", "state/temp-"].iter().any(|prefix| name.starts_with(prefix))
+            || name.ends_with(".unfinished")
+        {
             continue;
         }
         // The names of sled's snapshots contain hexadecimal numbers.
@@ -149,5 +151,8 @@ async fn a_single_node_with_any_file_damaged_refuses_to_start_or_reports_it_or_h
     let outcomes = damage_all(&mut cluster, 0, &mut messages).await;
     let segments: Vec<_> = outcomes.iter().filter(|(what, _)| what.contains(".seg")).collect();
     assert!(segments.len() >= 6 && segments.iter().all(|(_, outcome)| **outcome == "refuses"), "{outcomes:#?}");
+    let twice: Vec<_> =
+        outcomes.iter().filter(|(what, _)| what.contains("state/state-") || what.contains(".copy")).collect();
+    assert!(twice.len() >= 18 && twice.iter().all(|(_, outcome)| **outcome == "starts"), "{outcomes:#?}");
     cluster.nodes[0].admin(&["verify"]).await;
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::cluster::{Cluster, Event, Message, Node, ReservedAddress, STABLE_LEADER, Subscriber, copy_dir, wait_until};
 use crate::damage::{Damage, collect};
 use crate::erasure::files_with;
-use crate::storage::{delete, finding, publish_numbered, save_backup, segments, wait_for_finding};
+use crate::storage::{delete, finding, holds_messages, publish_numbered, save_backup, segments, wait_for_finding};
 
 /// Each request makes a checkpoint due, and a file of the log.
 const ARGUMENTS: [&str; 3] = ["--auto-create", "--checkpoint-bytes", "8KiB"];
@@ -46,7 +46,22 @@ pub(crate) fn flip(node: &Node, text: &str) {
 
 fn database(node: &Node) -> PathBuf {
     let entries = fs::read_dir(node.data_dir().join("state")).expect("a directory").flatten();
-    entries.map(|entry| entry.path().join("db")).find(|file| file.exists()).expect("a database")
+    let mut current = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"state-"));
+    current.next().expect("a database").path().join("db")
+}
+
+/// Damages the rows of a topic beyond correction, in all files that have them, and leaves its name.
+fn destroy_rows_of(node: &Node, topic: &str) {
+    let start = [&[u8::try_from(topic.len()).expect("a short name")], topic.as_bytes()].concat();
+    let files = files_with(&node.data_dir().join("state/segments"), topic);
+    let files: Vec<_> = files.into_iter().filter(|file| !holds_messages(file)).collect();
+    assert!(files.len() >= 2, "{files:?}");
+    for file in files {
+        let mut bytes = fs::read(&file).expect("a file");
+        let places: Vec<_> = memchr::memmem::find_iter(&bytes, &start).collect();
+        places.into_iter().for_each(|at| bytes[at + start.len()..][..8].iter_mut().for_each(|byte| *byte = !*byte));
+        fs::write(file, bytes).expect("written");
+    }
 }
 
 /// All files of a store, with their content.
@@ -92,6 +107,8 @@ async fn a_start_that_fails_changes_no_file_of_the_store_and_the_next_one_is_who
         assert!(content(&state) == before && !data_dir.join("state-damaged-1").exists(), "{what}");
     };
 
+    // Either of the two is enough.
+    fs::remove_file(db.with_file_name("copy")).expect("removed");
     let used = intact.iter().rposition(|byte| *byte != 0).expect("it has rows");
     fs::write(&db, &intact[..used / 10]).expect("written");
     refuses("sled falls back to an early commit").await;
@@ -230,19 +247,72 @@ async fn a_single_node_with_damaged_keys_or_a_damaged_table_has_all_messages() {
 }
 
 #[tokio::test]
-async fn a_database_that_is_damaged_under_a_running_node_is_written_anew_before_it_stops() {
+async fn a_database_that_is_damaged_under_a_running_node_costs_nothing() {
     let (mut cluster, stored) = filled(1).await;
     Damage::ZerosInSecondHalf.apply(&database(&cluster.nodes[0]));
-    assert_eq!(cluster.nodes[0].stop().await, Some(0));
-    assert!(cluster.nodes[0].log().contains("repaired the store"));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start().await;
+    assert!(cluster.nodes[0].log().contains("database is damaged"));
+    assert_whole(&cluster, 0, &stored).await;
+}
+
+#[tokio::test]
+async fn damaged_rows_of_topics_are_written_anew_by_whatever_meets_them() {
+    let (mut cluster, mut stored) = filled(1).await;
+    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
+    let repairs = |cluster: &Cluster| cluster.nodes[0].log().matches("repaired the store").count();
+    // A checkpoint needs no old row.
+    destroy_rows_of(&cluster.nodes[0], "orders");
+    stored[0].push(client.publish(&url, "orders", json!("one more")).await);
+    assert!(!save_backup(&cluster, 0).await.1.contains("lacks"));
+
+    let before = repairs(&cluster);
+    destroy_rows_of(&cluster.nodes[0], "billing");
+    assert!(!save_backup(&cluster, 0).await.1.contains("lacks") && repairs(&cluster) > before);
+
+    let before = repairs(&cluster);
+    destroy_rows_of(&cluster.nodes[0], "orders");
+    assert!(cluster.nodes[0].stop().await == Some(0) && repairs(&cluster) > before);
     cluster.nodes[0].start().await;
     assert_whole(&cluster, 0, &stored).await;
 }
 
 #[tokio::test]
+async fn a_single_node_loses_only_the_topic_whose_row_is_lost_and_names_it() {
+    let (mut cluster, [orders, billing]) = filled(1).await;
+    let client = cluster.client.clone();
+    cluster.nodes[0].kill();
+    destroy_rows_of(&cluster.nodes[0], "orders");
+    let url = cluster.nodes[0].start().await.url;
+    client.wait_until_stored(&url, "billing", &billing).await;
+    client.get(&url, "/topics/orders").await.expect(404);
+    let cause = finding(&client, &url, "store_damaged").await["cause"].to_string();
+    assert!(cause.contains("orders") && !cause.contains("billing"), "{cause}");
+    let resumed = Subscriber::of(&client, &url, &format!("/sse?topic=orders&after={}", orders[9].id));
+    resumed.wait_for_event("repl.gap").await;
+    drop(resumed);
+
+    let again = [client.publish(&url, "orders", json!("again")).await];
+    assert!(!save_backup(&cluster, 0).await.1.contains("lacks"));
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start().await;
+    assert_whole(&cluster, 0, &[again.to_vec(), billing]).await;
+}
+
+#[tokio::test]
+async fn one_of_three_nodes_gets_a_topic_back_whose_row_is_lost() {
+    let (mut cluster, stored) = filled(3).await;
+    cluster.nodes[2].kill();
+    destroy_rows_of(&cluster.nodes[2], "orders");
+    cluster.nodes[2].start().await;
+    assert_whole(&cluster, 2, &stored).await;
+    cluster.nodes[0].admin(&["verify"]).await;
+}
+
+#[tokio::test]
 async fn a_database_that_opens_whole_but_would_lose_further_commits_is_written_anew() {
     let (mut cluster, mut stored) = filled(1).await;
-    // After this start, sled finds its rows without the header of its file.
+    // Then sled may find its rows without the header of its file.
     cluster.nodes[0].kill();
     cluster.nodes[0].set_arguments(&["--checkpoint-bytes", "1GiB"]);
     cluster.nodes[0].start().await;
@@ -254,9 +324,9 @@ async fn a_database_that_opens_whole_but_would_lose_further_commits_is_written_a
     let log = cluster.nodes[0].data_dir().join("log");
     wait_until("only the store has it", async || files_with(&log, "the last one").is_empty().then_some(())).await;
     cluster.nodes[0].kill();
+    fs::remove_file(database(&cluster.nodes[0]).with_file_name("copy")).expect("removed");
     cluster.nodes[0].start().await;
     assert_whole(&cluster, 0, &stored).await;
-    assert!(cluster.nodes[0].log().contains("repaired the store"));
 }
 
 #[tokio::test]

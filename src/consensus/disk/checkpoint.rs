@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -13,7 +15,7 @@ use super::replica::{CheckpointError, Replica, StoreMetadata};
 use crate::consensus::codec;
 use crate::state::rows::{self, RowChange};
 use crate::state::{Checkpoint, Machine};
-use crate::storage::{Change, ScrubOccasion, StoreError};
+use crate::storage::Change;
 use crate::task;
 
 /// When to take a checkpoint: whichever limit is reached first.
@@ -21,8 +23,7 @@ use crate::task;
 pub struct CheckpointOptions {
     /// Bytes that the log has grown by since the last one, or that have been evicted from the store.
     pub bytes: u64,
-    /// Rows of the state that have changed since the last one. A commit takes about 4 KiB of memory for each that
-    /// isn't packed (measured on sled 0.34).
+    /// Rows of the state that have changed since the last one.
     pub rows: usize,
     /// Time since the last one, if the log has grown.
     pub interval: Duration,
@@ -37,17 +38,13 @@ impl Default for CheckpointOptions {
 }
 
 /// A multiple of [`CheckpointOptions::bytes`] and [`CheckpointOptions::rows`]. If this much changes without a
-/// checkpoint, the store can't keep up, and the apply loop takes one itself to bound memory.
+/// checkpoint, the store can't keep up, and the apply loop begins one itself to bound memory.
 const BACKLOG_MAX: u32 = 4;
 
-/// The [throttle](super::throttle) keeps the changed rows near this multiple, so that applying rarely has to stop.
-const BACKLOG_THROTTLED: usize = 2;
+/// The damaged rows that one checkpoint writes anew. Applying waits about 10 ms while they are encoded.
+const REPAIRED_ROWS_MAX: usize = 16 * 1024;
 
 impl CheckpointOptions {
-    pub(super) fn throttled_rows(&self) -> usize {
-        self.rows.saturating_mul(BACKLOG_THROTTLED)
-    }
-
     pub(super) fn has_backlog(&self, machine: &Machine) -> bool {
         let bytes_max = self.bytes.saturating_mul(BACKLOG_MAX.into());
         let rows_max = self.rows.saturating_mul(usize::try_from(BACKLOG_MAX).unwrap_or(usize::MAX));
@@ -55,59 +52,65 @@ impl CheckpointOptions {
     }
 }
 
-/// Takes a checkpoint now, if anything has been applied since the last one, or the store needs its rows anew. The replica
+/// Takes a checkpoint now, if anything has been applied since the last one, or numbered rows of the store are damaged. The replica
 /// remembers a failure.
 pub(in crate::consensus) async fn take(replica: &Replica) -> Result<(), CheckpointError> {
-    let mut written = write(replica).await;
-    // While the log still has these entries.
-    replica.scrub_database(ScrubOccasion::Commit).await;
-    if written.is_ok() && replica.store().needs_renewal() {
-        written = write(replica).await;
+    let (_, task) = spawn(replica);
+    match task.await {
+        // The runtime ends, and drops this task too.
+        Err(error) if error.is_cancelled() => std::future::pending().await,
+        joined => joined.expect("a checkpoint never panics"),
     }
-    replica.disk_space().end_waiting();
-    written.map_err(|error| replica.fail(error))
 }
 
-/// Writes sled's rows anew from memory, if its files are damaged and there is room.
-pub(super) async fn renew(replica: &Replica) -> Result<(), CheckpointError> {
-    if replica.store().needs_renewal() && has_room(replica).await { take(replica).await } else { Ok(()) }
+/// As [`take`], but returns once the state machine has handed over its changes.
+pub(super) async fn begin(replica: &Replica) -> Result<(), CheckpointError> {
+    let (has_begun, _) = spawn(replica);
+    let _ = has_begun.await;
+    replica.failure().map_or(Ok(()), Err)
 }
 
-async fn write(replica: &Replica) -> Result<(), StoreError> {
-    while !has_room(replica).await && replica.disk_space().wait().await {}
+/// A checkpoint can't be cancelled, so it has a task of its own. The channel closes when it has begun.
+fn spawn(replica: &Replica) -> (oneshot::Receiver<()>, JoinHandle<Result<(), CheckpointError>>) {
+    let (replica, (beginning, has_begun)) = (replica.clone(), oneshot::channel());
+    let task = tokio::spawn(async move {
+        while !has_room(&replica).await && replica.disk_space().wait().await {}
+        let written = write(&replica, beginning).await;
+        replica.disk_space().end_waiting();
+        written
+    });
+    (has_begun, task)
+}
+
+async fn write(replica: &Replica, beginning: oneshot::Sender<()>) -> Result<(), CheckpointError> {
     let _lock = replica.lock_store().await;
+    replica.failure().map_or(Ok(()), Err)?;
     // Before the state is read: an installation that a stop has left to itself may replace both at any time.
     let store = replica.store();
-    let damage = store.database_damage().filter(|_| store.needs_renewal());
-    let anew = damage.is_some();
+    let damaged = store.damaged_numbered_rows(REPAIRED_ROWS_MAX);
+    let damage = store.damage().filter(|_| !damaged.is_empty());
     let taken = replica.write_state(|state| {
         let metadata = state.metadata();
-        if anew {
-            state.machine.touch_all_rows();
-        }
         // It has none after an installation that failed, or that a stop has left to finish by itself.
-        (state.has_topics && (anew || metadata != replica.last_checkpoint()))
-            .then(|| (state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata))
+        (state.has_topics && (!damaged.is_empty() || metadata != replica.last_checkpoint())).then(|| {
+            damaged.iter().for_each(|key| state.machine.touch_row(key));
+            (state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata)
+        })
     });
+    drop(beginning);
     let Some((rows, checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = Arc::new(checkpoint.expect("one at a time, within lock_store"));
     let started = Instant::now();
-    replica.throttle().begin_checkpoint(rows);
-    let committed = loop {
+    loop {
         let (store, checkpoint, metadata) = (store.clone(), Arc::clone(&checkpoint), metadata.clone());
-        let commit = move || {
-            let changes = changes(&checkpoint, &metadata);
-            (if anew { store.commit_anew(changes) } else { store.commit(changes) }, store.has_failed())
-        };
-        match replica.commit_thread().run(commit).await {
+        let commit = move || (store.commit(changes(&checkpoint, &metadata)), store.has_failed());
+        match task::spawn_blocking(commit).await.expect("a commit never panics") {
             // Something else has filled the disk just now, or sled can't create its files.
             (Err(error), false)
                 if (error.is_disk_full() || error.lacks_descriptors()) && replica.disk_space().wait().await => {}
-            (committed, _) => break committed,
+            (committed, _) => break committed.map_err(|error| replica.fail(error))?,
         }
-    };
-    replica.throttle().end_checkpoint();
-    committed?;
+    }
     replica.write_state(|state| state.machine.end_checkpoint(&checkpoint));
     // Freeing millions of messages takes too long for a thread that serves requests.
     task::drop_blocking(checkpoint);
@@ -117,18 +120,22 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
         elapsed_ms = started.elapsed().as_millis(),
         "checkpoint"
     );
-    damage.inspect(|damage| info!(error = damage as &dyn std::error::Error, "repaired the store"));
+    damage
+        .inspect(|damage| info!(rows = damaged.len(), error = damage as &dyn std::error::Error, "repaired the store"));
     replica.set_last_checkpoint(metadata);
     Ok(())
 }
 
-/// Whether the disk has room for a checkpoint now, and reserves what sled needs. After any error but a full disk it says yes:
-/// the commit will fail if the store is broken.
+/// About the disk space that a checkpoint would take now. Does no I/O.
+pub(in crate::consensus) fn needed_bytes(replica: &Replica) -> u64 {
+    replica.read(Machine::checkpoint_bytes) + replica.store().manifest_bytes()
+}
+
+/// Whether the disk has room for a checkpoint now. After any error but a full disk it says yes: the commit will fail if the store
+/// is broken.
 pub(in crate::consensus) async fn has_room(replica: &Replica) -> bool {
-    let (rows, bytes) = replica.read(|machine| (machine.changed_rows(), machine.changed_bytes()));
-    let store = replica.store();
-    let check = move || Ok::<_, StoreError>(store.reserve_for(rows)? && store.space()?.free >= bytes + bytes / 8);
-    task::spawn_blocking(check).await.expect("reserving never panics").unwrap_or(true)
+    let (store, bytes) = (replica.store(), needed_bytes(replica));
+    task::spawn_blocking(move || store.has_room_for(bytes)).await.expect("reserving never panics").unwrap_or(true)
 }
 
 /// What a checkpoint commits.

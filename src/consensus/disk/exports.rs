@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::info;
 
+use super::repair;
 use super::replica::Replica;
 use super::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, SnapshotError};
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotChunk, SnapshotOffer};
@@ -194,18 +195,35 @@ const LOCK: &str = "nothing panics under these locks";
 
 /// Exports the last checkpoint. Later ones don't wait for it.
 pub(in crate::consensus) async fn export(replica: &Replica) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
-    replica.damage().map_or(Ok(()), Err)?;
-    let (meta, rows) = freeze(replica).await?;
-    Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
+    let attempt = || async {
+        replica.damage().map_or(Ok(()), Err)?;
+        let (meta, rows) = freeze(replica).await?;
+        Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
+    };
+    repairing(replica, attempt).await
 }
 
 /// As [`export`], but without what is damaged, and all that comes before it in its topic.
 pub(in crate::consensus) async fn export_intact(
     replica: &Replica,
 ) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
-    let (_, mut rows) = freeze(replica).await?;
-    let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
-    task::spawn_blocking(export).await.expect("an export never panics")
+    let attempt = || async {
+        let (_, mut rows) = freeze(replica).await?;
+        let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
+        task::spawn_blocking(export).await.expect("an export never panics")
+    };
+    repairing(replica, attempt).await
+}
+
+/// Tries once more if an attempt meets damage that memory can repair.
+async fn repairing<T, Attempt>(replica: &Replica, attempt: impl Fn() -> Attempt) -> Result<T, StoreError>
+where
+    Attempt: Future<Output = Result<T, StoreError>>,
+{
+    match attempt().await {
+        Err(StoreError::Damaged { .. }) if repair::all_numbered_rows(replica).await => attempt().await,
+        done => done,
+    }
 }
 
 async fn freeze(replica: &Replica) -> Result<(SnapshotMeta, FrozenRows), StoreError> {

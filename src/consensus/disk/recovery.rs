@@ -5,7 +5,8 @@
 //!
 //! 1. If the log reaches back to the beginning, the store is rebuilt from it.
 //! 2. If only rows of messages are damaged, the node starts, and [repairs](super::repair) them as it runs.
-//! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless sled's rows are hurt.
+//! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless the manifest or a whole segment
+//!    of numbered rows is lost, each with its copy.
 //! 4. Another node's snapshot replaces the store.
 //! 5. The node doesn't start, and has changed no file of the store.
 //!
@@ -31,7 +32,7 @@ use crate::consensus::transport::wire::OpenSnapshot;
 use crate::consensus::types::{LogId, RaftEntry};
 use crate::domain::LogIndex;
 use crate::rpc::{Channel, Peer};
-use crate::state::{self, Machine, UnindexedTopics};
+use crate::state::{self, LostTopic, Machine, UnindexedTopics};
 use crate::storage::{Log, SetAside, Store, StoreError};
 use crate::task;
 
@@ -179,6 +180,7 @@ struct Replacement<'a> {
 impl Replacement<'_> {
     /// `None` if no node gives one.
     async fn ask_any(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Store>, RecoveryError> {
+        snapshot::wait_for_room(self.incoming_dir, &self.space).await;
         for address in addresses.iter().cycle().take(REPAIR_ROUNDS * addresses.len()) {
             match self.ask(&peers.connect(address, None, Channel::Snapshot)).await {
                 Ok(store) => {
@@ -261,11 +263,14 @@ impl Recovery {
             Err(Unusable::Lost(why)) if self.is_last_copy(&store) => {
                 warn!(error = why, "the checkpoint is damaged, and there is no other node; reading all that is intact");
                 let (mut machine, metadata) = loading::salvage(&store).map_err(unusable)?;
-                if machine.has_stand_ins()
+                for LostTopic { id, names } in machine.lost_topics() {
+                    error!(topic = ?names, "topic {id} is lost with its messages: both copies of its row are damaged");
+                }
+                if (machine.has_stand_ins() || !machine.lost_topics().is_empty())
                     && log.state().last().map(LogIndex::get) > metadata.applied.map(|id| id.index)
                 {
                     warn!(
-                        "the entries after the checkpoint are applied without what is lost: their messages may get other ids"
+                        "the entries after the checkpoint are applied without what is lost: messages of any topic may get other ids"
                     );
                 }
                 let checkpoint = machine.begin_checkpoint().expect("it is the first");

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
+use tracing::warn;
 
 use super::checkpoint;
+use super::replica::{CheckpointError, Replica};
 use crate::consensus::Consensus;
 use crate::domain::TopicName;
 use crate::state::rows::PackedKey;
 use crate::state::{Hurt, Machine, MissingMessages, PackedRows, RowContent};
-use crate::storage::{Change, DamagedRow, StoreError};
+use crate::storage::{Change, DamagedRow, Store, StoreError};
 use crate::task;
 
 /// The rows of one repair, which are in memory together: those of a whole segment.
@@ -22,13 +24,56 @@ const FETCHES_MAX: usize = 32;
 /// After this many rows that no node had, the others are left to the next repair.
 const FAILURES_MAX: usize = 2 * FETCHES_MAX;
 
+/// How much of the numbered rows a stop reads: those of a million topics, in about a second.
+const SCRUBBED_AT_STOP_BYTES: u64 = 256 * 1024 * 1024;
+
+/// Looks for damage in the numbered rows while memory still has them, and repairs it.
+pub(super) async fn before_stop(replica: &Replica) -> Result<(), CheckpointError> {
+    attempt(replica, |store| store.scrub_numbered(SCRUBBED_AT_STOP_BYTES)).await;
+    from_memory(replica).await
+}
+
+/// If some numbered rows are known to be damaged, finds and repairs all that are. Returns whether it did.
+pub(super) async fn all_numbered_rows(replica: &Replica) -> bool {
+    if replica.store().damaged_numbered_rows(1).is_empty() {
+        return false;
+    }
+    attempt(replica, |store| store.scrub_numbered(u64::MAX)).await;
+    from_memory(replica).await.is_ok()
+}
+
+/// Writes the numbered rows that are known to be damaged anew, as far as there is room. Only a checkpoint can: memory has them as of
+/// the last entry.
+async fn from_memory(replica: &Replica) -> Result<(), CheckpointError> {
+    while !replica.store().damaged_numbered_rows(1).is_empty() && checkpoint::has_room(replica).await {
+        checkpoint::take(replica).await?;
+    }
+    Ok(())
+}
+
+/// Work on the store whose failure is only logged.
+async fn attempt(replica: &Replica, work: fn(&Store) -> Result<(), StoreError>) {
+    let store = replica.store();
+    match task::spawn_blocking(move || work(&store)).await.expect("a scrub never panics") {
+        Ok(()) | Err(StoreError::Replaced) => {}
+        Err(error) => warn!(error = &error as &dyn std::error::Error, "can't scrub the store"),
+    }
+}
+
 impl Consensus {
-    /// Repairs some of the rows that are known to be damaged, with the messages that `fetch` finds. Returns how many.
+    /// Replaces the store's database, and so whatever damage it has. Commits do that too, but an idle node has none.
+    pub(crate) async fn renew_database(&self) {
+        attempt(&self.inner.replica, Store::renew_database).await;
+    }
+
+    /// Repairs some of the rows that are known to be damaged, with the messages that `fetch` finds. Returns how many packed ones.
     pub(crate) async fn repair<Fetch>(&self, fetch: impl Fn(MissingMessages) -> Fetch) -> Result<usize, StoreError>
     where
         Fetch: Future<Output = Option<PackedRows>>,
     {
         let replica = &self.inner.replica;
+        // The next checkpoint reports a failure, and stops the node.
+        let _ = from_memory(replica).await;
         let lock = replica.lock_store().await;
         let store = replica.store();
         let (mut damaged, mut bytes) = (store.damaged_rows(ROWS_MAX), 0);

@@ -12,19 +12,14 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Mutex, MutexGuard, watch};
-use tracing::warn;
 
-use super::checkpoint::CheckpointOptions;
-use super::commit_thread::CommitThread;
 use super::disk_space::DiskSpace;
-use super::throttle::Throttle;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
 use crate::state::log::{Command, Entry, Outcome};
 use crate::state::{Event, Machine, UnindexedTopics};
-use crate::storage::{ScrubOccasion, Store, StoreError};
-use crate::task;
+use crate::storage::{Store, StoreError};
 
 /// How far this node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +53,6 @@ struct Inner {
     last_checkpoint: RwLock<StoreMetadata>,
     failure: OnceLock<CheckpointError>,
     disk_space: DiskSpace,
-    commit_thread: CommitThread,
-    throttle: Throttle,
     /// Held during a checkpoint, a repair, the installation of a snapshot, and to freeze one: one at a time.
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
@@ -105,8 +98,6 @@ impl Replica {
             last_checkpoint: RwLock::new(checkpoint_meta),
             failure: OnceLock::new(),
             disk_space: DiskSpace::default(),
-            commit_thread: CommitThread::default(),
-            throttle: Throttle::default(),
             store_lock: Mutex::new(()),
             progress,
             revocation_version,
@@ -145,15 +136,6 @@ impl Replica {
         let store = self.store();
         let lacking = || self.read(Machine::has_stand_ins).then(|| store.lacks("what was damaged at the start"));
         store.damage().or_else(lacking)
-    }
-
-    /// Checks sled's files. The next checkpoint replaces them if they are damaged.
-    pub(crate) async fn scrub_database(&self, occasion: ScrubOccasion) {
-        let store = self.store();
-        match task::spawn_blocking(move || store.scrub_database(occasion)).await.expect("a scrub never panics") {
-            Ok(()) | Err(StoreError::Replaced) => {}
-            Err(error) => warn!(error = &error as &dyn std::error::Error, "can't scrub the store"),
-        }
     }
 
     /// Watches this node's applied index and message position.
@@ -220,20 +202,6 @@ impl Replica {
 
     pub(in crate::consensus) fn disk_space(&self) -> &DiskSpace {
         &self.inner.disk_space
-    }
-
-    pub(super) fn commit_thread(&self) -> &CommitThread {
-        &self.inner.commit_thread
-    }
-
-    pub(super) fn throttle(&self) -> &Throttle {
-        &self.inner.throttle
-    }
-
-    /// Waits until checkpoints can take a command that changes many topics: see [`super::throttle`].
-    pub(crate) async fn admit_bulk(&self, options: CheckpointOptions) {
-        let rows = self.read_state(|state| state.machine.changed_rows());
-        self.throttle().admit(rows, options.throttled_rows()).await;
     }
 
     /// Waits until nothing else changes the store's rows.

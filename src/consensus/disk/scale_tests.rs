@@ -101,7 +101,8 @@ impl Node {
         let store = self.replica.store();
         let steps = (0..100).take_while(|_| store.sweep(Instant::now(), PLENTY).expect("swept").is_some()).count();
         assert!(steps < 100 && store.unswept_since().is_none(), "a sweep ends");
-        let rows = store.range(&rows::PACKED_ROWS.start, &rows::KEY_ROWS.start, false).map(|row| row.expect("intact"));
+        let rows =
+            store.range(&rows::MESSAGE_ROWS.start, &rows::MESSAGE_ROWS.end, false).map(|row| row.expect("intact"));
         let stored =
             rows.map(|(key, value)| rows::decode_messages(&name(0), &key, &value).expect("messages").len() as u64);
         let topics = self.replica.read(|machine| machine.topic_infos("", None, usize::MAX));

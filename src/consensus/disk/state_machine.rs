@@ -65,15 +65,11 @@ impl StateMachine {
         Self { replica, log, exports, checkpoints, producer, incoming_dir }
     }
 
-    /// Takes a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
+    /// Begins a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
     /// else runs. This must not wait for other tasks, which may themselves wait for applying.
     async fn bound_memory(&self) -> io::Result<()> {
-        let (has_backlog, rows) =
-            self.replica.read(|machine| (self.checkpoints.has_backlog(machine), machine.changed_rows()));
-        if has_backlog {
-            checkpoint::take(&self.replica).await.map_err(io::Error::other)?;
-        } else {
-            self.replica.throttle().wait(rows, self.checkpoints.throttled_rows()).await;
+        if self.replica.read(|machine| self.checkpoints.has_backlog(machine)) {
+            checkpoint::begin(&self.replica).await.map_err(io::Error::other)?;
         }
         Ok(())
     }

@@ -14,8 +14,8 @@ use crate::domain::{Position, TopicName};
 use crate::health::Finding;
 use crate::node::{HistoryQuery, Inner, Node};
 use crate::rpc::Channel;
-use crate::state::{self, Hurt, MissingMessages, PackedRows};
-use crate::storage::{ScrubOccasion, StoreError};
+use crate::state::{self, Hurt, LostTopic, MissingMessages, PackedRows};
+use crate::storage::StoreError;
 use crate::task;
 use crate::text::with_causes;
 
@@ -65,16 +65,17 @@ impl Node {
             }
             let pause = SCRUB_PAUSE_MIN.max(started.elapsed() * SCRUB_PAUSE_FACTOR);
             let _ = timeout(pause, self.inner.upkeep.has_new_damage.notified()).await;
-            // Last, since the start has read all of it.
-            self.inner.consensus.replica().scrub_database(ScrubOccasion::Regular).await;
+            self.inner.consensus.renew_database().await;
         }
     }
 
-    /// Repairs what readers and the scrub have found damaged, and looks after what the start has set aside.
+    /// Repairs what readers and the scrub have found damaged, and measures what the start has set aside.
     pub(in crate::node) async fn repair(self) {
-        let Inner { consensus, upkeep, settings, .. } = &*self.inner;
+        let Inner { consensus, upkeep, .. } = &*self.inner;
         loop {
-            upkeep.set_aside_bytes.send_replace(consensus.tend_set_aside(settings.erasure).await);
+            let set_aside = consensus.replica().store().predecessors();
+            let bytes = task::spawn_blocking(move || set_aside.bytes()).await.expect("measuring never panics");
+            upkeep.set_aside_bytes.send_replace(bytes);
             sleep(REPAIR_INTERVAL).await;
             if let Err(error) = self.repair_known_damage().await {
                 warn!(error = &error as &dyn Error, "can't repair the store");
@@ -90,8 +91,9 @@ impl Node {
     /// What is wrong with this node's files.
     pub(super) fn store_findings(&self) -> impl Iterator<Item = Finding> + use<> {
         let (consensus, node) = (&self.inner.consensus, self.inner.consensus.node());
-        let damage = consensus.replica().damage().or_else(|| consensus.replica().store().database_damage());
-        let damaged = damage.map(|damage| {
+        let lost = consensus.replica().read(|machine| name_lost_topics(machine.lost_topics()));
+        let lost = lost.map(|cause| Finding::topics_lost(node, cause));
+        let damaged = consensus.replica().damage().map(|damage| {
             let cause = format!("{}{}", with_causes(&damage), name_topics(&consensus.hurt_topics()));
             Finding::store_damaged(node, cause, self.is_alone())
         });
@@ -107,7 +109,7 @@ impl Node {
             };
             Finding::erase_overdue(node, advice)
         });
-        [damaged, set_aside, overdue].into_iter().flatten()
+        [damaged, lost, set_aside, overdue].into_iter().flatten()
     }
 
     /// Whether no other node can have a copy.
@@ -172,7 +174,21 @@ fn name_topics(topics: &BTreeMap<TopicName, Hurt>) -> String {
         Hurt::Messages { intact, .. } => format!("{:?} (the newest {intact} are intact)", topic.as_str()),
         Hurt::Keys => format!("{:?} (only idempotency keys)", topic.as_str()),
     };
-    let mut names: Vec<_> = topics.iter().take(NAMED_TOPICS_MAX).map(name).collect();
-    names.extend((topics.len() > names.len()).then(|| format!("and {} more", topics.len() - names.len())));
-    if names.is_empty() { String::new() } else { format!(". Topics: {}", names.join(", ")) }
+    list(topics.iter().map(name)).map(|names| format!(". Topics: {names}")).unwrap_or_default()
+}
+
+fn name_lost_topics(topics: &[LostTopic]) -> Option<String> {
+    let name = |LostTopic { id, names }: &LostTopic| {
+        let names: Vec<_> = names.iter().map(|name| format!("{:?}", name.as_str())).collect();
+        if names.is_empty() { format!("number {id}") } else { names.join(" or ") }
+    };
+    let names = list(topics.iter().map(name))?;
+    Some(format!("both copies of their rows were damaged, perhaps also in their names. Topics: {names}"))
+}
+
+/// `None` if there are no names.
+fn list(mut names: impl ExactSizeIterator<Item = String>) -> Option<String> {
+    let mut first: Vec<_> = names.by_ref().take(NAMED_TOPICS_MAX).collect();
+    first.extend((names.len() > 0).then(|| format!("and {} more", names.len())));
+    (!first.is_empty()).then(|| first.join(", "))
 }

@@ -1,18 +1,14 @@
 //! Publishing to many topics at once: for a request, or for a batch of the outbox.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::domain::{NewMessage, Position, Selection, TopicName};
 use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
 use crate::state::log::{Command, Refusal, Reply};
 use crate::state::{Line, LineRefusal, Machine, OutboxBatch, OutboxRow};
-
-/// Fewer lines cost a checkpoint about a millisecond, and are treated like single publishes.
-const BULK_LINES_MIN: usize = 16;
 
 /// Why lines were not acknowledged.
 #[derive(Debug)]
@@ -36,10 +32,6 @@ impl Node {
         messages: Vec<(TopicName, NewMessage)>,
         deadline: Instant,
     ) -> Result<Vec<Line>, WriteError> {
-        // First, so that waiting outdates no check of these lines.
-        if messages.len() >= BULK_LINES_MIN {
-            Box::pin(self.admit_bulk(deadline.saturating_duration_since(Instant::now()) / 4)).await;
-        }
         self.hold_for_policies(deadline).await?;
         let (replica, new_topics) = (self.inner.consensus.replica(), &self.inner.settings.new_topics);
         let mut lines: Vec<_> =
@@ -56,12 +48,6 @@ impl Node {
             replica.read(decide);
         }
         Ok(lines)
-    }
-
-    /// Holds back a command that changes many topics while checkpoints lag behind, so that it delays no other.
-    pub(in crate::node) async fn admit_bulk(&self, patience: Duration) {
-        let admitted = self.inner.consensus.replica().admit_bulk(self.inner.settings.checkpoint);
-        let _ = timeout(patience, self.inner.drain.begun.run_until_cancelled(admitted)).await;
     }
 
     /// The index of each line whose topic this node doesn't have, and that would create it.

@@ -17,6 +17,9 @@ use crate::state::topics::topic::{Topic, TopicId};
 use crate::state::topics::topic_map::TopicChanges;
 use crate::state::{FormatVersion, Machine};
 
+/// What a message takes in a store beyond its own size, if it has a row to itself.
+const MESSAGE_OVERHEAD_BYTES: u64 = 60;
+
 /// The difference between the store and the state machine at one moment. Taking it only lists the changed rows;
 /// [`Self::changes`] packs the messages while the state machine keeps applying entries.
 #[derive(Debug)]
@@ -64,14 +67,17 @@ impl Machine {
         })
     }
 
-    /// Makes the next checkpoint write every row that isn't packed, for a store that has lost some.
-    pub(crate) fn touch_all_rows(&mut self) {
-        self.topics.touch(self.topics.all().map(|topic| topic.id).collect(), []);
-        self.tombstones.rows.touch();
-        self.access.tickets.rows.touch();
-        self.access.revocations.rows.touch();
-        self.presence.rows.touch();
-        self.policies.0.touch();
+    /// Makes the next checkpoint write a numbered row, or delete it if the state has none with this key.
+    pub(crate) fn touch_row(&mut self, key: &[u8]) {
+        match RowKey::parse(key) {
+            Some(RowKey::Topic(id)) => self.topics.touch(id),
+            Some(RowKey::Tombstone(number)) => self.tombstones.rows.touch(number),
+            Some(RowKey::Ticket(number)) => self.access.tickets.rows.touch(number),
+            Some(RowKey::Revocation(number)) => self.access.revocations.rows.touch(number),
+            Some(RowKey::Member(number)) => self.presence.rows.touch(number),
+            Some(RowKey::Policy(number)) => self.policies.0.touch(number),
+            Some(RowKey::Meta | RowKey::Messages(..) | RowKey::IdempotencyKeys(..) | RowKey::Consensus) | None => {}
+        }
     }
 
     /// To be called when the checkpoint is in the store. Its payloads are freed when it is dropped, which keeps this call
@@ -97,6 +103,18 @@ impl Machine {
     #[must_use]
     pub fn changed_bytes(&self) -> u64 {
         self.payloads.changed_bytes()
+    }
+
+    /// About the disk space of the rows that a checkpoint would write now.
+    pub(crate) fn checkpoint_bytes(&self) -> u64 {
+        self.payloads.changed_bytes()
+            + self.payloads.changed_messages() as u64 * MESSAGE_OVERHEAD_BYTES
+            + self.topics.changed_bytes()
+            + self.tombstones.rows.changed_bytes()
+            + self.access.tickets.rows.changed_bytes()
+            + self.access.revocations.rows.changed_bytes()
+            + self.presence.rows.changed_bytes()
+            + self.policies.0.changed_bytes()
     }
 
     /// Bytes of the messages that stay in memory until the next checkpoint, even if they were evicted in bulk.

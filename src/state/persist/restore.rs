@@ -83,7 +83,12 @@ impl Machine {
     /// # Errors
     /// The rows can't be read, are damaged or inconsistent, or have another version.
     pub fn restore<E>(rows: impl IntoIterator<Item = Result<(Vec<u8>, Vec<u8>), E>>) -> Result<Self, RestoreError<E>> {
-        Ok(MachineBuilder::read(rows)?.finish()?)
+        let mut builder = MachineBuilder::over(UnindexedTopics::default());
+        for row in rows {
+            let (key, value) = row.map_err(RestoreError::Read)?;
+            builder.row(&key, &value)?;
+        }
+        Ok(builder.finish()?)
     }
 
     /// Gives up its topics, for a [later state](MachineBuilder::over).
@@ -116,19 +121,7 @@ impl MachineBuilder {
         Self { has_meta: false, ..new }
     }
 
-    /// [Adds](Self::row) all of these rows.
-    pub(crate) fn read<E>(
-        rows: impl IntoIterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
-    ) -> Result<Self, RestoreError<E>> {
-        let mut builder = Self::over(UnindexedTopics::default());
-        for row in rows {
-            let (key, value) = row.map_err(RestoreError::Read)?;
-            builder.row(&key, &value)?;
-        }
-        Ok(builder)
-    }
-
-    /// Adds a row. They come in key order, but packed ones may come last. Those of messages may be left out, and their
+    /// Adds a row. They come in key order. Those of messages may be left out, and their
     /// [summaries](Self::summary) added instead.
     pub(crate) fn row<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let damaged = |source| RestoreError::Row { key: key.to_vec(), source };
@@ -264,6 +257,7 @@ impl MachineBuilder {
             deleted_messages: DeletedMessages::unknown_up_to(meta.time, meta.position),
             restored: meta.applied,
             stand_ins: BTreeMap::new(),
+            lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
         })
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::digest::Digest;
+use super::rows;
 use crate::state::log::codec;
 
 /// Rows of one kind, numbered in the order of insertion.
@@ -14,6 +15,8 @@ pub(in crate::state) struct RowSet<T> {
     next: u64,
     /// Numbers of the rows that differ from the store's.
     changed: BTreeSet<u64>,
+    /// The disk space of those that exist.
+    changed_bytes: u64,
     digest: Digest,
 }
 
@@ -23,7 +26,7 @@ pub(in crate::state) type Changes<T> = Vec<(u64, Option<T>)>;
 impl<T: Clone + Serialize> RowSet<T> {
     /// An empty set. `next` is the id of the first row to be inserted.
     pub(in crate::state) fn starting_at(next: u64) -> Self {
-        Self { rows: BTreeMap::new(), next, changed: BTreeSet::new(), digest: Digest::default() }
+        Self { rows: BTreeMap::new(), next, changed: BTreeSet::new(), changed_bytes: 0, digest: Digest::default() }
     }
 
     pub(in crate::state) fn len(&self) -> usize {
@@ -41,7 +44,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// The sum of the digests of all rows.
     pub(in crate::state) fn digest(&self) -> Digest {
-        debug_assert_eq!(self.digest, Digest::sum(self.values().map(digest)));
+        debug_assert_eq!(self.digest, Digest::sum(self.values().map(|row| measure(row).0)));
         self.digest
     }
 
@@ -64,14 +67,18 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// Replaces a row that exists.
     pub(in crate::state) fn replace(&mut self, row_id: u64, row: T) {
+        self.remove(row_id);
         self.changed.insert(row_id);
-        self.put(row_id, row);
+        self.changed_bytes += self.put(row_id, row);
     }
 
     pub(in crate::state) fn remove(&mut self, row_id: u64) -> Option<T> {
         let row = self.rows.remove(&row_id)?;
-        self.digest.remove(digest(&row));
-        self.changed.insert(row_id);
+        let (digest, bytes) = measure(&row);
+        self.digest.remove(digest);
+        if !self.changed.insert(row_id) {
+            self.changed_bytes -= bytes;
+        }
         Some(row)
     }
 
@@ -81,30 +88,44 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// Adds a row from the store. `false` if its id is taken or was never assigned.
     pub(in crate::state) fn restore(&mut self, row_id: u64, row: T) -> bool {
-        self.put(row_id, row).is_none() && row_id < self.next
+        let is_valid = row_id < self.next && !self.rows.contains_key(&row_id);
+        is_valid.then(|| self.put(row_id, row)).is_some()
     }
 
-    fn put(&mut self, row_id: u64, row: T) -> Option<T> {
-        self.digest.add(digest(&row));
-        self.rows.insert(row_id, row).inspect(|replaced| self.digest.remove(digest(replaced)))
+    /// The id must be free. Returns the row's disk space.
+    fn put(&mut self, row_id: u64, row: T) -> u64 {
+        let (digest, bytes) = measure(&row);
+        self.digest.add(digest);
+        self.rows.insert(row_id, row);
+        bytes
     }
 
     pub(in crate::state) fn changed_rows(&self) -> usize {
         self.changed.len()
     }
 
-    /// Counts all rows as changed.
-    pub(in crate::state) fn touch(&mut self) {
-        self.changed.extend(self.rows.keys());
+    /// About the disk space of what has changed.
+    pub(in crate::state) fn changed_bytes(&self) -> u64 {
+        self.changed_bytes
+    }
+
+    /// Counts a row as changed, whether it exists or not.
+    pub(in crate::state) fn touch(&mut self, row_id: u64) {
+        if self.changed.insert(row_id) {
+            self.changed_bytes += self.rows.get(&row_id).map_or(0, |row| measure(row).1);
+        }
     }
 
     /// The changes since the last call, or since the state machine was restored.
     pub(in crate::state) fn take_changes(&mut self) -> Changes<T> {
         let changed = std::mem::take(&mut self.changed);
+        self.changed_bytes = 0;
         changed.into_iter().map(|row_id| (row_id, self.rows.get(&row_id).cloned())).collect()
     }
 }
 
-fn digest<T: Serialize>(row: &T) -> Digest {
-    Digest::of_row(&[], &codec::encode_unversioned(row))
+/// The digest of a row, and its disk space.
+fn measure<T: Serialize>(row: &T) -> (Digest, u64) {
+    let encoded = codec::encode_unversioned(row);
+    (Digest::of_row(&[], &encoded), rows::numbered_disk_bytes(encoded.len()))
 }

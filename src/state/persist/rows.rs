@@ -57,14 +57,17 @@ const REVOCATION: u8 = 0x07;
 const MEMBER: u8 = 0x08;
 const POLICY: u8 = 0x09;
 
-/// The keys of all rows of idempotency keys.
-pub(crate) const KEY_ROWS: Range<[u8; 1]> = [KEYS]..[TOMBSTONE];
+/// The keys of all rows of topics.
+pub(crate) const TOPIC_ROWS: Range<[u8; 1]> = [TOPIC]..[MESSAGES];
 
-/// The keys of all rows of messages and idempotency keys.
-pub(crate) const PACKED_ROWS: Range<[u8; 1]> = [MESSAGES]..[TOMBSTONE];
+/// The keys of all rows of messages.
+pub(crate) const MESSAGE_ROWS: Range<[u8; 1]> = [MESSAGES]..[KEYS];
 
 /// The key of a row of messages or idempotency keys.
 pub(crate) type PackedKey = [u8; 17];
+
+/// The length of the key of a [numbered](is_numbered) row.
+pub(crate) const NUMBERED_KEY_BYTES: usize = 9;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowChange {
@@ -112,6 +115,16 @@ pub(crate) fn message_key(topic: TopicId, position: Position) -> PackedKey {
 /// `None` for the keys of rows that aren't packed.
 pub(crate) fn packed_key(key: &[u8]) -> Option<PackedKey> {
     PackedKey::try_from(key).ok().filter(|[kind, ..]| matches!(*kind, MESSAGES | KEYS))
+}
+
+/// Whether rows of this kind have one number as their key. A running node has all of them in memory.
+pub(crate) fn is_numbered(kind: u8) -> bool {
+    matches!(kind, TOPIC | TOMBSTONE..=POLICY)
+}
+
+/// About the disk space of a numbered row of this length: a store keeps it twice, with its key and a checksum.
+pub(in crate::state) fn numbered_disk_bytes(value_bytes: usize) -> u64 {
+    2 * (NUMBERED_KEY_BYTES + value_bytes + 7) as u64
 }
 
 /// What a restart needs to know about a row of messages: their index entries. Empty for any other row.

@@ -1,4 +1,4 @@
-//! Restoring the state machine from a store that lacks some packed rows, when no other node has them.
+//! Restoring the state machine from a store that lacks some rows, when no other node has them.
 //!
 //! The row of a topic says which messages and keys it retains. Each that is missing gets a *stand-in* in the index, so that the
 //! topic keeps its seqs, and a reader gets an error where it would get that message. Stand-ins are as new and as small as the lost
@@ -7,22 +7,41 @@
 //!
 //! Their guesses differ from what other nodes know. So this is only for the sole member of a cluster, and it gives no snapshot
 //! until they are evicted.
+//!
+//! A numbered row is lost only if both of its copies are damaged. It is given up for good, since it could not come back into a state
+//! that has gone on without it: a topic counts as deleted, a member has left, a ticket is invalid. Nothing goes on without a
+//! revocation or a policy, which would allow what was forbidden.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::restore::{MachineBuilder, RestoreError};
 use super::rows::{self, RowKey, TopicRow};
 use crate::domain::{Position, Timestamp, TopicName};
+use crate::state::log::codec;
+use crate::state::presence::{MemberRow, TopicRef};
 use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
-use crate::state::{Inconsistency, Machine};
+use crate::state::{Inconsistency, Machine, UnindexedTopics};
 
-/// The rows of the topics, and the packed rows that could be read.
-#[derive(Debug, Default)]
+/// A state machine while the rows that are intact are being read.
+#[derive(Debug)]
 pub(crate) struct Salvage {
+    builder: MachineBuilder,
     topics: Vec<(TopicId, TopicRow)>,
     found: BTreeMap<TopicId, Found>,
+    /// The keys of the numbered rows that are given up.
+    given_up: Vec<Vec<u8>>,
+    /// Sorted by id.
+    lost_topics: Vec<LostTopic>,
+}
+
+/// A topic whose row was damaged at the start. Not a part of the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LostTopic {
+    pub(crate) id: TopicId,
+    /// What the damaged copies of its row say.
+    pub(crate) names: BTreeSet<TopicName>,
 }
 
 /// Sorted by seq, and by number.
@@ -53,7 +72,12 @@ impl StandIns {
 }
 
 impl Salvage {
-    /// Rows must come sorted by key. It ignores those of other kinds.
+    pub(crate) fn new() -> Self {
+        let builder = MachineBuilder::over(UnindexedTopics::default());
+        Self { builder, topics: Vec::new(), found: BTreeMap::new(), given_up: Vec::new(), lost_topics: Vec::new() }
+    }
+
+    /// Rows must come sorted by key, both these and the [lost](Self::lose) ones.
     pub(crate) fn add<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let undecodable = |source| RestoreError::Row { key: key.to_vec(), source };
         match RowKey::parse(key) {
@@ -66,15 +90,42 @@ impl Salvage {
                 let records = rows::unpack_idempotency_keys(first, value).map_err(undecodable)?;
                 self.found.entry(id).or_default().keys.extend(records);
             }
-            Some(RowKey::Topic(id)) => self.topics.push((id, rows::decode_topic(value).map_err(undecodable)?.0)),
-            _ => {}
+            Some(RowKey::Topic(id)) => {
+                self.topics.push((id, rows::decode_topic(value).map_err(undecodable)?.0));
+                self.builder.row(key, value)?;
+            }
+            Some(RowKey::Member(_)) if MemberRow::decode(value).is_ok_and(|row| self.is_lost(&row.topic)) => {
+                self.give_up(key);
+            }
+            _ => self.builder.row(key, value)?,
         }
         Ok(())
     }
 
-    /// `builder` has read the rows that aren't packed. Take a checkpoint before anything else uses the store: the rows of topics may have
-    /// been written with stand-ins for messages that are back.
-    pub(crate) fn finish(mut self, mut builder: MachineBuilder) -> Result<Machine, Inconsistency> {
+    /// Notes a damaged row. `false` if the state can't do without it, or if nothing `remains` of a numbered one: a disk that fails
+    /// to read may do so only for a moment.
+    pub(crate) fn lose(&mut self, key: &[u8], remains: &[Vec<u8>]) -> bool {
+        match RowKey::parse(key) {
+            Some(RowKey::Messages(..) | RowKey::IdempotencyKeys(..)) => true,
+            _ if remains.is_empty() => false,
+            Some(RowKey::Topic(id)) => {
+                let names = remains.iter().filter_map(|row| Some(codec::take(row).ok()?.0)).collect();
+                self.lost_topics.push(LostTopic { id, names });
+                self.give_up(key)
+            }
+            _ => self.give_up(key),
+        }
+    }
+
+    /// How many numbered rows are given up.
+    pub(crate) fn given_up(&self) -> usize {
+        self.given_up.len()
+    }
+
+    /// Take a checkpoint before anything else uses the store: it deletes what is given up, and the rows of topics may have been
+    /// written with stand-ins for messages that are back.
+    pub(crate) fn finish(mut self) -> Result<Machine, Inconsistency> {
+        let mut builder = self.builder;
         let taken = Taken::of(self.found.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
         let (mut stand_ins, mut changed) = (BTreeMap::new(), Vec::new());
         for (id, row) in self.topics {
@@ -90,8 +141,34 @@ impl Salvage {
         builder.topics.accept_contents();
         let mut machine = builder.finish()?;
         // What is left belongs to topics that were deleted while their rows were away.
-        machine.topics.touch(changed, self.found.into_keys());
-        Ok(Machine { stand_ins, ..machine })
+        changed.into_iter().chain(self.found.into_keys()).for_each(|id| machine.topics.touch(id));
+        for key in &self.given_up {
+            machine.touch_row(key);
+            if matches!(RowKey::parse(key), Some(RowKey::Topic(_) | RowKey::Tombstone(_))) {
+                // Its name is uncertain, and no gap may be silent.
+                machine.tombstones.forgotten.up_to = machine.position;
+            }
+        }
+        Ok(Machine { stand_ins, lost_topics: self.lost_topics, ..machine })
+    }
+
+    /// `false` if the state can't do without this row.
+    fn give_up(&mut self, key: &[u8]) -> bool {
+        let meta = &mut self.builder.meta;
+        let count = match RowKey::parse(key) {
+            Some(RowKey::Topic(_)) => &mut meta.topics,
+            Some(RowKey::Tombstone(_)) => &mut meta.tombstones,
+            Some(RowKey::Ticket(_)) => &mut meta.tickets,
+            Some(RowKey::Member(_)) => &mut meta.members,
+            _ => return false,
+        };
+        *count = count.saturating_sub(1);
+        self.given_up.push(key.to_vec());
+        true
+    }
+
+    fn is_lost(&self, topic: &TopicRef) -> bool {
+        matches!(topic, TopicRef::Existing(id) if self.lost_topics.binary_search_by_key(id, |lost| lost.id).is_ok())
     }
 }
 
@@ -102,6 +179,11 @@ impl Machine {
             let topic = self.topics.by_id(*id)?;
             Some(stand_ins.within(topic)).filter(|left| left.is_any()).map(|left| (topic, left.seq))
         })
+    }
+
+    /// The topics that its start has given up.
+    pub(crate) fn lost_topics(&self) -> &[LostTopic] {
+        &self.lost_topics
     }
 
     /// Whether it retains messages or keys of which it knows nothing.

@@ -11,7 +11,7 @@ use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{Headers, IdempotencyKey, JsonText, NewMessage, Position, Retention};
 use crate::state::log::Command;
 use crate::state::rows::{self, PackedKey};
-use crate::state::{DedupWindow, Machine, MachineBuilder, Salvage, eviction};
+use crate::state::{DedupWindow, LostTopic, Machine, Salvage, eviction};
 
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 
@@ -61,10 +61,9 @@ fn packed(rows: &Rows) -> impl DoubleEndedIterator<Item = (PackedKey, Vec<u8>)> 
 }
 
 fn salvage(rows: &Rows) -> Machine {
-    let others = rows.clone().into_iter().filter(|(key, _)| rows::packed_key(key).is_none());
-    let mut salvage = Salvage::default();
+    let mut salvage = Salvage::new();
     rows.iter().try_for_each(|(key, value)| salvage.add::<Infallible>(key, value)).expect("decodable");
-    salvage.finish(MachineBuilder::read(others.map(Ok::<_, Infallible>)).expect("intact")).expect("consistent")
+    salvage.finish().expect("consistent")
 }
 
 /// Of the retained messages, by topic and seq.
@@ -108,6 +107,30 @@ proptest! {
         let whole = salvage(&salvaged.rows);
         prop_assert!(!whole.has_stand_ins());
         prop_assert_eq!(positions(&whole), real);
+    }
+
+    #[test]
+    fn a_lost_row_costs_its_topic_and_no_other(replica in replica(), number in any::<prop::sample::Index>()) {
+        let lost = *number.get(&Vec::from_iter(replica.machine.topics.all()));
+        let (lost_key, mut salvage) = (rows::RowKey::Topic(lost.id).encode(), Salvage::new());
+        for (key, value) in &replica.rows {
+            if *key == lost_key {
+                prop_assert!(!salvage.lose(key, &[]), "it may yet be read");
+                prop_assert!(salvage.lose(key, &[value[..4].to_vec(), Vec::new()]));
+            } else {
+                salvage.add::<Infallible>(key, value).expect("decodable");
+            }
+        }
+        let mut salvaged = Replica::default();
+        (salvaged.machine, salvaged.rows) = (salvage.finish().expect("consistent"), replica.rows.clone());
+        prop_assert_eq!(salvaged.machine.lost_topics(), [LostTopic { id: lost.id, names: [lost.name.clone()].into() }]);
+
+        salvaged.checkpoint();
+        let restored = restore(salvaged.rows).expect("all of its rows are deleted");
+        let mut others = replica.machine.topic_infos("", None, usize::MAX);
+        others.retain(|topic| topic.name != lost.name);
+        prop_assert_eq!(restored.topic_infos("", None, usize::MAX), others);
+        prop_assert!(restored.loss(&lost.name, lost.last_position()).is_some());
     }
 
     #[test]

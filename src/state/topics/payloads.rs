@@ -173,6 +173,10 @@ impl Payloads {
         packing::rows_max(self.current.messages, topics, self.current.bytes)
     }
 
+    pub(in crate::state) fn changed_messages(&self) -> usize {
+        self.current.messages
+    }
+
     pub(in crate::state) fn changed_bytes(&self) -> u64 {
         self.current.bytes
     }

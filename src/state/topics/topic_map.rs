@@ -16,11 +16,14 @@ use super::unindexed::UnindexedTopics;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
-use crate::state::persist::checkpoint;
 use crate::state::persist::topic_digests::TopicDigests;
+use crate::state::persist::{checkpoint, rows};
 
 /// What ending a topic costs, in steps of expiry: its message is stored and delivered.
 const END_STEPS: usize = 10;
+
+/// About what an idempotency key takes in a store, if it has a row to itself.
+const KEY_DISK_BYTES: u64 = 100;
 
 /// The topics, with the bookkeeping that must stay consistent with them: which are due for an expiry check, and which have
 /// changed since the last checkpoint.
@@ -37,6 +40,8 @@ pub(in crate::state) struct TopicMap {
     /// The rows that differ from the store's. Each change encodes one for its digest anyway. Fetching them all from their topics
     /// at a checkpoint would keep entries waiting.
     changed: BTreeMap<TopicId, Vec<u8>>,
+    /// Their disk space, and that of the new idempotency keys.
+    changed_bytes: u64,
     /// Those of them that have got or lost idempotency keys.
     changed_keys: BTreeSet<TopicId>,
     deleted: Vec<TopicId>,
@@ -70,6 +75,7 @@ impl TopicMap {
             next_id,
             first_unstored_id: next_id,
             changed: BTreeMap::new(),
+            changed_bytes: 0,
             changed_keys: BTreeSet::new(),
             deleted: Vec::new(),
             has_ended_and_expiring: false,
@@ -167,7 +173,7 @@ impl TopicMap {
         let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
-        self.changed.remove(&topic.id);
+        self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::numbered_disk_bytes(row.len()));
         self.changed_keys.remove(&topic.id);
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
@@ -238,12 +244,16 @@ impl TopicMap {
         }
     }
 
-    /// Makes the next checkpoint write the rows of some topics, and delete those of others that don't exist.
-    pub(in crate::state) fn touch(&mut self, ids: Vec<TopicId>, deleted: impl IntoIterator<Item = TopicId>) {
-        for id in ids {
-            self.change(id, |_| ());
+    /// Makes the next checkpoint write the row of a topic, or delete all of its rows if it doesn't exist.
+    pub(in crate::state) fn touch(&mut self, id: TopicId) {
+        if self.change(id, |_| ()).is_none() {
+            self.deleted.push(id);
         }
-        self.deleted.extend(deleted);
+    }
+
+    /// About the disk space of the topics and keys that a checkpoint would write now.
+    pub(in crate::state) fn changed_bytes(&self) -> u64 {
+        self.changed_bytes
     }
 
     /// Topic rows that a checkpoint would change now.
@@ -253,7 +263,7 @@ impl TopicMap {
 
     /// The changes since the last call, or since the state machine was restored.
     pub(in crate::state) fn take_changes(&mut self) -> TopicChanges {
-        self.first_unstored_id = self.next_id;
+        (self.first_unstored_id, self.changed_bytes) = (self.next_id, 0);
         let take_keys = |id| Some((id, self.by_id.get_mut(id)?.keys.take_changes()));
         TopicChanges {
             rows: std::mem::take(&mut self.changed),
@@ -270,11 +280,13 @@ impl TopicMap {
             if topic.keys.retained() != keys {
                 self.keys.change(id, keys.end - keys.start, topic.keys.len());
                 self.changed_keys.insert(id);
+                self.changed_bytes += (topic.keys.retained().end - keys.end) * KEY_DISK_BYTES;
             }
             self.has_ended_and_expiring |= topic.has_ended_and_expires();
             let row = checkpoint::encoded_row(topic);
             self.digests.update(topic, &row);
-            self.changed.insert(id, row);
+            self.changed_bytes += rows::numbered_disk_bytes(row.len());
+            self.changed_bytes -= self.changed.insert(id, row).map_or(0, |old| rows::numbered_disk_bytes(old.len()));
             result
         })
     }

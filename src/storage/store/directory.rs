@@ -2,15 +2,14 @@
 //!
 //! ```text
 //! lock        held by the process that uses the store
-//! building    a database that is being filled, or a copy of the current one while it is opened
-//! temp-<n>    the database of an import that is not in place yet, or a copy for the scrub
+//! temp-<n>    a database that is not in place yet, or a copy of the current one while it is read
 //! state-<n>   the database with the highest number is the current one
 //! segments/   the segments that it names, and those that are being written or still read
 //! ```
 //!
 //! So one rename replaces the whole store. Leftovers of a crash are removed when the store is opened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,18 +18,28 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::error::StoreError;
+use super::segment::BYTES_MAX;
+use crate::storage::Space;
 use crate::storage::durable::{DirectoryLock, create_directory, sync_directory};
 
+/// Releases before version 3 of the store built their databases here.
 const STAGING: &str = "building";
 const TEMPORARY: &str = "temp-";
 const STATE: &str = "state-";
 const SEGMENTS: &str = "segments";
-const SEGMENT_SUFFIX: &str = ".rows";
+
+/// Of a segment's file, and of its copy if it has one.
+const SEGMENT_SUFFIXES: [&str; 2] = [".rows", ".copy"];
+
+/// A segment can be rewritten at the watermark, which is an eighth of a small disk.
+const SEGMENTS_PER_DISK_MIN: u64 = 32;
 
 /// A locked directory. Dropping it unlocks it.
 #[derive(Debug)]
 pub(super) struct Directory {
     path: PathBuf,
+    /// A segment is closed when its rows reach this length, with their copy.
+    pub(super) segment_bytes: u64,
     last_segment: AtomicU64,
     retired: Mutex<BTreeMap<u64, Retired>>,
     _lock: DirectoryLock,
@@ -44,13 +53,32 @@ pub(super) struct Retired {
     pub(super) unswept_since: Instant,
 }
 
+/// The path of a directory, which is removed with this value.
+#[derive(Debug)]
+pub(super) struct Temporary(pub(super) PathBuf);
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // If this fails, it is removed when the store is opened again.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
 impl Directory {
     /// Creates the directory if necessary, and locks it.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         create_directory(path).map_err(StoreError::io("cannot create", path))?;
         let lock = DirectoryLock::acquire(path).map_err(StoreError::io("cannot lock", path))?;
         let lock = lock.ok_or_else(|| StoreError::Locked { dir: path.to_owned() })?;
-        Ok(Self { path: path.to_owned(), last_segment: AtomicU64::new(0), retired: Mutex::default(), _lock: lock })
+        let disk_bytes = Space::of(path).map_err(StoreError::io("cannot read", path))?.size;
+        let segment_bytes = BYTES_MAX.min(disk_bytes / SEGMENTS_PER_DISK_MIN);
+        Ok(Self {
+            path: path.to_owned(),
+            segment_bytes,
+            last_segment: AtomicU64::new(0),
+            retired: Mutex::default(),
+            _lock: lock,
+        })
     }
 
     /// Whether there is neither a database nor a segment at this path.
@@ -59,7 +87,7 @@ impl Directory {
             Ok(numbers) => numbers.is_empty(),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
-        has_none(numbers(path, STATE, "")) && has_none(numbers(&path.join(SEGMENTS), "", SEGMENT_SUFFIX))
+        has_none(numbers(path, STATE, "")) && has_none(segment_numbers(&path.join(SEGMENTS)))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -75,11 +103,11 @@ impl Directory {
         self.path.join(format!("{STATE}{number}"))
     }
 
-    /// Deletes any half-built database, and returns the path for a new one.
-    pub(super) fn reset_staging(&self) -> Result<PathBuf, StoreError> {
-        let staging = self.path.join(STAGING);
-        remove(&staging).map_err(StoreError::io("cannot remove", &staging))?;
-        Ok(staging)
+    /// The length of the current database's files.
+    pub(super) fn database_bytes(&self) -> Result<u64, StoreError> {
+        let dir = self.database_path(self.newest()?.unwrap_or(0));
+        let sum = || -> io::Result<u64> { fs::read_dir(&dir)?.map(|entry| Ok(entry?.metadata()?.len())).sum() };
+        sum().map_err(StoreError::io("cannot read", &dir))
     }
 
     /// A path that nothing else uses, for a database.
@@ -87,34 +115,24 @@ impl Directory {
         self.path.join(format!("{TEMPORARY}{}", self.next_segment()))
     }
 
-    /// Makes a new database, which must be synced, the current one. It may be open: sled keeps its files open.
-    pub(super) fn install(&self, new: &Path, number: u64) -> Result<(), StoreError> {
-        fs::rename(new, self.database_path(number))
-            .and_then(|()| sync_directory(&self.path))
-            .map_err(StoreError::io("cannot put the new database in place", &self.path))
-    }
-
     /// Removes all databases except the current one.
-    pub(super) fn remove_leftovers(&self, current: u64) -> Result<(), StoreError> {
-        let remove_all = || {
-            remove(&self.path.join(STAGING))?;
-            for number in numbers(&self.path, STATE, "")?.into_iter().filter(|number| *number != current) {
-                remove(&self.database_path(number))?;
-            }
-            sync_directory(&self.path)
-        };
-        remove_all().map_err(StoreError::io("cannot remove old databases", &self.path))
+    pub(super) fn remove_old_databases(&self, current: u64) -> Result<(), StoreError> {
+        let remove_one = |number: &u64| if *number == current { Ok(()) } else { remove(&self.database_path(*number)) };
+        let removed = numbers(&self.path, STATE, "").and_then(|numbers| numbers.iter().try_for_each(remove_one));
+        removed.map_err(StoreError::io("cannot remove old databases", &self.path))
     }
 
     /// Removes the databases at temporary paths. None may be in use.
     pub(super) fn remove_temporary(&self) -> Result<(), StoreError> {
         let remove_one = |number: &u64| remove(&self.path.join(format!("{TEMPORARY}{number}")));
         let removed = numbers(&self.path, TEMPORARY, "").and_then(|numbers| numbers.iter().try_for_each(remove_one));
+        let removed = removed.and_then(|()| remove(&self.path.join(STAGING)));
         removed.map_err(StoreError::io("cannot remove old databases", &self.path))
     }
 
-    pub(super) fn segment_path(&self, number: u64) -> PathBuf {
-        self.path.join(SEGMENTS).join(format!("{number:016}{SEGMENT_SUFFIX}"))
+    /// Of a segment's file, and of its copy.
+    pub(super) fn segment_paths(&self, number: u64) -> [PathBuf; 2] {
+        SEGMENT_SUFFIXES.map(|suffix| self.path.join(SEGMENTS).join(format!("{number:016}{suffix}")))
     }
 
     /// The numbers of the segments that are on disk and not `named`. Must be called before a new one is made.
@@ -123,18 +141,17 @@ impl Directory {
         if !named.is_empty() && !dir.exists() {
             return Err(self.damaged(format!("{} is missing", dir.display())));
         }
-        let found = create_directory(&dir).and_then(|()| numbers(&dir, "", SEGMENT_SUFFIX));
+        let found = create_directory(&dir).and_then(|()| segment_numbers(&dir));
         let found = found.map_err(StoreError::io("cannot read", &dir))?;
         self.last_segment.fetch_max(found.iter().chain(named).copied().max().unwrap_or(0), Ordering::Relaxed);
         Ok(found.into_iter().filter(|number| named.binary_search(number).is_err()).collect())
     }
 
     pub(super) fn remove_segment(&self, number: u64) -> Result<(), StoreError> {
-        let path = self.segment_path(number);
-        match fs::remove_file(&path) {
+        self.segment_paths(number).iter().try_for_each(|path| match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(StoreError::io("cannot remove", &path)),
-        }
+            removed => removed.map_err(StoreError::io("cannot remove", path)),
+        })
     }
 
     /// By the numbers of their segments.
@@ -156,6 +173,12 @@ impl Directory {
     pub(super) fn damaged(&self, what: String) -> StoreError {
         StoreError::Damaged { dir: self.path.clone(), what }
     }
+}
+
+/// Sorted.
+fn segment_numbers(dir: &Path) -> io::Result<Vec<u64>> {
+    let [files, copies] = SEGMENT_SUFFIXES.map(|suffix| numbers(dir, "", suffix));
+    Ok(Vec::from_iter(files?.into_iter().chain(copies?).collect::<BTreeSet<_>>()))
 }
 
 /// The numbers in the names of a directory that have this prefix and suffix.

@@ -144,12 +144,7 @@ pub fn verify_export(file: &Path) -> Result<(), StoreError> {
 /// # Errors
 /// As [`verify_export`].
 pub fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, StoreError>>, StoreError> {
-    let mut reader = Reader::open(file)?;
-    let blocks = iter::from_fn(move || reader.next_block().transpose()).map(|block| match block {
-        Ok(rows) => rows.into_iter().map(Ok).collect(),
-        Err(error) => vec![Err(error)],
-    });
-    Ok(blocks.flatten())
+    Ok(Reader::open(file)?.rows())
 }
 
 /// Reads an export, and verifies each block before returning its rows.
@@ -183,6 +178,23 @@ impl<'a> Reader<'a> {
         Ok(Self { destroyed: Some((file, 0)), ..self })
     }
 
+    /// The most that the file still takes when all of it is read, if it is [destroyed](Self::destroying).
+    pub(super) fn unfreed_bytes(&self) -> Result<u64, StoreError> {
+        let file = OpenOptions::new().write(true).open(self.file).map_err(StoreError::io("cannot open", self.file))?;
+        let bytes = file.metadata().map_err(StoreError::io("cannot read", self.file))?.len();
+        // A hole after its end changes nothing.
+        let can_free = platform::punch_hole(&file, &(bytes..bytes + 1)).is_ok();
+        Ok(if can_free { bytes.min(FREED_AT_ONCE_BYTES + BLOCK_BYTES as u64) } else { bytes })
+    }
+
+    pub(super) fn rows(mut self) -> impl Iterator<Item = Result<Row, StoreError>> {
+        let blocks = iter::from_fn(move || self.next_block().transpose()).map(|block| match block {
+            Ok(rows) => rows.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        });
+        blocks.flatten().fuse()
+    }
+
     fn free_what_was_read(&mut self) {
         if let Some((file, freed)) = &mut self.destroyed
             && let Ok(read) = self.from.stream_position()
@@ -194,7 +206,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The rows of the next block, or `None` when the whole file has been read and verified.
-    pub(super) fn next_block(&mut self) -> Result<Option<Vec<Row>>, StoreError> {
+    fn next_block(&mut self) -> Result<Option<Vec<Row>>, StoreError> {
         self.free_what_was_read();
         let header = BlockHeader::decode(self.take()?);
         let crc = u32::from_le_bytes(self.take()?);

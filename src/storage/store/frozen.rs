@@ -1,31 +1,32 @@
 //! A store as of one commit, which reads like an [exported file](super::export) without being one. It has
 //! [nothing that is evicted](super::trim).
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 
-use super::bulk::{self, ReadRow};
+use super::contents::Contents;
 use super::export::{self, Block, Export, Trailer};
+use super::key::Key;
 use super::scrub::ignore_damage;
-use super::segments::{RowRef, Segments};
+use super::segments::RowRef;
 use super::trim::Boundaries;
-use super::view::View;
-use super::{Row, Store, StoreError, layout};
+use super::{Store, StoreError, bulk, layout};
 use crate::state::eviction::{self, LeftOut};
+use crate::state::rows::TOPIC_ROWS;
 use crate::storage::durable::write_atomically;
 
 /// How much of an export is written at once.
 const WRITE_BYTES: usize = 1024 * 1024;
 
 /// The rows of a store at one moment. Commits go on, but the segments that they empty stay on disk until this is dropped. It
-/// takes no other disk space, and memory for what they change.
+/// takes no other disk space, and memory for the blocks of the index that they change.
 #[derive(Debug)]
 pub(crate) struct FrozenRows {
-    in_sled: View,
-    segments: Segments,
-    /// Whether the rows of topics say that all damaged rows are evicted.
-    skips_damage: bool,
+    contents: Contents,
+    /// Other values for rows of topics, which say that their damaged rows are evicted. `None` unless damage is left out.
+    shortened: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
 /// The export of [`FrozenRows`]. Its blocks are encoded whenever they are read.
@@ -42,21 +43,14 @@ pub(crate) struct VirtualExport {
     pub(crate) digest: [u8; 32],
 }
 
-/// A row as the store has it.
-enum Stored {
-    InSled(Row),
-    Packed(ReadRow),
-}
-
 impl Store {
     /// Reads no row.
     ///
     /// # Errors
     /// [`StoreError::Replaced`], [`StoreError::Io`].
     pub(crate) fn freeze(&self) -> Result<FrozenRows, StoreError> {
-        let mut writer = self.write()?;
-        let in_sled = writer.views.open(self.clone());
-        Ok(FrozenRows { in_sled, segments: self.segments().clone(), skips_damage: false })
+        let _between_commits = self.write()?;
+        Ok(FrozenRows { contents: self.contents().clone(), shortened: None })
     }
 
     /// Writes all rows to one file, durably. An existing file is replaced when the new one is complete. Commits and readers go
@@ -78,23 +72,22 @@ impl FrozenRows {
     /// Lets each topic begin after the last of its messages that can't be read, and likewise its keys. Reads all rows.
     ///
     /// # Errors
-    /// [`StoreError::Io`], or [`StoreError::Damaged`] for a row in sled.
+    /// [`StoreError::Io`], or [`StoreError::Damaged`] for the row of a topic.
     pub(crate) fn leave_out_damage(&mut self) -> Result<Vec<LeftOut>, StoreError> {
+        let segments = &self.contents.segments;
         let newest_first = |keys: Range<Vec<u8>>| {
-            let rows: Vec<_> = self.segments.range(&keys).collect();
-            let intact = |row: RowRef| ignore_damage(row.read().map(|value| (row.key, value))).transpose();
+            let rows: Vec<_> = segments.range(&keys).collect();
+            let intact = |row: RowRef| ignore_damage(row.read().map(|value| (row.key.0, value))).transpose();
             rows.into_iter().rev().map_while(intact)
         };
-        let mut left_out = Vec::new();
-        for row in self.in_sled.range(layout::all_keys()) {
-            let (key, stored) = row?;
+        let (mut left_out, mut shortened) = (Vec::new(), BTreeMap::new());
+        for (key, stored) in bulk::read(segments.range(&(TOPIC_ROWS.start.to_vec()..TOPIC_ROWS.end.to_vec()))) {
+            let stored = stored?;
             let mut value = stored.clone();
             left_out.extend(eviction::evict_lost(&key, &mut value, newest_first)?);
-            if value != stored {
-                self.in_sled.put(key, value);
-            }
+            shortened.extend((value != stored).then(|| (key.to_vec(), value)));
         }
-        self.skips_damage = true;
+        self.shortened = Some(shortened);
         Ok(left_out)
     }
 
@@ -105,11 +98,10 @@ impl FrozenRows {
     pub(crate) fn export(self) -> Result<VirtualExport, StoreError> {
         let (mut blocks, mut offset, mut trailer) = (Vec::new(), export::HEADER.len() as u64, Trailer::new());
         let (mut from, mut boundaries) = (Vec::new(), Boundaries::default());
-        let mut push = |block: &mut Block, row| {
-            if let Stored::InSled((key, value)) = &row {
-                boundaries.collect(key, value, &self.segments.index);
-            }
-            self.push_retained(block, row, &boundaries)
+        // The topics come before all packed rows.
+        let mut push = |block: &mut Block, key: &[u8], value: Result<Vec<u8>, StoreError>| {
+            value.iter().for_each(|value| boundaries.collect(key, value, &self.contents.segments.index));
+            self.push_retained(block, key, value, &boundaries)
         };
         while let Some((block, next)) = self.block(&from, &mut push)? {
             trailer.add(&block);
@@ -125,41 +117,36 @@ impl FrozenRows {
     fn block(
         &self,
         from: &[u8],
-        mut push: impl FnMut(&mut Block, Stored) -> Result<(), StoreError>,
+        mut push: impl FnMut(&mut Block, &[u8], Result<Vec<u8>, StoreError>) -> Result<(), StoreError>,
     ) -> Result<Option<(Block, Vec<u8>)>, StoreError> {
-        let keys = from.to_vec()..layout::all_keys().end;
-        let (mut in_sled, mut packed) = (self.in_sled.range(keys.clone()), self.segments.range(&keys).peekable());
-        let (mut next_in_sled, mut read_ahead) = (in_sled.next().transpose()?, Vec::<ReadRow>::new().into_iter());
-        let (mut block, mut last) = (Block::new(), Vec::new());
+        let (mut block, mut rest) = (Block::new(), from.to_vec()..layout::all_keys().end);
         while !block.is_full() {
-            let is_first =
-                |row: &RowRef| next_in_sled.as_ref().is_none_or(|(key, _)| row.key.as_slice() < key.as_slice());
-            if let Some((key, value)) = read_ahead.next() {
-                key.as_slice().clone_into(&mut last);
-                push(&mut block, Stored::Packed((key, value)))?;
-            } else if packed.peek().is_some_and(is_first) {
-                read_ahead = bulk::read_batch(&bulk::take(&mut packed, block.room(), is_first)).into_iter();
-            } else if let Some((key, value)) = next_in_sled {
-                last.clone_from(&key);
-                push(&mut block, Stored::InSled((key, value)))?;
-                next_in_sled = in_sled.next().transpose()?;
-            } else {
-                break;
+            let mut last = None;
+            for (key, value) in self.contents.chunk(&rest, false, block.room()).read() {
+                let shortened = self.shortened.as_ref().and_then(|shortened| shortened.get(&key));
+                push(&mut block, &key, shortened.cloned().map_or(value, Ok))?;
+                last = Some(key);
+                if block.is_full() {
+                    break;
+                }
             }
+            let Some(last) = last else { break };
+            rest.start = layout::key_after(&last);
         }
-        Ok((!block.is_empty()).then(|| (block.sealed(), layout::key_after(&last))))
+        Ok((!block.is_empty()).then(|| (block.sealed(), rest.start)))
     }
 
-    fn push_retained(&self, block: &mut Block, row: Stored, boundaries: &Boundaries) -> Result<(), StoreError> {
-        match row {
-            Stored::InSled((key, value)) => block.push(&key, &value),
-            Stored::Packed((key, value)) => match (boundaries.after(&key), value) {
-                (None, value) => block.push(&key, &value?),
-                (Some(_), Err(StoreError::Damaged { .. })) if self.skips_damage => {}
-                (Some(boundary), value) => {
-                    eviction::trim(key, value?, boundary).inspect(|(key, value)| block.push(key, value));
-                }
-            },
+    fn push_retained(
+        &self,
+        block: &mut Block,
+        key: &[u8],
+        value: Result<Vec<u8>, StoreError>,
+        boundaries: &Boundaries,
+    ) -> Result<(), StoreError> {
+        match (Key::of(key).filter(|key| boundaries.after(&key.0).is_some()), value) {
+            (None, value) => block.push(key, &value?),
+            (Some(_), Err(StoreError::Damaged { .. })) if self.shortened.is_some() => {}
+            (Some(key), value) => boundaries.trim(key, value?).iter().for_each(|(key, value)| block.push(key, value)),
         }
         Ok(())
     }
@@ -172,7 +159,7 @@ impl VirtualExport {
 
     /// The size of the segments that it keeps on disk.
     pub(crate) fn segments_bytes(&self) -> u64 {
-        self.rows.segments.file_bytes()
+        self.rows.contents.segments.file_bytes()
     }
 
     /// The bytes from an offset on, in whole blocks: at least `wanted`, unless the export ends before. Blocks.
@@ -210,7 +197,8 @@ impl VirtualExport {
     }
 
     fn block(&self, from: &[u8]) -> Result<Block, StoreError> {
-        let found = self.rows.block(from, |block, row| self.rows.push_retained(block, row, &self.boundaries))?;
+        let found =
+            self.rows.block(from, |block, key, value| self.rows.push_retained(block, key, value, &self.boundaries))?;
         Ok(found.expect("rows are frozen").0)
     }
 }

@@ -1,38 +1,32 @@
 //! Imports: a store's rows are replaced by those of an exported file.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::commit::WriteState;
-use super::database::{Database, Flush};
+use super::contents::Contents;
+use super::database::{self, Database, Flush};
 use super::export::Reader;
-use super::segment::{BYTES_MAX, ROWS_MAX};
-use super::segments::{Segments, Usage};
-use super::{Change, Row, Store, StoreError};
-use crate::state::rows::packed_key;
+use super::segment::disk_bytes;
+use super::segments::Usage;
+use super::{Store, StoreError};
 
 /// The rows of an exported file in new files, which are not in place yet. Dropping it removes them.
 #[derive(Debug)]
-pub(crate) struct Import(Option<Store>);
-
-impl Import {
-    /// To read the rows.
-    pub(crate) fn store(&self) -> &Store {
-        self.0.as_ref().expect("it is taken only at the end")
-    }
+pub(crate) struct Import {
+    contents: Contents,
+    database: Database,
 }
 
-impl Drop for Import {
-    fn drop(&mut self) {
-        let Some(store) = self.0.take() else { return };
-        store.segments().all().for_each(Usage::retire);
-        let dir = store.database().dir().to_owned();
-        drop(store);
-        // If this fails, the leftovers only cost disk space until the next start.
-        let _ = fs::remove_dir_all(dir);
-    }
+/// As [`verify_export`](super::verify_export), and returns the disk space that an import of the file takes, with what is
+/// left of the file by then.
+///
+/// # Errors
+/// As that.
+pub(crate) fn import_bytes(file: &Path) -> Result<u64, StoreError> {
+    let reader = Reader::open(file)?;
+    let bytes = database::BYTES_MIN + reader.unfreed_bytes()?;
+    reader.rows().try_fold(bytes, |bytes, row| row.map(|(key, value)| bytes + disk_bytes(&key, &value)))
 }
 
 impl Store {
@@ -49,8 +43,7 @@ impl Store {
         self.finish_import(import)
     }
 
-    /// The first step of [`Self::import`], which changes nothing and delays no commit. Frees the file's disk space as it is read,
-    /// so that its rows never take twice their size.
+    /// The first step of [`Self::import`], which changes nothing and delays no commit. Frees the file's disk space as it is read.
     ///
     /// # Errors
     /// As [`Self::import`].
@@ -62,56 +55,21 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::import`].
-    pub(crate) fn finish_import(&self, mut import: Import) -> Result<Self, StoreError> {
-        let (mut writer, directory) = (self.write()?, &self.inner.directory);
-        let (new, generation) = (import.0.take().expect("it is taken only here"), writer.generation + 1);
+    pub(crate) fn finish_import(&self, Import { contents, database }: Import) -> Result<Self, StoreError> {
+        let mut writer = self.write()?;
+        contents.segments.keep();
+        let new = Self::new(contents, writer.generation, Flush::Synced, Arc::clone(&self.inner.directory));
         writer.state = WriteState::Failed;
-        directory.install(new.database().dir(), generation)?;
-        let moved = directory.database_path(generation);
-        new.database_mut().moved_to(moved);
-        new.write()?.generation = generation;
-        writer.state = WriteState::Replaced;
+        new.install(&mut *new.write()?, database)?;
+        (writer.state, writer.database) = (WriteState::Replaced, None);
         self.segments().all().for_each(Usage::retire);
-        // The import is complete. What can't be removed now is removed when the store is opened again.
-        let _ = directory.remove_leftovers(generation);
         Ok(new)
     }
 
     fn stage(&self, reader: Reader<'_>) -> Result<Import, StoreError> {
-        let (directory, dir) = (Arc::clone(&self.inner.directory), self.inner.directory.temporary_path());
-        let database = Database::create(&dir, Flush::Synced).inspect_err(|_| drop(fs::remove_dir_all(&dir)))?;
-        let import = Import(Some(Self::new(database, Segments::default(), 0, directory)));
-        import.store().fill(reader).map(|()| import)
-    }
-
-    /// Adds as many rows at a time as fit into one segment.
-    fn fill(&self, mut reader: Reader<'_>) -> Result<(), StoreError> {
-        let (mut pending, mut bytes) = (Vec::new(), 0);
-        while let Some(rows) = reader.next_block()? {
-            let block_bytes: u64 = rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-            if bytes + block_bytes > BYTES_MAX || pending.len() + rows.len() > ROWS_MAX {
-                self.add(std::mem::take(&mut pending))?;
-                bytes = 0;
-            }
-            bytes += block_bytes;
-            pending.extend(rows);
-        }
-        self.add(pending)
-    }
-
-    /// Unlike a commit it isn't atomic, which saves most of sled's memory.
-    fn add(&self, rows: Vec<Row>) -> Result<(), StoreError> {
-        if !self.reserve_for(rows.iter().filter(|(key, _)| packed_key(key).is_none()).count())? {
-            return Err(StoreError::io("cannot import", self.inner.directory.path())(
-                io::ErrorKind::StorageFull.into(),
-            ));
-        }
-        let changes = rows.into_iter().map(|(key, value)| Change::Put { key, value });
-        let (update, rows) = self.prepare(changes, |_| Ok(Vec::new()))?;
-        self.database_mut().fill(rows, update.manifest())?;
-        update.keep();
-        self.segments_mut().apply(update);
-        // The next reservation begins where sled has written to.
-        self.database().sync()
+        let (directory, mut contents) = (&self.inner.directory, Contents::default());
+        contents.fill(directory, reader.rows())?;
+        let database = Database::create(&directory.temporary_path(), Flush::Synced, &contents)?;
+        Ok(Import { contents, database })
     }
 }

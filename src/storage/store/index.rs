@@ -1,11 +1,11 @@
-//! Where the packed rows are: an ordered map from their keys to places in segments.
+//! Where the rows of the segments are: an ordered map from their keys to places in segments.
 
 use std::ops::Range;
 
 use super::index_block::{IndexBlock, Slot};
+use super::key::Key;
 use crate::domain::SortedSet;
 use crate::state::eviction;
-use crate::state::rows::PackedKey;
 
 /// Longer blocks save memory, but each change writes its whole block anew.
 const BLOCK_SLOTS_MAX: usize = 64;
@@ -40,20 +40,19 @@ pub(super) struct Index(SortedSet<IndexBlock, 64>);
 
 impl Index {
     /// Of rows in any order.
-    pub(super) fn of(mut rows: Vec<(PackedKey, Place)>) -> Self {
-        rows.sort_unstable_by_key(|(key, _)| order(key));
+    pub(super) fn of(mut rows: Vec<(Key, Place)>) -> Self {
+        rows.sort_unstable_by_key(|(key, _)| *key);
         let mut blocks = SortedSet::default();
         blocks.refill(
             rows.chunks(BLOCK_SLOTS_MAX)
-                .map(|rows| IndexBlock::of(&rows.iter().map(|(key, place)| join(key, *place)).collect::<Vec<_>>())),
+                .map(|rows| IndexBlock::of(&rows.iter().map(|(key, place)| join(*key, *place)).collect::<Vec<_>>())),
         );
         Self(blocks)
     }
 
     /// The rows in a range, sorted by key.
-    pub(super) fn range(&self, keys: &Range<Vec<u8>>) -> impl DoubleEndedIterator<Item = (PackedKey, Place)> {
-        let bounds =
-            [&keys.start, &keys.end].map(|bound| move |slot: &Slot| key_of(slot).as_slice() < bound.as_slice());
+    pub(super) fn range(&self, keys: &Range<Vec<u8>>) -> impl DoubleEndedIterator<Item = (Key, Place)> {
+        let bounds = [&keys.start, &keys.end].map(|bound| move |slot: &Slot| *key_of(slot) < **bound);
         let [first, last] = bounds.map(|is_before| self.0.partition_point(|block| is_before(&block.last)));
         self.0.range(first..last).chain(self.0.get(last)).flat_map(move |block| {
             let [start, end] = bounds.map(|is_before| block.partition_point(is_before));
@@ -61,76 +60,80 @@ impl Index {
         })
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (PackedKey, Place)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (Key, Place)> {
         self.0.range(self.0.all()).flat_map(|block| (0..block.len()).map(|number| split(block.slot(number))))
     }
 
     /// The row with this key, or else the one before it of the same kind and topic.
-    pub(super) fn at_or_before(&self, wanted: &PackedKey) -> Option<(PackedKey, Place)> {
-        let is_reached = |slot: &Slot| order(key_of(slot)) <= order(wanted);
+    pub(super) fn at_or_before(&self, wanted: Key) -> Option<(Key, Place)> {
+        let is_reached = |slot: &Slot| key_of(slot) <= wanted;
         let at = self.0.partition_point(|block| is_reached(&block.last));
         let inside =
             self.0.get(at).and_then(|block| Some(block.slot(block.partition_point(is_reached).checked_sub(1)?)));
         let (key, place) = split(inside.or_else(|| Some(self.0.range(self.0.all().start..at).next_back()?.last))?);
-        eviction::are_neighbours(&key, wanted).then_some((key, place))
+        eviction::are_neighbours(&key.0, &wanted.0).then_some((key, place))
     }
 
-    pub(super) fn get(&self, key: &PackedKey) -> Option<Place> {
-        self.at_or_before(key).and_then(|(found, place)| (found == *key).then_some(place))
-    }
-
-    pub(super) fn insert(&mut self, key: &PackedKey, place: Place) {
-        self.splice(key, key, Some(join(key, place)));
-    }
-
-    /// Removes the rows from one key to another, both included.
-    pub(super) fn remove(&mut self, first: &PackedKey, last: &PackedKey) {
-        self.splice(first, last, None);
-    }
-
-    /// As [`Self::remove`], and puts a slot in their place. Makes new blocks of what is left at both ends.
-    fn splice(&mut self, first: &PackedKey, last: &PackedKey, new: Option<Slot>) {
-        let highest =
-            self.0.range(self.0.all()).next_back().map(|block| order(key_of(&block.last))).unwrap_or_default();
-        // What comes after all blocks belongs to the last one.
-        let block_of = |key| self.0.partition_point(|block| order(key_of(&block.last)) < order(key).min(highest));
-        let (start, mut slots) = (block_of(first), Vec::with_capacity(BLOCK_SLOTS_MAX + 1));
-        if let Some(block) = self.0.get(start) {
-            block.copy(0..block.partition_point(|slot| order(key_of(slot)) < order(first)), &mut slots);
-        }
-        slots.extend(new);
-        let mut end = if first == last { start } else { block_of(last) };
-        while let Some(block) = self.0.get(end) {
-            block.copy(block.partition_point(|slot| order(key_of(slot)) <= order(last))..block.len(), &mut slots);
-            end = self.0.after(end);
-            if slots.len() >= BLOCK_SLOTS_MIN {
-                break;
+    /// Gives rows new places, or removes them, and calls `freed` with their old ones. The keys must rise. Each block is written
+    /// once, however many of its rows change.
+    pub(super) fn change(&mut self, mut changes: &[(Key, Option<Place>)], mut freed: impl FnMut(Place)) {
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        while let Some((first, _)) = changes.first() {
+            // What comes after all blocks belongs to the last one.
+            let highest = self.0.range(self.0.all()).next_back().map_or(*first, |block| key_of(&block.last));
+            let start = self.0.partition_point(|block| key_of(&block.last) < highest.min(*first));
+            let mut end = start;
+            loop {
+                old.clear();
+                if let Some(block) = self.0.get(end) {
+                    block.copy(&mut old);
+                    end = self.0.after(end);
+                }
+                let last = self.0.get(end).and(old.last()).map(key_of);
+                let mut rest = old.as_slice();
+                while let Some(((key, place), later)) = changes.split_first()
+                    && last.is_none_or(|last| *key <= last)
+                {
+                    let before;
+                    (before, rest) = rest.split_at(rest.partition_point(|slot| key_of(slot) < *key));
+                    new.extend_from_slice(before);
+                    if let Some((same, after)) = rest.split_first().filter(|(slot, _)| key_of(slot) == *key) {
+                        freed(split(*same).1);
+                        rest = after;
+                    }
+                    new.extend(place.map(|place| join(*key, place)));
+                    changes = later;
+                }
+                new.extend_from_slice(rest);
+                if last.is_none() || new.len() >= BLOCK_SLOTS_MIN {
+                    break;
+                }
             }
+            self.0.remove_range(&(start..end));
+            let mut rest = new.as_slice();
+            for blocks in (1..=new.len().div_ceil(BLOCK_SLOTS_MAX)).rev() {
+                let slots;
+                (slots, rest) = rest.split_at(rest.len() / blocks);
+                self.0.insert(IndexBlock::of(slots));
+            }
+            new.clear();
         }
-        self.0.remove_range(&(start..end));
-        let length = if slots.len() > BLOCK_SLOTS_MAX { slots.len().div_ceil(2) } else { BLOCK_SLOTS_MAX };
-        slots.chunks(length).for_each(|slots| self.0.insert(IndexBlock::of(slots)));
     }
 }
 
-fn join(key: &PackedKey, place: Place) -> Slot {
+fn join(key: Key, place: Place) -> Slot {
     let mut slot = Slot::default();
-    *slot.first_chunk_mut().expect("a slot begins with its key") = *key;
+    *slot.first_chunk_mut().expect("a slot begins with its key") = key.0;
     *slot.last_chunk_mut().expect("a slot ends with its place") = place.0;
     slot
 }
 
-fn split([key @ .., a, b, c, d, e, f, g]: Slot) -> (PackedKey, Place) {
-    (key, Place([a, b, c, d, e, f, g]))
+fn split([key @ .., a, b, c, d, e, f, g]: Slot) -> (Key, Place) {
+    (Key(key), Place([a, b, c, d, e, f, g]))
 }
 
-fn key_of(slot: &Slot) -> &PackedKey {
-    slot.first_chunk().expect("a slot begins with its key")
-}
-
-/// Numbers that compare as the key's bytes do, without a call of `memcmp`.
-fn order(&[kind, ref numbers @ ..]: &PackedKey) -> (u8, u128) {
-    (kind, u128::from_be_bytes(*numbers))
+fn key_of(slot: &Slot) -> Key {
+    split(*slot).0
 }
 
 #[cfg(test)]
@@ -142,9 +145,9 @@ mod tests {
     use super::*;
 
     /// Eight for each topic.
-    fn key(number: u64) -> PackedKey {
+    fn key(number: u64) -> Key {
         let bytes = [&[1][..], &(number / 8 * 37).to_be_bytes(), &(number % 8).pow(22).to_be_bytes()].concat();
-        bytes.try_into().expect("the length of a key")
+        Key(bytes.try_into().expect("the length of a key"))
     }
 
     proptest! {
@@ -159,22 +162,19 @@ mod tests {
             let mut index = Index::of(model.clone().into_iter().rev().collect());
             let (clone, cloned) = (index.clone(), model.clone());
             for (inserts, first, more, row) in steps {
-                if inserts {
-                    for n in first..=first + more % 200 {
-                        index.insert(&key(n), Place::new(n << 20, row));
-                        model.insert(key(n), Place::new(n << 20, row));
-                    }
-                } else {
-                    index.remove(&key(first), &key(first + more));
-                    model.extract_if(key(first)..=key(first + more), |_, _| true).for_each(drop);
-                }
+                let keys = (first..=first + if inserts { more % 200 } else { more }).step_by(1 + usize::from(row % 4 / 3) * 50);
+                let changes: Vec<_> = keys.map(|n| (key(n), inserts.then(|| Place::new(n << 20, row)))).collect();
+                let mut freed = Vec::new();
+                index.change(&changes, |place| freed.push(place));
+                let change = |(key, place)| match place { Some(place) => model.insert(key, place), None => model.remove(&key) };
+                prop_assert_eq!(freed, Vec::from_iter(changes.into_iter().filter_map(change)));
                 let (start, end) = (first.saturating_sub(70), first + 70);
                 let expected = model.range(key(start)..key(end)).map(|(key, place)| (*key, *place));
                 prop_assert!(index.range(&(key(start).to_vec()..key(end).to_vec())).rev().eq(expected.rev()));
                 prop_assert_eq!(index.range(&(key(end).to_vec()..key(start).to_vec())).count(), 0);
                 for n in start..end {
                     let expected = model.range(key(n / 8 * 8)..=key(n)).next_back().map(|(key, place)| (*key, *place));
-                    prop_assert_eq!(index.at_or_before(&key(n)), expected);
+                    prop_assert_eq!(index.at_or_before(key(n)), expected);
                 }
                 let mut lengths = index.0.range(index.0.all()).rev().skip(1).map(IndexBlock::len);
                 prop_assert!(lengths.all(|length| (BLOCK_SLOTS_MIN..=BLOCK_SLOTS_MAX).contains(&length)));

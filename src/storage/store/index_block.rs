@@ -1,7 +1,6 @@
 //! Neighbouring entries of the store's [index](super::index), in a fraction of their size.
 
 use std::cmp::Ordering;
-use std::ops::Range;
 use std::sync::Arc;
 use std::{array, iter};
 
@@ -43,12 +42,12 @@ impl IndexBlock {
         slot
     }
 
-    /// Appends some of its slots, several times faster than one by one.
-    pub(super) fn copy(&self, numbers: Range<usize>, to: &mut Vec<Slot>) {
+    /// Appends its slots, several times faster than one by one.
+    pub(super) fn copy(&self, to: &mut Vec<Slot>) {
         let start = to.len();
-        to.resize(start + numbers.len(), self.last);
+        to.resize(start + self.len(), self.last);
         for (at, column) in self.columns() {
-            to[start..].iter_mut().zip(&column[numbers.start..]).for_each(|(slot, byte)| slot[at] = *byte);
+            to[start..].iter_mut().zip(column).for_each(|(slot, byte)| slot[at] = *byte);
         }
     }
 

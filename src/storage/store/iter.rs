@@ -3,94 +3,52 @@
 use std::ops::Range;
 use std::vec;
 
-use super::database::CHUNK_BYTES;
-use super::segments::RowRef;
-use super::{Row, Store, StoreError, bulk, layout};
+use super::contents::ReadRow;
+use super::{Row, Store, StoreError, layout};
+
+/// How far it reads ahead.
+const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// An iterator over the key-value pairs of a range. It verifies their checksums, reads chunks of bounded size, and
 /// holds no lock in between, so a slow consumer blocks no commit.
 #[derive(Debug)]
 pub struct Rows {
     store: Store,
-    /// The range that is not read yet. `None` at the end, or after an error.
-    rest: Option<Range<Vec<u8>>>,
+    /// The range that is not read yet.
+    rest: Range<Vec<u8>>,
     reverse: bool,
-    ahead: vec::IntoIter<Row>,
+    ahead: vec::IntoIter<ReadRow>,
 }
 
 impl Rows {
     pub(super) fn new(store: Store, keys: Range<Vec<u8>>, reverse: bool) -> Self {
-        Self { store, rest: Some(keys), reverse, ahead: Vec::new().into_iter() }
+        Self { store, rest: keys, reverse, ahead: Vec::new().into_iter() }
     }
 
-    /// Reads a chunk from sled and one from the segments, both up to where the shorter one ends.
-    fn read_ahead(&mut self) -> Result<(), StoreError> {
-        let Some(mut rest) = self.rest.take() else { return Ok(()) };
-        let (database, mut covered) = (self.store.database(), rest.clone());
-        let mut rows = database.chunk(&covered, self.reverse)?;
-        rows.last().inspect(|(key, _)| self.end_at(&mut covered, key));
-        let packed = {
-            let segments = self.store.segments();
-            if self.reverse { chunk(segments.range(&covered).rev()) } else { chunk(segments.range(&covered)) }
-        };
-        drop(database);
-        if let Some(last) = packed.last() {
-            self.end_at(&mut covered, &last.key);
-            rows.retain(|(key, _)| covered.contains(key));
+    /// Goes on after an error, and tells which row has it.
+    pub(crate) fn next_with_key(&mut self) -> Option<ReadRow> {
+        if self.ahead.as_slice().is_empty() {
+            let chunk = self.store.contents().chunk(&self.rest, self.reverse, CHUNK_BYTES);
+            self.ahead = chunk.read().into_iter();
+            let (last, _) = self.ahead.as_slice().last()?;
+            if self.reverse {
+                self.rest.end.clone_from(last);
+            } else {
+                self.rest.start = layout::key_after(last);
+            }
         }
-        for (key, value) in bulk::read(packed) {
-            rows.push((key.to_vec(), value?));
-        }
-        rows.sort_by(|(one, _), (other, _)| if self.reverse { other.cmp(one) } else { one.cmp(other) });
-        if self.reverse {
-            rest.end = covered.start;
-        } else {
-            rest.start = covered.end;
-        }
-        self.rest = (!rows.is_empty()).then_some(rest);
-        self.ahead = rows.into_iter();
-        Ok(())
+        self.ahead.next()
     }
-
-    /// Shortens a range, so that the iteration ends with this key.
-    fn end_at(&self, keys: &mut Range<Vec<u8>>, last: &[u8]) {
-        if self.reverse {
-            keys.start = last.to_vec();
-        } else {
-            keys.end = layout::key_after(last);
-        }
-    }
-}
-
-impl Store {
-    /// All rows that aren't in segments, sorted.
-    pub(super) fn for_each_chunk_in_sled(
-        &self,
-        mut each: impl FnMut(Vec<Row>) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        let mut rest = layout::all_keys();
-        loop {
-            let rows = self.database().chunk(&rest, false)?;
-            let Some((last, _)) = rows.last() else { return Ok(()) };
-            rest.start = layout::key_after(last);
-            each(rows)?;
-        }
-    }
-}
-
-fn chunk(rows: impl Iterator<Item = RowRef>) -> Vec<RowRef> {
-    bulk::take(&mut rows.peekable(), CHUNK_BYTES, |_| true)
 }
 
 impl Iterator for Rows {
     type Item = Result<Row, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.ahead.as_slice().is_empty()
-            && let Err(error) = self.read_ahead()
-        {
-            return Some(Err(error));
+        let (key, value) = self.next_with_key()?;
+        if value.is_err() {
+            *self = Self::new(self.store.clone(), Range::default(), self.reverse);
         }
-        self.ahead.next().map(Ok)
+        Some(value.map(|value| (key, value)))
     }
 }

@@ -1,4 +1,4 @@
-//! The layout of rows (key-value pairs) in sled, and the checksum of all rows.
+//! The layout of rows (key-value pairs) in sled, and the checksum of all of them.
 //!
 //! ```text
 //! HEADER key          → crc32c u32 · value length u32 · the first 4 KiB of the value
@@ -46,9 +46,7 @@ impl RowHeader {
     /// # Errors
     /// [`StoreError::TooLarge`].
     pub(super) fn new(key: &[u8], value: &[u8]) -> Result<Self, StoreError> {
-        check("key", key, KEY_BYTES_MAX)?;
-        let value_len = check_value(value)?;
-        Ok(Self { crc: crc(key, value), value_len })
+        check_row(key, value).map(|value_len| Self { crc: crc(key, value), value_len })
     }
 
     /// Decodes a stored header, and the first part of the value.
@@ -74,10 +72,6 @@ impl RowHeader {
     pub(super) fn parts(self) -> Range<u32> {
         let part_bytes = u32::try_from(PART_BYTES).expect("4 KiB");
         1..self.value_len.div_ceil(part_bytes).max(1)
-    }
-
-    pub(super) fn value_len(self) -> u64 {
-        self.value_len.into()
     }
 
     /// Whether key and value match the checksum.
@@ -158,11 +152,6 @@ pub(super) fn part_key(key: &[u8], number: u32) -> Vec<u8> {
     stored
 }
 
-/// sled's key from which on the parts of this row and of all later ones are, if keys have one length.
-pub(super) fn parts_from(key: &[u8]) -> Vec<u8> {
-    prefixed(PART, key)
-}
-
 fn prefixed(prefix: u8, key: &[u8]) -> Vec<u8> {
     let mut stored = Vec::with_capacity(1 + key.len());
     stored.push(prefix);
@@ -170,8 +159,9 @@ fn prefixed(prefix: u8, key: &[u8]) -> Vec<u8> {
     stored
 }
 
-/// The length of a value that isn't too large.
-pub(super) fn check_value(value: &[u8]) -> Result<u32, StoreError> {
+/// The length of the value, if neither it nor the key is too large.
+pub(super) fn check_row(key: &[u8], value: &[u8]) -> Result<u32, StoreError> {
+    check("key", key, KEY_BYTES_MAX)?;
     check("value", value, VALUE_BYTES_MAX)
 }
 

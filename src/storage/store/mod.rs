@@ -4,22 +4,25 @@
 //! the last applied entry, and then the log can be purged up to there. It is not involved in a publish: writing to it for
 //! each applied entry, or using it as the log, cost over half the throughput.
 //!
-//! The *packed* rows, with messages and idempotency keys, are nearly all of the data. They are in [segments](segment), files
-//! that are written once and deleted with their last row. sled has the other rows, and the [manifest](segments) that says
-//! which rows of which segments are alive. So memory, disk and the time to open follow what is kept, not what was written.
+//! All rows whose number can grow are in [segments](segment), files that are written once and deleted with their last row: the
+//! *packed* ones, with messages and idempotency keys, and the *numbered* ones, such as topics and members. sled has the
+//! [manifest](segments), which says which rows of which segments are alive, and the rows with any other key, of which a node has
+//! two. So memory, disk and the time to open follow what is kept, not what was written.
 //!
 //! - *Atomic.* A [commit] syncs its segments, then one sled batch. A segment that no manifest names is a leftover, which
 //!   [opening] removes once the manifest is known to be the newest.
 //! - *Verified.* Each row has a checksum, which every read checks. Opening reads all of sled, the table of each segment, and
 //!   the newest segments; a [scrub] reads the rest. No row is silently missing: damage is [`StoreError::Damaged`].
+//! - *Redundant.* All but the packed rows is on the disk twice.
 //! - *Compact.* Segments that are mostly dead, or have had dead rows for long, are [rewritten](reclaim).
 //! - *Replaced by a rename.* An [import] fills a new database next to the old one.
 //!
-//! What it takes to make sled 0.34 durable is explained in [database]. It needs about 4 KiB of memory for each row of a
-//! batch, so a commit should have no more than some ten thousand rows that aren't packed.
+//! What it takes to make sled 0.34 durable is explained in [database]. Its rows are also in memory, and each commit copies all of
+//! them, so they should be few.
 
 mod bulk;
 mod commit;
+mod contents;
 mod database;
 mod directory;
 mod error;
@@ -29,48 +32,47 @@ mod import;
 mod index;
 mod index_block;
 mod iter;
+mod key;
 mod layout;
 mod migration;
 mod opening;
 mod reclaim;
-mod renewal;
 #[cfg(test)]
 mod scale_tests;
 mod scrub;
 mod segment;
 mod segments;
-mod sled_file;
 #[cfg(test)]
 mod tests;
 mod trim;
-mod view;
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 
 use self::commit::{WriteState, Writer, half_open};
-use self::database::{Database, Flush};
+use self::contents::Contents;
+use self::database::Flush;
 use self::directory::Directory;
+use self::key::Key;
 use self::segments::Segments;
-use self::view::Views;
 use super::{SetAside, Space};
-use crate::state::rows::{PackedKey, packed_key};
+use crate::state::rows::PackedKey;
 
 pub use self::error::StoreError;
 pub use self::export::{Export, exported_rows, verify_export};
 pub(crate) use self::frozen::{FrozenRows, VirtualExport};
-pub(crate) use self::import::Import;
+pub(crate) use self::import::{Import, import_bytes};
 pub use self::iter::Rows;
 pub use self::layout::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use self::reclaim::DeadBytes;
-pub(crate) use self::scrub::{DamagedRow, ScrubOccasion};
+pub(crate) use self::scrub::DamagedRow;
 
-/// The version of the store. Version 1 had all rows in sled, and is [migrated](migration). Others are refused.
-const FORMAT_VERSION: u32 = 2;
+/// The version of the store. Earlier ones had more rows in sled, and are [converted](migration). Later ones are refused.
+const FORMAT_VERSION: u32 = 3;
 
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
@@ -103,13 +105,9 @@ pub struct Store {
 
 /// The locks ignore poisoning: what they protect is replaced in one step, so a panic leaves it consistent.
 struct Inner {
-    database: RwLock<Database>,
-    /// Changes while `database` is locked for a commit, so that readers of both see them change at once. The lock is fair:
-    /// those who need only this one get in between the [steps](segments::Update::into_steps) of a commit.
-    segments: RwLock<Segments>,
+    /// Only the writer changes them.
+    contents: RwLock<Contents>,
     writer: Mutex<Writer>,
-    /// See [`Store::database_damage`].
-    database_damage: Mutex<Option<String>>,
     /// The last field, so that the directory is unlocked after the database is closed.
     directory: Arc<Directory>,
 }
@@ -120,7 +118,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::Version`], [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_with(dir, Flush::Synced)
+        Self::open_intact(dir, Flush::Synced)
     }
 
     /// Opens a store whose commits to sled are *not* durable, for tests that show that a missing sync is detected.
@@ -129,7 +127,7 @@ impl Store {
     /// As [`Self::open`].
     #[doc(hidden)]
     pub fn open_without_sync(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_with(dir, Flush::SledOnly)
+        Self::open_intact(dir, Flush::SledOnly)
     }
 
     /// Opens a store that calls `synced` after each sync of sled's file, for tests that cut the power in between.
@@ -138,24 +136,12 @@ impl Store {
     /// As [`Self::open`].
     #[doc(hidden)]
     pub fn open_with_sync_hook(dir: &Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
-        Self::open_with(dir, Flush::Notify(Box::new(synced)))
+        Self::open_intact(dir, Flush::Notify(Arc::new(synced)))
     }
 
-    fn open_with(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
-        Self::open_intact(&Arc::new(Directory::open(dir)?), flush)
-    }
-
-    fn new(database: Database, segments: Segments, generation: u64, directory: Arc<Directory>) -> Self {
-        let writer = Mutex::new(Writer {
-            state: WriteState::Open,
-            generation,
-            copied_at: None,
-            is_reopened: false,
-            leftovers: Vec::new(),
-            views: Views::default(),
-        });
-        let (database, segments, database_damage) = (database.into(), segments.into(), Mutex::default());
-        Self { inner: Arc::new(Inner { database, segments, writer, database_damage, directory }) }
+    fn new(contents: Contents, generation: u64, flush: Flush, directory: Arc<Directory>) -> Self {
+        let writer = Writer { state: WriteState::Open, generation, database: None, flush, leftovers: Vec::new() };
+        Self { inner: Arc::new(Inner { contents: contents.into(), writer: writer.into(), directory }) }
     }
 
     /// Renames a damaged store to `<dir>-damaged-<n>`, so that [`Self::open`] creates an empty one. Returns the new path. The
@@ -178,9 +164,9 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let Some(key) = packed_key(key) else { return self.get_from_sled(key) };
-        let _between_commits = self.database();
-        Ok(self.packed_row(&key)?.and_then(|(found, value)| (found == key).then_some(value)))
+        let Some(key) = Key::of(key) else { return Ok(self.contents().in_sled.get(key).map(|value| value.to_vec())) };
+        let row = self.segments().get(key);
+        row.map(|row| row.read()).transpose()
     }
 
     /// The last row in a range, verified. Costs a seek.
@@ -188,13 +174,8 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn last(&self, keys: &RangeInclusive<Vec<u8>>) -> Result<Option<Row>, StoreError> {
-        let (database, keys) = (self.database(), half_open(keys));
-        let in_sled = database.last(&keys)?;
-        let packed = self.segments().range(&keys).next_back();
-        match packed.filter(|row| in_sled.as_ref().is_none_or(|(key, _)| key.as_slice() < row.key.as_slice())) {
-            Some(row) => Ok(Some((row.key.to_vec(), row.read()?))),
-            None => Ok(in_sled),
-        }
+        let chunk = self.contents().chunk(&half_open(keys), true, 1);
+        chunk.read().into_iter().next().map(|(key, value)| Ok((key, value?))).transpose()
     }
 
     /// The packed row with this key, or else the one before it of the same kind and topic. Waits for no commit.
@@ -203,9 +184,9 @@ impl Store {
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub(crate) fn packed_row(&self, key: &PackedKey) -> Result<Option<(PackedKey, Vec<u8>)>, StoreError> {
         let segments = self.segments();
-        let row = segments.index.at_or_before(key).map(|found| segments.row(found));
+        let row = segments.index.at_or_before(Key(*key)).map(|found| segments.row(found));
         drop(segments);
-        row.map(|row| Ok((row.key, row.read()?))).transpose()
+        row.map(|row| Ok((row.key.0, row.read()?))).transpose()
     }
 
     /// The error for something that must be in the store, and isn't.
@@ -215,7 +196,7 @@ impl Store {
 
     /// Whether there is a packed row with this key, even a damaged one.
     pub(crate) fn has_packed_row(&self, key: &PackedKey) -> bool {
-        self.segments().index.get(key).is_some()
+        self.segments().get(Key(*key)).is_some()
     }
 
     /// The rows from `from` up to `to_exclusive`, verified, sorted by key, or in reverse. Costs a seek, and then only what is
@@ -241,10 +222,10 @@ impl Store {
         failed: impl Fn(StoreError) -> E,
         mut each: impl FnMut(&PackedKey, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.segments().all().try_for_each(|usage| {
+        self.segments().all().filter(|usage| !usage.segment.is_numbered()).try_for_each(|usage| {
             let table = usage.segment.read_table().map_err(&failed)?;
             let mut alive = table.entries().filter(|(row, _)| usage.is_alive(*row));
-            alive.try_for_each(|(_, entry)| each(&entry.key, entry.summary))
+            alive.try_for_each(|(_, entry)| each(&entry.key.0, entry.summary))
         })
     }
 
@@ -253,7 +234,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn size_on_disk(&self) -> Result<u64, StoreError> {
-        let in_sled = self.database().file_bytes()?;
+        let in_sled = self.inner.directory.database_bytes()?;
         Ok(in_sled + self.segments_bytes())
     }
 
@@ -271,43 +252,12 @@ impl Store {
         Space::of(dir).map_err(StoreError::io("cannot read", dir))
     }
 
-    /// Reserves disk space for the next commits, so that they don't fail halfway if something else fills the disk. `false` if
-    /// there isn't enough. Reservations are not cumulative. Packed rows need none: if they don't fit, the commit fails before
-    /// it has changed anything, and can be repeated.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`].
-    pub fn reserve(&self, bytes: u64) -> Result<bool, StoreError> {
-        self.database().reserve(bytes)
+    fn contents(&self) -> RwLockReadGuard<'_, Contents> {
+        self.inner.contents.read()
     }
 
-    /// [Reserves](Self::reserve) what sled needs for a commit of this many rows that aren't packed.
-    ///
-    /// # Errors
-    /// [`StoreError::Io`].
-    pub(crate) fn reserve_for(&self, rows: usize) -> Result<bool, StoreError> {
-        // sled fills segments of 512 KiB, writes a whole page for each row, and moves pages: measured, 1 KiB for a row.
-        self.reserve(2 * 1024 * 1024 + 1024 * rows as u64)
-    }
-
-    fn get_from_sled(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.database().get(key).inspect_err(|error| self.note_database_damage(error))
-    }
-
-    fn database(&self) -> RwLockReadGuard<'_, Database> {
-        self.inner.database.read()
-    }
-
-    fn database_mut(&self) -> RwLockWriteGuard<'_, Database> {
-        self.inner.database.write()
-    }
-
-    fn segments(&self) -> RwLockReadGuard<'_, Segments> {
-        self.inner.segments.read()
-    }
-
-    fn segments_mut(&self) -> RwLockWriteGuard<'_, Segments> {
-        self.inner.segments.write()
+    fn segments(&self) -> MappedRwLockReadGuard<'_, Segments> {
+        RwLockReadGuard::map(self.contents(), |contents| &contents.segments)
     }
 }
 

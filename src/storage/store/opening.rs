@@ -1,25 +1,21 @@
 //! Opening a store, without destroying anything that may still be needed.
 //!
-//! After damage, sled falls back to an older commit without a word. Then segments that its manifest doesn't name may hold the only
-//! copy of their rows. Only the caller can tell, by comparing the store with the log. Until it has, no file is removed, and if it
-//! refuses the store, sled's files are put back as they were.
+//! After damage to both sled's file and its copy, the store may fall back to an older commit. Then segments that its manifest doesn't
+//! name may hold the only copy of their rows. Only the caller can tell, by comparing the store with the log. Until it has, no file
+//! of the store changes.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use tracing::warn;
-
-use super::database::{Database, FilesCopy, Flush, Found, SledChanges, Visitor};
-use super::directory::Directory;
+use super::contents::Contents;
+use super::database::{Flush, Found, SledChanges};
+use super::directory::{Directory, Temporary};
 use super::scrub::ignore_damage;
 use super::segment::{Segment, TableEntry};
 use super::segments::Segments;
-use super::{Change, Store, StoreError};
+use super::{Change, Store, StoreError, migration};
 use crate::state::eviction;
 use crate::state::rows::PackedKey;
-
-/// A larger database is opened without a copy, which would take more than a few seconds.
-const COPIED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
 impl Store {
     /// Whether a directory has no part of a store, so that opening it creates one.
@@ -28,21 +24,20 @@ impl Store {
     }
 
     /// As [`Self::open`], but `check` decides whether the store is used. It may have [damage](Self::damage) in its segments.
-    /// `check` can read the rows that aren't packed.
+    /// `check` can read the rows that are in sled.
     ///
     /// # Errors
     /// As [`Self::open`], or that of `check`: then no file has changed.
     pub(crate) fn open_if<E: From<StoreError>>(
         dir: &Path,
-        visit: Visitor<'_>,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
-        Self::open_in(&Arc::new(Directory::open(dir)?), Flush::Synced, visit, check)
+        Self::open_in(dir, Flush::Synced, check)
     }
 
     /// Refuses a store with any damage that opening finds.
-    pub(super) fn open_intact(directory: &Arc<Directory>, flush: Flush) -> Result<Self, StoreError> {
-        Self::open_in(directory, flush, &mut |_, _| {}, |store| store.damage().map_or(Ok(()), Err))
+    pub(super) fn open_intact(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
+        Self::open_in(dir, flush, |store| store.damage().map_or(Ok(()), Err))
     }
 
     /// Removes the segments that were unreadable when the store was opened. Nothing that is retained may be in them.
@@ -53,69 +48,61 @@ impl Store {
         let mut writer = self.write()?;
         let update = self.segments().without_unreadable();
         writer.leftovers.extend(&update.forgotten);
-        self.complete(&mut writer, update, SledChanges::new())?;
+        self.complete(&mut writer, update, &SledChanges::new())?;
         writer.leftovers.drain(..).try_for_each(|number| self.inner.directory.remove_segment(number))
     }
 
     fn open_in<E: From<StoreError>>(
-        directory: &Arc<Directory>,
+        dir: &Path,
         flush: Flush,
-        visit: Visitor<'_>,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
-        let Some(generation) = directory.newest()? else { return Ok(Self::create(Arc::clone(directory), flush)?) };
+        let directory = Arc::new(Directory::open(dir)?);
+        directory.remove_temporary()?;
+        let Some(generation) = directory.newest()? else { return Ok(Self::create(directory, flush)?) };
         let dir = directory.database_path(generation);
-        let is_small = dir.join("db").metadata().is_ok_and(|metadata| metadata.len() <= COPIED_BYTES_MAX);
-        let staging = directory.reset_staging()?;
-        let original = is_small.then(|| FilesCopy::make(&dir, staging).ok()).flatten();
-        let checked = Self::read(directory, generation, flush, visit).map_err(E::from);
-        let checked = checked.and_then(|(store, found)| check(&store).map(|()| (store, found)));
-        if let Some(Err(error)) = original.filter(|_| checked.is_err()).map(|original| original.put_back(&dir)) {
-            warn!(error = &error as &dyn std::error::Error, "can't undo what sled has written to {}", dir.display());
-        }
-        let (store, found) = checked?;
-        Ok(store.tidy(generation, &found)?)
+        migration::check_complete(&dir)?;
+        let found = Found::read(&dir, Some(Temporary(directory.temporary_path())))?;
+        let store = Self::read(directory, generation, flush, &found)?;
+        check(&store)?;
+        store.tidy(generation, found)?;
+        Ok(store)
     }
 
     fn create(directory: Arc<Directory>, flush: Flush) -> Result<Self, StoreError> {
         if !Directory::is_blank(directory.path()) {
             return Err(directory.damaged("it has segments, but its database `state-<n>` is missing".to_owned()));
         }
-        let mut database = Database::create(&directory.reset_staging()?, flush)?;
-        directory.install(database.dir(), 1)?;
-        database.moved_to(directory.database_path(1));
-        directory.other_segments(&[])?;
-        Ok(Self::new(database, Segments::default(), 1, directory))
+        let store = Self::new(Contents::default(), 0, flush, directory);
+        store.renew_database()?;
+        store.inner.directory.other_segments(&[]).map(|_| store)
     }
 
-    fn read(
-        directory: &Arc<Directory>,
-        generation: u64,
-        flush: Flush,
-        visit: Visitor<'_>,
-    ) -> Result<(Self, Found), StoreError> {
-        let (database, found) = Database::open(&directory.database_path(generation), flush, visit)?;
-        let named: Vec<u64> = found.manifest.iter().map(|(number, _)| *number).collect();
-        let leftovers = directory.other_segments(&named)?;
-        let segments = Segments::open(directory, &found.manifest)?;
+    fn read(directory: Arc<Directory>, generation: u64, flush: Flush, found: &Found) -> Result<Self, StoreError> {
+        let committed = &found.committed;
+        let leftovers = directory.other_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
+        let segments = Segments::open(&directory, &committed.manifest)?;
         segments.verify_newest()?;
-        let store = Self::new(database, segments, generation, Arc::clone(directory));
-        let mut writer = store.write()?;
-        (writer.leftovers, writer.is_reopened) = (leftovers, true);
-        drop(writer);
-        Ok((store, found))
+        let store =
+            Self::new(Contents { in_sled: Arc::clone(&committed.rows), segments }, generation, flush, directory);
+        store.write()?.leftovers = leftovers;
+        Ok(store)
     }
 
-    /// Removes what a crash has left, and converts a store of version 1.
-    fn tidy(self, generation: u64, found: &Found) -> Result<Self, StoreError> {
-        match self.unreadable() {
-            Some(_) => self.adopt_leftovers()?,
-            None => self.forget_unreadable()?,
+    /// Removes what a crash has left, and converts a store of an earlier version.
+    fn tidy(&self, generation: u64, found: Found) -> Result<(), StoreError> {
+        self.inner.directory.remove_old_databases(generation)?;
+        if self.unreadable().is_none() {
+            // This commits nothing, and so may come first.
+            self.forget_unreadable()?;
         }
-        self.inner.directory.remove_temporary()?;
-        self.finish_conversion(generation)?;
-        self.inner.directory.remove_leftovers(generation)?;
-        if found.unconverted.keys.is_empty() { Ok(self) } else { self.convert(&found.unconverted) }
+        match found.unconverted {
+            Some(reader) => self.convert(reader)?,
+            // If this fails, the first commit tries again.
+            None if !found.is_redundant => drop(self.renew_database()),
+            None => {}
+        }
+        self.adopt_leftovers()
     }
 
     /// A commit that sled has lost may have moved the rows of an unreadable segment to a leftover. Takes them back from there.
@@ -131,8 +118,8 @@ impl Store {
             };
             let mut lacking = Vec::new();
             for (row, TableEntry { key, .. }) in table.entries() {
-                if let Some(value) = ignore_damage(segment.read(row, &key))? {
-                    lacking.extend(self.lacking_part(key, value)?);
+                if let Some((key, value)) = key.packed().zip(ignore_damage(segment.read(row, key))?) {
+                    lacking.extend(self.lacking_part(*key, value)?);
                 }
             }
             self.commit(lacking)?;
@@ -147,7 +134,8 @@ impl Store {
 
     /// What the store retains of a row, unless it has that in another one. Rows of later checkpoints are in the log.
     fn lacking_part(&self, key: PackedKey, value: Vec<u8>) -> Result<Option<Change>, StoreError> {
-        let topic = self.get(&eviction::topic_key(&key))?.filter(|topic| eviction::is_before_end(&key, topic));
+        let topic = ignore_damage(self.get(&eviction::topic_key(&key)))?.flatten();
+        let topic = topic.filter(|topic| eviction::is_before_end(&key, topic));
         let retained = topic.and_then(|topic| eviction::trim(key, value, &eviction::boundary(&key, &topic)?));
         let Some((key, value)) = retained else { return Ok(None) };
         let ends_earlier = |(first, value)| eviction::trim(first, value, &key).is_none();

@@ -3,13 +3,13 @@
 
 use std::time::Instant;
 
-use tracing::debug;
+use tracing::{debug, info};
 
-use super::commit::Writer;
-use super::database::SledChanges;
+use super::commit::{WriteState, Writer};
+use super::database::{BATCH_BYTES_MIN, SledChanges};
 use super::segment::{BYTES_MAX, ROWS_MAX};
-use super::segments::{Edit, Segments, Usage};
-use super::trim::Trimmer;
+use super::segments::{Edit, Segments, Update, Usage};
+use super::trim::Boundaries;
 use super::{Store, StoreError, bulk};
 
 /// With plenty of space, dead rows may take a segment and this fraction of the living ones. At worst, four bytes are then copied
@@ -19,7 +19,7 @@ const DEAD_SHARE_DIVISOR: u64 = 4;
 /// However little space is left, no more than this many bytes are copied to free one.
 const COPIED_PER_FREED_MAX: u64 = 256;
 
-/// Each checkpoint of a quiet node adds a small segment. Beyond this many, the smaller half is merged.
+/// Each checkpoint of a quiet node adds small segments. Beyond this many of one kind, the smaller half is merged.
 const SMALL_SEGMENTS_MAX: usize = 32;
 
 /// What a step leaves free for sled and the log, unless that is more than half.
@@ -45,12 +45,15 @@ impl Store {
         let (chosen, uncounted) = {
             let segments = self.segments();
             let uncounted = rewritable(&segments, free_bytes).find(|usage| usage.evicted_bytes.is_none());
-            (choose(&segments, free_bytes, spare_bytes), uncounted.filter(|_| spare_bytes < BYTES_MAX).cloned())
+            (
+                choose(&segments, free_bytes, spare_bytes, self.inner.directory.segment_bytes),
+                uncounted.filter(|_| spare_bytes < BYTES_MAX).cloned(),
+            )
         };
         match uncounted {
-            _ if !chosen.is_empty() => self.rewrite(&mut writer, chosen),
+            _ if !chosen.is_empty() => self.rewrite(&mut writer, &chosen),
             Some(usage) => self.count_evicted(&usage).map(|()| true),
-            None => self.shrink_database(&mut writer, free_bytes),
+            None => Ok(false),
         }
     }
 
@@ -67,13 +70,13 @@ impl Store {
         due.sort_by_key(|usage| usage.unswept_since);
         if let Some(usage) = due.first().filter(|usage| usage.dead_bytes() == 0).copied().cloned() {
             drop(segments);
-            return self.count_evicted(&usage).map(|()| Some(table_bytes(&usage)));
+            return self.count_evicted(&usage).map(|()| Some(usage.live_disk_bytes() - usage.live_bytes));
         }
         due.retain(|usage| usage.dead_bytes() > 0);
-        let chosen = first_step(&due, free_bytes);
+        let chosen = first_step(&due, room(free_bytes).min(self.inner.directory.segment_bytes));
         drop(segments);
         let bytes = chosen.iter().map(|usage| usage.live_bytes).sum();
-        Ok((!chosen.is_empty() && self.rewrite(&mut writer, chosen)?).then_some(bytes))
+        Ok((!chosen.is_empty() && self.rewrite(&mut writer, &chosen)?).then_some(bytes))
     }
 
     /// No file of a segment holds anything that was deleted before this time. `None` if none holds anything deleted.
@@ -100,50 +103,57 @@ impl Store {
         DeadBytes { mixed: dead(false), held: retired + dead(true) }
     }
 
-    /// Moves what is retained in these segments to a new one. `false` if there is no room to commit that.
-    fn rewrite(&self, writer: &mut Writer, chosen: Vec<Usage>) -> Result<bool, StoreError> {
-        if !self.reserve_for(0)? {
-            return Ok(false);
-        }
+    /// Moves what is retained in these segments to a new one. `false` if there is no room for that.
+    pub(super) fn rewrite(&self, writer: &mut Writer, chosen: &[Usage]) -> Result<bool, StoreError> {
         debug!(segments = chosen.len(), "rewriting segments");
+        let reserved = self.database(writer).and_then(|database| database.reserve(BATCH_BYTES_MIN));
+        match reserved
+            .and_then(|()| self.copy_retained(chosen))
+            .and_then(|update| self.complete(writer, update, &SledChanges::new()))
+        {
+            Err(error) if error.is_disk_full() && writer.state == WriteState::Open => return Ok(false),
+            committed => committed?,
+        }
+        for usage in chosen.iter().filter(|usage| usage.segment.damage().is_hidden()) {
+            info!(error = &usage.segment.damaged("was damaged") as &dyn std::error::Error, "repaired the store");
+        }
+        Ok(true)
+    }
+
+    fn copy_retained(&self, chosen: &[Usage]) -> Result<Update, StoreError> {
         let (segments, mut rows) = (self.segments(), Vec::new());
         for usage in chosen {
-            rows.extend(segments.live_rows(&usage)?);
+            rows.extend(segments.live_rows(usage)?);
         }
-        rows.sort_unstable_by_key(|row| row.key);
-        let mut edit = Edit::new(&segments, &self.inner.directory);
-        let mut trimmer = Trimmer::new(self);
+        rows.sort_by_key(|row| row.key);
+        let (boundaries, mut edit) = (Boundaries::of(&rows, &segments)?, Edit::new(&segments, &self.inner.directory));
         for (old, value) in bulk::read(rows) {
-            let retained = trimmer.trim(old, value?)?;
+            let retained = boundaries.trim(old, value?);
             if retained.as_ref().is_none_or(|(key, _)| *key != old) {
-                edit.delete(&old);
+                edit.delete(old);
             }
-            retained.map_or(Ok(()), |(key, value)| edit.put(&key, &value))?;
+            retained.map_or(Ok(()), |(key, value)| edit.put(key, &value))?;
         }
-        let update = edit.finish()?;
-        drop(segments);
-        self.complete(writer, update, SledChanges::new()).map(|()| true)
+        edit.finish()
     }
 
     /// Reads only the rows that begin with evicted records. The caller is the writer.
     fn count_evicted(&self, usage: &Usage) -> Result<(), StoreError> {
-        let (mut trimmer, mut bytes) = (Trimmer::new(self), 0);
         let rows = self.segments().live_rows(usage)?;
-        for row in rows {
-            if trimmer.boundary_after(&row.key)?.is_some() {
-                let retained = trimmer.trim(row.key, row.read()?)?;
-                bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
-            }
+        let (boundaries, mut bytes) = (Boundaries::of(&rows, &self.segments())?, 0);
+        for row in rows.iter().filter(|row| boundaries.after(&row.key.0).is_some()) {
+            let retained = boundaries.trim(row.key, row.read()?);
+            bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
         }
-        self.segments_mut().set_evicted_bytes(usage.segment.number(), bytes);
+        self.inner.contents.write().segments.set_evicted_bytes(usage.segment.number(), bytes);
         Ok(())
     }
 }
 
 /// The segments to rewrite next to free space, or because they are damaged where no living row is.
-fn choose(segments: &Segments, free_bytes: u64, spare_bytes: u64) -> Vec<Usage> {
+fn choose(segments: &Segments, free_bytes: u64, spare_bytes: u64, segment_bytes: u64) -> Vec<Usage> {
     let (live, dead) =
-        segments.all().fold((0, 0), |(live, dead), usage| (live + usage.live_bytes, dead + usage.dead_bytes()));
+        segments.all().fold((0, 0), |(live, dead), usage| (live + usage.live_disk_bytes(), dead + usage.dead_bytes()));
     let candidates = || rewritable(segments, free_bytes);
 
     let mut wanted: Vec<_> = candidates().filter(|usage| usage.segment.damage().is_any()).collect();
@@ -151,28 +161,31 @@ fn choose(segments: &Segments, free_bytes: u64, spare_bytes: u64) -> Vec<Usage> 
     if dead > tolerated && wanted.is_empty() {
         // Those that alone have more than their share of it.
         let divisor = (live / tolerated.max(1)).clamp(DEAD_SHARE_DIVISOR, COPIED_PER_FREED_MAX);
-        wanted.extend(candidates().filter(|usage| usage.dead_bytes() > usage.live_bytes / divisor));
-        wanted.sort_by_key(|usage| std::cmp::Reverse(usage.dead_bytes() * 1_000 / usage.segment.rows_bytes()));
+        wanted.extend(candidates().filter(|usage| usage.dead_bytes() > usage.live_disk_bytes() / divisor));
+        wanted.sort_by_key(|usage| {
+            std::cmp::Reverse(usage.dead_bytes() * 1_000 / (usage.dead_bytes() + usage.live_disk_bytes()))
+        });
     }
+    let step_bytes = room(free_bytes).min(segment_bytes);
+    let mergeable = |is_numbered: bool| {
+        let is_small = |usage: &&Usage| usage.live_disk_bytes() < segment_bytes / 4 && usage.live_rows < ROWS_MAX / 4;
+        let mut small: Vec<_> =
+            candidates().filter(is_small).filter(|usage| usage.segment.is_numbered() == is_numbered).collect();
+        small.sort_by_key(|usage| usage.live_bytes);
+        let fit = fitting(&small, step_bytes).min(small.len() / 2);
+        (small.len() > SMALL_SEGMENTS_MAX && fit > 1).then(|| small.into_iter().take(fit).collect())
+    };
     if wanted.is_empty() {
-        wanted.extend(candidates().filter(|usage| usage.live_bytes < BYTES_MAX / 4 && usage.live_rows < ROWS_MAX / 4));
-        wanted.sort_by_key(|usage| usage.live_bytes);
-        let fit = fitting(&wanted, room(free_bytes)).min(wanted.len() / 2);
-        wanted.truncate(if wanted.len() > SMALL_SEGMENTS_MAX && fit > 1 { fit } else { 0 });
+        wanted = mergeable(false).or_else(|| mergeable(true)).unwrap_or_default();
     }
-    first_step(&wanted, free_bytes)
+    first_step(&wanted, step_bytes)
 }
 
 /// The segments that fit on the disk once more. None of them has a row that must be repaired first, or would stay on disk for an
 /// export.
 fn rewritable(segments: &Segments, free_bytes: u64) -> impl Iterator<Item = &Usage> {
-    let fits = move |usage: &Usage| usage.live_bytes + table_bytes(usage) <= room(free_bytes);
+    let fits = move |usage: &Usage| usage.live_disk_bytes() <= room(free_bytes);
     segments.all().filter(move |usage| fits(usage) && !usage.is_shared() && !usage.has_damaged_rows())
-}
-
-/// About the length of the table for its living rows.
-fn table_bytes(usage: &Usage) -> u64 {
-    (usage.segment.file_bytes() - usage.segment.rows_bytes()) * usage.live_bytes / usage.segment.rows_bytes()
 }
 
 /// What a step may write.
@@ -181,16 +194,16 @@ fn room(free_bytes: u64) -> u64 {
 }
 
 /// As many of the first segments as one step rewrites.
-fn first_step(wanted: &[&Usage], free_bytes: u64) -> Vec<Usage> {
-    wanted.iter().take(fitting(wanted, room(free_bytes)).max(1)).copied().cloned().collect()
+fn first_step(wanted: &[&Usage], bytes: u64) -> Vec<Usage> {
+    wanted.iter().take(fitting(wanted, bytes).max(1)).copied().cloned().collect()
 }
 
 /// How many of the first segments fit into one new segment, and into `room`.
 fn fitting(segments: &[&Usage], room: u64) -> usize {
     let (mut bytes, mut rows) = (0, 0);
     let fits = |usage: &&&Usage| {
-        (bytes, rows) = (bytes + usage.live_bytes + table_bytes(usage), rows + usage.live_rows);
-        bytes <= room.min(BYTES_MAX) && rows <= ROWS_MAX
+        (bytes, rows) = (bytes + usage.live_disk_bytes(), rows + usage.live_rows);
+        bytes <= room && rows <= ROWS_MAX
     };
     segments.iter().take_while(fits).count()
 }

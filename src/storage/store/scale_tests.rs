@@ -1,37 +1,30 @@
-//! What keeps a store with millions of rows cheap: views, reading in bulk, and work in steps.
+//! What keeps a store with millions of rows cheap: freezing, and reading in bulk.
 
 use std::fs;
 
 use proptest::prelude::*;
 
-use super::tests::{delete_topic, files, flip_a_bit, key, put, rows, scrub_all};
+use super::tests::{delete_topic, files, flip_a_bit, key, numbered_key, put, put_numbered, rows, scrub_all};
 use super::*;
 use crate::fuzz::tmpfs_dir;
-
-fn unpacked_key(number: u64) -> Vec<u8> {
-    [&[2][..], &number.to_be_bytes()].concat()
-}
-
-fn put_unpacked(number: u64, bytes: usize) -> Change {
-    Change::Put { key: unpacked_key(number), value: vec![7; bytes] }
-}
 
 #[derive(Clone, Debug)]
 enum Step {
     Commit(Vec<Change>),
     Freeze,
-    Shrink,
+    Reclaim,
     Renew,
     Import,
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let change = prop_oneof![
-        4 => (0..400_u64, 0..9_000_usize).prop_map(|(number, bytes)| put_unpacked(number, bytes)),
-        2 => (0..400_u64).prop_map(|number| Change::Delete { key: unpacked_key(number) }),
+        4 => (0..400_u64, 0..9_000_usize).prop_map(|(number, bytes)| put_numbered(number, bytes)),
+        2 => (0..400_u64).prop_map(|number| Change::Delete { key: numbered_key(number) }),
         1 => (0..400_u64, 0..200_u64, any::<bool>()).prop_map(|(first, more, keep_last)| {
-            Change::DeleteRange { keys: unpacked_key(first)..=unpacked_key(first + more), keep_last }
+            Change::DeleteRange { keys: numbered_key(first)..=numbered_key(first + more), keep_last }
         }),
+        1 => (0..9_u8, any::<u8>()).prop_map(|(key, value)| Change::Put { key: vec![key], value: vec![value] }),
         // Topics without a row, so that nothing is trimmed.
         4 => (500..504_u64, 0..9_u64, 0..90_000_usize).prop_map(|(topic, position, bytes)| put(topic, position, bytes)),
         1 => (500..504_u64).prop_map(delete_topic),
@@ -39,7 +32,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         6 => prop::collection::vec(change, 1..12).prop_map(Step::Commit),
         3 => Just(Step::Freeze),
-        1 => Just(Step::Shrink),
+        1 => Just(Step::Reclaim),
         1 => Just(Step::Renew),
         1 => Just(Step::Import),
     ]
@@ -52,14 +45,14 @@ proptest! {
     fn frozen_rows_stay_whatever_happens_to_the_store(steps in prop::collection::vec(step(), 6..14)) {
         let dir = tmpfs_dir();
         let (mut store, file) = (Store::open(&dir.path().join("state"))?, dir.path().join("export"));
-        store.commit((0..300).map(|number| put_unpacked(number, 1_000)))?;
+        store.commit((0..300).map(|number| put_numbered(number, 1_000)))?;
         let mut frozen = Vec::new();
         for step in [Step::Freeze].into_iter().chain(steps) {
             match step {
                 Step::Commit(changes) => store.commit(changes)?,
                 Step::Freeze => frozen.push((store.freeze()?.export()?, Vec::from_iter(rows(&store)))),
-                Step::Shrink => store.switch_to(&mut *store.write()?, store.copy_database()?)?,
-                Step::Renew => store.commit_anew((100..400).map(|number| put_unpacked(number, 10)))?,
+                Step::Reclaim => drop(store.reclaim(u64::MAX / 2, 0)?),
+                Step::Renew => store.renew_database()?,
                 Step::Import => store = store.import(&store.export(&file)?.file)?,
             }
         }
@@ -74,7 +67,7 @@ proptest! {
 fn freezing_copies_no_row() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
-    let all = (0..2_000).map(|number| put_unpacked(number, 80));
+    let all = (0..2_000).map(|number| put_numbered(number, 80));
     store.commit(all).expect("commits");
     let freeze = allocation_counter::measure(|| drop(store.freeze().expect("freezes")));
     assert!(freeze.bytes_total < 4096, "{freeze:?}");
@@ -119,24 +112,4 @@ fn rows_that_are_read_together_are_damaged_and_healed_one_by_one() {
     assert_eq!(damaged(), [3, 8, 9].map(|topic| key(topic, 1)));
     fs::write(&file, intact).expect("writes");
     assert!(damaged().is_empty());
-}
-
-#[test]
-fn between_the_steps_of_a_commit_each_topic_has_its_old_rows_or_its_new_ones() {
-    let dir = tmpfs_dir();
-    let store = Store::open(dir.path()).expect("opens");
-    let topics = || 0..1_000;
-    store.commit(topics().map(|topic| put(topic, 1, 10))).expect("commits");
-    let changes = topics().rev().flat_map(|topic| [delete_topic(topic), put(topic, 2, 10), put(topic, 3, 10)]);
-    let (update, _) = store.prepare(changes, |_| Ok(Vec::new())).expect("writes");
-    let mut counts = Vec::new();
-    for step in update.into_steps() {
-        store.segments_mut().apply(step);
-        let rows = rows(&store);
-        let has = |topic| [1, 2, 3].map(|position| rows.contains_key(&key(topic, position)));
-        assert!(topics().all(|topic| matches!(has(topic), [true, false, false] | [false, true, true])));
-        counts.push(rows.len());
-    }
-    counts.dedup();
-    assert!(matches!(counts[..], [1_000, _, .., 2_000]), "{counts:?}");
 }

@@ -1,30 +1,13 @@
 //! Finds damage before a reader or a restart does, and lists the rows to repair.
 
-use std::io;
-use std::sync::PoisonError;
-
-use super::database::{Database, FilesCopy, Flush};
 use super::index::Place;
-use super::segment::is_bad_sector;
+use super::key::Key;
 use super::segments::{RowRef, Segments, Usage};
 use super::{Store, StoreError, bulk, layout};
 use crate::state::rows::PackedKey;
 
 /// Opening verifies the newest segments up to this size: all of a small store, and what a crash is most likely to have hit.
 const VERIFIED_AT_OPEN_BYTES: u64 = 64 * 1024 * 1024;
-
-/// Larger files of sled take seconds to scrub.
-const QUICKLY_SCRUBBED_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
-/// When sled's files are scrubbed. Large ones are scrubbed only regularly.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ScrubOccasion {
-    Regular,
-    /// The first one after opening. sled can open a damaged file whole, and then append where it won't look again.
-    Commit,
-    /// While memory still has all rows.
-    Stop,
-}
 
 /// One step of a scrub.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +34,7 @@ impl Store {
     pub(crate) fn scrub(&self, after: u64) -> Result<Option<Scrubbed>, StoreError> {
         let Some(usage) = self.segments().after(after).cloned() else { return Ok(None) };
         self.read_whole(&usage)?;
-        Ok(Some(Scrubbed { segment: usage.segment.number(), bytes: usage.live_bytes }))
+        Ok(Some(Scrubbed { segment: usage.segment.number(), bytes: usage.live_disk_bytes() }))
     }
 
     /// Reads each segment whole in which a reader has found damage, or whose damage seems to be gone, so that it is known for all
@@ -71,76 +54,59 @@ impl Store {
         Ok(has_new)
     }
 
-    /// Opens a copy of sled's files, as a restart would, and notes if it lacks anything. sled itself would answer from its cache.
-    /// Commits wait for the copying. Does nothing if there is no room.
+    /// Reads the newest segments of numbered rows, up to this size. Rewrites those whose rows are all intact in one of their files.
     ///
     /// # Errors
-    /// [`StoreError::Io`], [`StoreError::Replaced`].
-    pub(crate) fn scrub_database(&self, occasion: ScrubOccasion) -> Result<(), StoreError> {
-        let mut writer = self.write()?;
-        let is_small = || self.database().file_bytes().is_ok_and(|bytes| bytes <= QUICKLY_SCRUBBED_BYTES_MAX);
-        let is_wanted = match occasion {
-            ScrubOccasion::Regular => true,
-            ScrubOccasion::Commit => std::mem::take(&mut writer.is_reopened) && is_small(),
-            ScrubOccasion::Stop => is_small(),
-        };
-        if !is_wanted {
-            return Ok(());
-        }
-        let (dir, expected) = (self.database().dir().to_owned(), self.database().checksum());
-        let copy = FilesCopy::read_from_disk(&dir, self.inner.directory.temporary_path());
-        drop(writer);
-        let found = match copy {
-            Ok(copy) => ignore_damage(Database::open(copy.dir(), Flush::SledOnly, &mut |_, _| {}))?
-                .map(|(copy, _)| copy.checksum()),
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound || is_bad_sector(&error) => None,
-            Err(error) => return Err(StoreError::io("cannot copy", &dir)(error)),
-        };
-        if found != Some(expected) {
-            self.set_database_damage(Some(format!("{} lacks some of its rows", dir.display())));
+    /// As [`Self::commit`].
+    pub(crate) fn scrub_numbered(&self, mut bytes: u64) -> Result<(), StoreError> {
+        let numbered = |usage: &&Usage| usage.segment.is_numbered();
+        let numbers: Vec<_> =
+            self.segments().all().rev().filter(numbered).map(|usage| usage.segment.number()).collect();
+        for number in numbers {
+            let mut writer = self.write()?;
+            let Some(usage) = self.segments().by_number(number).filter(|_| bytes > 0).cloned() else { continue };
+            bytes = bytes.saturating_sub(usage.segment.file_bytes());
+            self.read_whole(&usage)?;
+            if usage.segment.damage().is_hidden() && !usage.has_damaged_rows() {
+                self.rewrite(&mut writer, &[usage])?;
+            }
         }
         Ok(())
     }
 
-    /// What is wrong with sled's files, if that is known.
-    pub(crate) fn database_damage(&self) -> Option<StoreError> {
-        let what = self.inner.database_damage.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Some(self.inner.directory.damaged(what?))
+    /// The keys of at most `limit` numbered rows that a reader or a scrub has found damaged.
+    pub(crate) fn damaged_numbered_rows(&self, limit: usize) -> Vec<Vec<u8>> {
+        let segments = self.segments();
+        let rows = segments.all().filter(|usage| usage.segment.is_numbered()).flat_map(Usage::damaged_rows);
+        rows.take(limit).map(|row| row.key.to_vec()).collect()
     }
 
-    pub(super) fn set_database_damage(&self, what: Option<String>) {
-        *self.inner.database_damage.lock().unwrap_or_else(PoisonError::into_inner) = what;
+    /// What the files have in the place of a damaged numbered row's value. Nothing if it may yet be read.
+    pub(crate) fn remains(&self, key: &[u8]) -> Vec<Vec<u8>> {
+        let row = Key::of(key).filter(Key::is_numbered).and_then(|key| self.segments().get(key));
+        row.map(|row| row.segment.remains(row.row, row.key)).unwrap_or_default()
     }
 
-    /// For the errors of reading sled.
-    pub(super) fn note_database_damage(&self, error: &StoreError) {
-        if let StoreError::Damaged { what, .. } = error {
-            self.set_database_damage(Some(what.clone()));
-        }
-    }
-
-    /// The rows that a reader or a scrub has found damaged, at most `limit` chosen at random, so that
+    /// The packed rows that a reader or a scrub has found damaged, at most `limit` chosen at random, so that
     /// those that can't be repaired hide no others. Committing another value repairs one.
     pub(crate) fn damaged_rows(&self, limit: usize) -> Vec<DamagedRow> {
         let segments = self.segments();
         let with_next = |row: RowRef| {
             let later = layout::key_after(&row.key)..layout::all_keys().end;
             DamagedRow {
-                key: row.key,
-                next: segments.index.range(&later).next().map(|(key, _)| key),
+                key: row.key.0,
+                next: segments.index.range(&later).next().map(|(key, _)| key.0),
                 bytes: row.bytes(),
             }
         };
-        fastrand::choose_multiple(segments.all().flat_map(Usage::damaged_rows), limit)
-            .into_iter()
-            .map(with_next)
-            .collect()
+        let rows = segments.all().filter(|usage| !usage.segment.is_numbered()).flat_map(Usage::damaged_rows);
+        fastrand::choose_multiple(rows, limit).into_iter().map(with_next).collect()
     }
 
-    /// Why some packed rows can't be read, if there are any.
+    /// Why some rows can't be read, if there are any.
     pub(crate) fn damage(&self) -> Option<StoreError> {
-        let damaged = self.segments().all().find(|usage| usage.has_damaged_rows()).map(|usage| usage.segment.damaged());
+        let error = |usage: &Usage| usage.segment.damaged("has rows that can't be read");
+        let damaged = self.segments().all().find(|usage| usage.has_damaged_rows()).map(error);
         damaged.or_else(|| self.unreadable())
     }
 
@@ -149,25 +115,11 @@ impl Store {
         self.segments().unreadable.first().map(|segment| self.inner.directory.damaged(segment.why.clone()))
     }
 
-    /// Calls `each` with every packed row that isn't damaged, sorted by key. Commits wait.
-    ///
-    /// # Errors
-    /// Those of `each`, or `failed` of [`StoreError::Io`].
-    pub(crate) fn for_each_intact_row<E>(
-        &self,
-        failed: impl Fn(StoreError) -> E,
-        mut each: impl FnMut(&PackedKey, &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        bulk::read(self.segments().range(&layout::all_keys())).try_for_each(|(key, value)| {
-            ignore_damage(value).map_err(&failed)?.map_or(Ok(()), |value| each(&key, &value))
-        })
-    }
-
     fn read_whole(&self, usage: &Usage) -> Result<(), StoreError> {
         usage.segment.evict_from_cache();
         verify(rows_in_table(usage)?.unwrap_or_else(|| self.segments().rows_in_index(usage)))?;
         usage.segment.damage().is_new = false;
-        Ok(())
+        usage.segment.compare_files()
     }
 }
 
@@ -177,10 +129,10 @@ impl Segments {
         Ok(rows_in_table(usage)?.unwrap_or_else(|| self.rows_in_index(usage)))
     }
 
-    /// Notes the damage in the newest segments.
+    /// Notes the damage in the newest segments of packed rows. A start reads the numbered ones anyway.
     pub(super) fn verify_newest(&self) -> Result<(), StoreError> {
         let mut bytes = 0;
-        for usage in self.all().rev() {
+        for usage in self.all().rev().filter(|usage| !usage.segment.is_numbered()) {
             if bytes >= VERIFIED_AT_OPEN_BYTES {
                 break;
             }
@@ -192,7 +144,7 @@ impl Segments {
 
     /// Goes through the whole index.
     fn rows_in_index(&self, usage: &Usage) -> Vec<RowRef> {
-        let is_here = |(_, place): &(PackedKey, Place)| place.segment() == usage.segment.number();
+        let is_here = |(_, place): &(Key, Place)| place.segment() == usage.segment.number();
         self.index.all().filter(is_here).map(|found| self.row(found)).collect()
     }
 }

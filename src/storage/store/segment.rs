@@ -1,4 +1,4 @@
-//! Segments: files of packed rows that never change once they are written.
+//! Segments: files of rows that never change once they are written.
 //!
 //! ```text
 //! row     crc32c u32 (of the key and the value)  value
@@ -6,13 +6,16 @@
 //! table   for each row, in postcard: key, length, summary
 //! ```
 //!
+//! A segment has either packed rows or numbered ones, since those are replaced far sooner. One of numbered rows is written to two
+//! files: they are small, and a topic's messages depend on its row.
+//!
 //! Opening the store reads only the tables. Where a table is, and its checksum, are in the [manifest](super::segments).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -23,12 +26,13 @@ use serde::{Deserialize, Serialize};
 use super::directory::{Directory, Retired};
 use super::error::StoreError;
 use super::index::Place;
+use super::key::Key;
 use crate::platform;
-use crate::state::rows::{self, PackedKey};
+use crate::state::rows;
 use crate::storage::descriptors;
 use crate::storage::durable::as_instant;
 
-/// A segment is closed when it reaches this length. That bounds the work and the free space to rewrite one.
+/// The length of a full segment, unless the disk is small. That bounds the work and the free space to rewrite one.
 pub(super) const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// With a bit for each row, a segment's record in the manifest stays below the 4 KiB that sled can take.
@@ -50,9 +54,9 @@ pub(super) struct TableRef {
 }
 
 /// What the table says about a row.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(super) struct TableEntry<'a> {
-    pub(super) key: PackedKey,
+    pub(super) key: Key,
     /// With the checksum.
     len: u32,
     /// See [`rows::summarize`].
@@ -60,11 +64,17 @@ pub(super) struct TableEntry<'a> {
 }
 
 impl<'a> TableEntry<'a> {
-    /// Also returns the bytes after it. serde would read the key byte by byte.
+    /// Also returns the bytes after it.
     fn take(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (key, rest) = bytes.split_first_chunk()?;
+        let (key, rest) = Key::take(bytes)?;
         let ((len, summary), rest) = postcard::take_from_bytes(rest).ok()?;
-        Some((Self { key: *key, len, summary }, rest))
+        Some((Self { key, len, summary }, rest))
+    }
+
+    fn append(table: &mut Vec<u8>, key: Key, value: &[u8]) {
+        table.extend_from_slice(&key);
+        let summary = key.packed().map(|key| rows::summarize(key, value)).unwrap_or_default();
+        postcard::to_io(&(CRC_BYTES + value.len(), summary.as_slice()), table).expect("a vector can grow");
     }
 }
 
@@ -82,22 +92,29 @@ pub(super) struct Segment {
 #[derive(Debug, Default)]
 pub(super) struct Damage {
     pub(super) table: bool,
-    pub(super) rows: BTreeMap<u16, PackedKey>,
+    pub(super) rows: BTreeMap<u16, Key>,
+    /// Whether one of two files is damaged somewhere.
+    pub(super) copy: bool,
     /// Whether a row was added since the whole segment was read.
     pub(super) is_new: bool,
 }
 
 impl Damage {
     pub(super) fn is_any(&self) -> bool {
-        self.table || !self.rows.is_empty()
+        self.is_hidden() || !self.rows.is_empty()
+    }
+
+    /// Whether there is some that keeps no row from being read.
+    pub(super) fn is_hidden(&self) -> bool {
+        self.table || self.copy
     }
 }
 
-/// A segment's file. Unless it is needed, it is deleted with the last reader.
+/// A segment's file, and its copy if it has one. Unless they are needed, they are deleted with the last reader.
 #[derive(Debug)]
 struct SegmentFile {
     number: u64,
-    path: PathBuf,
+    paths: Vec<PathBuf>,
     is_needed: AtomicBool,
     /// Stays locked until then.
     directory: Arc<Directory>,
@@ -106,49 +123,67 @@ struct SegmentFile {
 impl Drop for SegmentFile {
     fn drop(&mut self) {
         if !*self.is_needed.get_mut() {
-            // If this fails, or a crash undoes it, the file is removed when the store is opened again.
-            let _ = fs::remove_file(&self.path);
+            // If this fails, or a crash undoes it, the files are removed when the store is opened again.
+            self.paths.iter().for_each(|path| drop(fs::remove_file(path)));
             self.directory.retired().remove(&self.number);
         }
     }
 }
 
 impl SegmentFile {
-    fn new(directory: &Arc<Directory>, number: u64, is_needed: bool) -> Self {
-        let (path, is_needed) = (directory.segment_path(number), is_needed.into());
-        Self { number, path, is_needed, directory: Arc::clone(directory) }
+    fn new(directory: &Arc<Directory>, number: u64, is_numbered: bool, is_needed: bool) -> Self {
+        let paths = directory.segment_paths(number).into_iter().take(1 + usize::from(is_numbered)).collect();
+        Self { number, paths, is_needed: is_needed.into(), directory: Arc::clone(directory) }
     }
 
-    fn read(&self, offset: u32, len: u32) -> Result<Vec<u8>, StoreError> {
-        let mut bytes = vec![0; len as usize];
-        match File::open(&self.path).and_then(|file| file.read_exact_at(&mut bytes, offset.into())) {
-            Ok(()) => Ok(bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(self.damaged("is missing")),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged("is cut off")),
-            Err(error) if is_bad_sector(&error) => Err(self.damaged("has a bad sector")),
-            Err(error) => Err(StoreError::io("cannot read", &self.path)(error)),
-        }
+    fn path(&self) -> &Path {
+        self.paths.first().expect("a segment has a file")
     }
 
-    fn read_table(&self, table: TableRef) -> Result<Table, StoreError> {
-        let mut bytes = self.read(table.offset, table.len)?;
-        let difference = crc32c::crc32c(&bytes) ^ table.crc;
-        let was_damaged = difference != 0;
-        if was_damaged && flip_back(&mut bytes, difference).is_none() {
-            return Err(self.damaged("has a damaged table"));
+    /// Reads some bytes from the first file in which they are intact. `difference` is that between their checksum and the right
+    /// one. If `corrects`, one bit may be wrong in all files. Also returns whether any was damaged.
+    fn read(
+        &self,
+        (offset, len): (u32, u32),
+        corrects: bool,
+        difference: impl Fn(&[u8]) -> u32,
+        what: impl Fn() -> String,
+    ) -> Result<(Vec<u8>, bool), StoreError> {
+        let (mut corrected, mut how) = (None, None);
+        for path in &self.paths {
+            let mut bytes = vec![0; len as usize];
+            let found = match File::open(path).and_then(|file| file.read_exact_at(&mut bytes, offset.into())) {
+                Ok(()) if difference(&bytes) == 0 => return Ok((bytes, how.is_some())),
+                Ok(()) => {
+                    let is_corrected =
+                        corrects && flip_back(difference(&bytes), &mut bytes).is_some() && difference(&bytes) == 0;
+                    corrected = corrected.or(is_corrected.then_some(bytes));
+                    what()
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => "is missing".to_owned(),
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "is cut off".to_owned(),
+                Err(error) if is_bad_sector(&error) => "has a bad sector".to_owned(),
+                Err(error) => return Err(StoreError::io("cannot read", path)(error)),
+            };
+            how = Some(how.map_or_else(|| found.clone(), |first| format!("{first}, and its copy {found}")));
         }
-        Ok(Table { bytes, was_damaged })
+        corrected.map(|bytes| (bytes, true)).ok_or_else(|| self.damaged(&how.unwrap_or_default()))
+    }
+
+    /// Without its table no row of a segment can be found, so one bit there would cost them all. A wrong correction does no harm:
+    /// rows have their own checksums, and summaries add up to the digests of their topics.
+    fn read_table(&self, TableRef { offset, len, crc }: TableRef) -> Result<Table, StoreError> {
+        let read = self.read((offset, len), true, |bytes| crc32c::crc32c(bytes) ^ crc, || "has a damaged table".into());
+        read.map(|(bytes, was_damaged)| Table { bytes, was_damaged })
     }
 
     fn damaged(&self, how: &str) -> StoreError {
-        self.directory.damaged(format!("{} {how}", self.path.display()))
+        self.directory.damaged(format!("{} {how}", self.path().display()))
     }
 }
 
-/// Corrects the one bit that changes the CRC-32C of these bytes by `difference`, if there is one. Without its table no row of
-/// a segment can be found, so one bit there would cost them all. A wrong guess does no harm: rows have their own checksums,
-/// and summaries add up to the digests of their topics.
-fn flip_back(bytes: &mut [u8], difference: u32) -> Option<()> {
+/// Corrects the one bit that changes the CRC-32C of these bytes by `difference`, if there is one.
+fn flip_back(difference: u32, bytes: &mut [u8]) -> Option<()> {
     const POLYNOMIAL: u32 = 0x82f6_3b78;
     // What a flip of the last bit changes, then of the one before it, and so on.
     let mut change = 1_u32;
@@ -164,7 +199,7 @@ fn flip_back(bytes: &mut [u8], difference: u32) -> Option<()> {
 #[derive(Debug)]
 pub(super) struct Table {
     bytes: Vec<u8>,
-    /// Whether it does so only after a correction.
+    /// Whether it does so only after a correction, or in the copy.
     was_damaged: bool,
 }
 
@@ -182,8 +217,13 @@ impl Table {
 
 impl Segment {
     /// Opens a segment of the manifest.
-    pub(super) fn open(directory: &Arc<Directory>, number: u64, at: TableRef) -> Result<(Self, Table), StoreError> {
-        let file = SegmentFile::new(directory, number, true);
+    pub(super) fn open(
+        directory: &Arc<Directory>,
+        number: u64,
+        at: TableRef,
+        is_numbered: bool,
+    ) -> Result<(Self, Table), StoreError> {
+        let file = SegmentFile::new(directory, number, is_numbered, true);
         let table = file.read_table(at)?;
         let ends = table.entries().scan(0_u32, |end, (_, entry)| {
             *end = end.saturating_add(entry.len);
@@ -198,23 +238,25 @@ impl Segment {
         Ok((segment, table))
     }
 
-    /// Opens a segment that no manifest names, by looking for where its table begins. `None` if it is torn or damaged.
+    /// Opens the file of a segment that no manifest names, by looking for where its table begins. `None` if it is torn or damaged.
     pub(super) fn find(directory: &Arc<Directory>, number: u64) -> Result<Option<(Self, Table)>, StoreError> {
-        let path = directory.segment_path(number);
-        let bytes = fs::read(&path).map_err(StoreError::io("cannot read", &path))?;
+        let [path, _] = directory.segment_paths(number);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(StoreError::io("cannot read", &path))?,
+        };
         let table_at = |offset: usize| {
             let (table, mut rows_bytes) = (bytes.get(offset..)?, 0);
             let mut rest = table;
             while !rest.is_empty() {
                 let entry: TableEntry<'_>;
-                rows::packed_key(rest.first_chunk::<{ size_of::<PackedKey>() }>()?)?;
                 (entry, rest) = TableEntry::take(rest)?;
                 rows_bytes = Some(rows_bytes + entry.len as usize).filter(|bytes| *bytes <= offset)?;
             }
             let (offset, len) = (u32::try_from(offset).ok()?, u32::try_from(table.len()).ok()?);
             (rows_bytes == offset as usize).then(|| TableRef { offset, len, crc: crc32c::crc32c(table) })
         };
-        (1..bytes.len()).find_map(table_at).map(|table| Self::open(directory, number, table)).transpose()
+        (1..bytes.len()).find_map(table_at).map(|table| Self::open(directory, number, table, false)).transpose()
     }
 
     fn new(file: SegmentFile, mut offsets: Vec<u32>, table: TableRef) -> Self {
@@ -226,6 +268,16 @@ impl Segment {
         self.file.number
     }
 
+    /// Whether its rows are numbered ones.
+    pub(super) fn is_numbered(&self) -> bool {
+        self.files() > 1
+    }
+
+    /// How many times it is on the disk.
+    pub(super) fn files(&self) -> u64 {
+        self.file.paths.len() as u64
+    }
+
     pub(super) fn rows(&self) -> usize {
         self.offsets.len() - 1
     }
@@ -235,8 +287,9 @@ impl Segment {
         self.table.offset.into()
     }
 
+    /// With its copy.
     pub(super) fn file_bytes(&self) -> u64 {
-        self.rows_bytes() + u64::from(self.table.len)
+        self.files() * (self.rows_bytes() + u64::from(self.table.len))
     }
 
     pub(super) fn row_bytes(&self, row: u16) -> u64 {
@@ -245,8 +298,9 @@ impl Segment {
 
     /// When its file was written.
     pub(super) fn written_at(&self) -> Result<Instant, StoreError> {
-        let modified = fs::metadata(&self.file.path).and_then(|metadata| metadata.modified());
-        modified.map(as_instant).map_err(StoreError::io("cannot read", &self.file.path))
+        let path = self.file.paths.iter().find(|path| path.exists()).map_or(self.file.path(), PathBuf::as_path);
+        let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
+        modified.map(as_instant).map_err(StoreError::io("cannot read", path))
     }
 
     /// Makes the file outlive this value. It must as soon as a manifest on disk may name it.
@@ -261,20 +315,20 @@ impl Segment {
     }
 
     /// The value of a row, verified.
-    pub(super) fn read(&self, row: u16, key: &PackedKey) -> Result<Vec<u8>, StoreError> {
-        let (offset, len) = self.span(row);
-        let value = self.file.read(offset, len).and_then(|mut bytes| match bytes.split_first_chunk() {
-            Some((found, value)) if *found == crc(key, value) => {
-                bytes.drain(..CRC_BYTES);
-                Ok(bytes)
-            }
-            _ => Err(self.file.damaged(&format!("has a damaged row at offset {offset}"))),
+    pub(super) fn read(&self, row: u16, key: Key) -> Result<Vec<u8>, StoreError> {
+        let (span, difference) = (self.span(row), |bytes: &[u8]| crc_difference(key, bytes));
+        let read =
+            self.file.read(span, self.is_numbered(), difference, || format!("has a damaged row at offset {}", span.0));
+        let value = read.map(|(mut bytes, was_damaged)| {
+            self.damage().copy |= was_damaged;
+            bytes.drain(..CRC_BYTES.min(bytes.len()));
+            bytes
         });
         match value {
             Ok(_) => drop(self.damage().rows.remove(&row)),
             Err(StoreError::Damaged { .. }) => {
                 let mut damage = self.damage();
-                damage.is_new |= damage.rows.insert(row, *key).is_none();
+                damage.is_new |= damage.rows.insert(row, key).is_none();
             }
             Err(_) => {}
         }
@@ -282,21 +336,21 @@ impl Segment {
     }
 
     /// As [`Self::read`] for each of these rows, which are in the order of the file. Neighbours take one system call together.
-    pub(super) fn read_many(&self, rows: &[(u16, &PackedKey)]) -> Vec<Result<Vec<u8>, StoreError>> {
-        let file = File::open(&self.file.path).ok();
+    pub(super) fn read_many(&self, rows: &[(u16, Key)]) -> Vec<Result<Vec<u8>, StoreError>> {
+        let file = File::open(self.file.path()).ok();
         let mut values = Vec::with_capacity(rows.len());
         for run in rows.chunk_by(|(one, _), (next, _)| self.span(*next).0 <= self.end(*one) + GAP_BYTES_MAX) {
             match file.as_ref().and_then(|file| self.read_intact(file, run)) {
                 Some(intact) => values.extend(intact.into_iter().map(Ok)),
                 // To find out which of them fail, and why.
-                None => values.extend(run.iter().map(|(row, key)| self.read(*row, key))),
+                None => values.extend(run.iter().map(|(row, key)| self.read(*row, *key))),
             }
         }
         values
     }
 
     /// The values of neighbouring rows. `None` if anything is wrong with one, or was the last time.
-    fn read_intact(&self, file: &File, run: &[(u16, &PackedKey)]) -> Option<Vec<Vec<u8>>> {
+    fn read_intact(&self, file: &File, run: &[(u16, Key)]) -> Option<Vec<Vec<u8>>> {
         let (first, last) = (run.first()?.0, run.last()?.0);
         if self.damage().rows.range(first..=last).next().is_some() {
             return None;
@@ -304,10 +358,10 @@ impl Segment {
         let (start, _) = self.span(first);
         let mut bytes = vec![0; (self.end(last) - start) as usize];
         file.read_exact_at(&mut bytes, start.into()).ok()?;
-        let verified = |(row, key): &(u16, &PackedKey)| {
+        let verified = |(row, key): &(u16, Key)| {
             let (offset, len) = self.span(*row);
-            let (found, value) = bytes.get((offset - start) as usize..)?.get(..len as usize)?.split_first_chunk()?;
-            (*found == crc(key, value)).then(|| value.to_vec())
+            let bytes = bytes.get((offset - start) as usize..)?.get(..len as usize)?;
+            bytes.get(CRC_BYTES..).filter(|_| crc_difference(*key, bytes) == 0).map(<[u8]>::to_vec)
         };
         run.iter().map(verified).collect()
     }
@@ -323,15 +377,36 @@ impl Segment {
     }
 
     /// The error for a segment whose damage is known.
-    pub(super) fn damaged(&self) -> StoreError {
-        self.file.damaged("has rows that can't be read")
+    pub(super) fn damaged(&self, how: &str) -> StoreError {
+        self.file.damaged(how)
     }
 
     /// Makes the next reads come from the disk, if the kernel agrees.
     pub(super) fn evict_from_cache(&self) {
-        if let Ok(file) = File::open(&self.file.path) {
-            platform::evict_from_cache(&file);
-        }
+        self.file.paths.iter().flat_map(File::open).for_each(|file| platform::evict_from_cache(&file));
+    }
+
+    /// Notes if its copy differs from its file. Readers look at the copy only when they need it.
+    pub(super) fn compare_files(&self) -> Result<(), StoreError> {
+        let [file, copy] = self.file.paths.as_slice() else { return Ok(()) };
+        let differ = match fs::read(file).and_then(|bytes| Ok(bytes != fs::read(copy)?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || is_bad_sector(&error) => true,
+            compared => compared.map_err(StoreError::io("cannot read", file))?,
+        };
+        self.damage().copy |= differ;
+        Ok(())
+    }
+
+    /// What its files have in the place of a damaged value. Nothing if they can't be read at present, or one has it intact.
+    pub(super) fn remains(&self, row: u16, key: Key) -> Vec<Vec<u8>> {
+        let (offset, len) = self.span(row);
+        let read = |file: File| {
+            let mut bytes = vec![0; len as usize];
+            file.read_exact_at(&mut bytes, offset.into()).ok().map(|()| bytes)
+        };
+        let stored: Vec<_> = self.file.paths.iter().flat_map(File::open).filter_map(read).collect();
+        let is_damaged = stored.iter().all(|bytes| crc_difference(key, bytes) != 0);
+        stored.iter().filter(|_| is_damaged).filter_map(|bytes| Some(bytes.get(CRC_BYTES..)?.to_vec())).collect()
     }
 
     /// The offset and the length of a row.
@@ -348,10 +423,10 @@ impl Segment {
     }
 }
 
-/// Writes a segment. If it is dropped, so is its file.
+/// Writes a segment. If it is dropped, so are its files.
 #[derive(Debug)]
 pub(super) struct SegmentWriter {
-    out: BufWriter<File>,
+    outs: Vec<BufWriter<File>>,
     file: SegmentFile,
     offsets: Vec<u32>,
     end: u32,
@@ -359,44 +434,59 @@ pub(super) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    pub(super) fn create(directory: &Arc<Directory>) -> Result<Self, StoreError> {
-        let file = SegmentFile::new(directory, directory.next_segment(), false);
-        let out = descriptors::when_available(|| File::create_new(&file.path));
-        let out = out.map_err(StoreError::io("cannot create", &file.path))?;
-        let out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, out);
-        Ok(Self { out, file, offsets: vec![0], end: 0, table: Vec::new() })
+    pub(super) fn create(directory: &Arc<Directory>, is_numbered: bool) -> Result<Self, StoreError> {
+        let file = SegmentFile::new(directory, directory.next_segment(), is_numbered, false);
+        let create = |path: &PathBuf| {
+            let out = descriptors::when_available(|| File::create_new(path));
+            Ok(BufWriter::with_capacity(WRITE_BUFFER_BYTES, out.map_err(StoreError::io("cannot create", path))?))
+        };
+        let outs = file.paths.iter().map(create).collect::<Result<_, StoreError>>()?;
+        Ok(Self { outs, file, offsets: vec![0], end: 0, table: Vec::new() })
     }
 
     pub(super) fn is_full(&self) -> bool {
-        u64::from(self.end) >= BYTES_MAX || self.offsets.len() > ROWS_MAX
+        u64::from(self.end) * self.outs.len() as u64 >= self.file.directory.segment_bytes
+            || self.offsets.len() > ROWS_MAX
     }
 
     /// The segment must not be [full](Self::is_full).
-    pub(super) fn append(&mut self, key: &PackedKey, value: &[u8]) -> Result<Place, StoreError> {
-        let written = self.out.write_all(&crc(key, value)).and_then(|()| self.out.write_all(value));
-        written.map_err(StoreError::io("cannot write", &self.file.path))?;
+    pub(super) fn append(&mut self, key: Key, value: &[u8]) -> Result<Place, StoreError> {
+        let crc = crc(key, value).to_le_bytes();
+        let written = self.outs.iter_mut().try_for_each(|out| out.write_all(&crc).and_then(|()| out.write_all(value)));
+        written.map_err(StoreError::io("cannot write", self.file.path()))?;
         let row = u16::try_from(self.offsets.len() - 1).expect("a segment has at most ROWS_MAX rows");
-        let len = u32::try_from(CRC_BYTES + value.len()).expect("values are at most VALUE_BYTES_MAX");
-        let entry = TableEntry { key: *key, len, summary: &rows::summarize(key, value) };
-        postcard::to_io(&entry, &mut self.table).expect("a vector can grow");
-        self.end += len;
+        TableEntry::append(&mut self.table, key, value);
+        self.end += u32::try_from(CRC_BYTES + value.len()).expect("values are at most VALUE_BYTES_MAX");
         self.offsets.push(self.end);
         Ok(Place::new(self.file.number, row))
     }
 
-    /// Writes the table, and syncs the file but not its name.
+    /// Writes the table, and syncs the files but not their names.
     pub(super) fn finish(mut self) -> Result<Segment, StoreError> {
-        let written = self.out.write_all(&self.table).and_then(|()| self.out.flush());
-        let synced = written.and_then(|()| self.out.get_ref().sync_data());
-        synced.map_err(StoreError::io("cannot write", &self.file.path))?;
+        let written = self.outs.iter_mut().try_for_each(|out| out.write_all(&self.table).and_then(|()| out.flush()));
+        let synced = written.and_then(|()| self.outs.iter().try_for_each(|out| out.get_ref().sync_data()));
+        synced.map_err(StoreError::io("cannot write", self.file.path()))?;
         let len = u32::try_from(self.table.len()).expect("a table is a few times as long as its rows at most");
         let table = TableRef { offset: self.end, len, crc: crc32c::crc32c(&self.table) };
         Ok(Segment::new(self.file, self.offsets, table))
     }
 }
 
-fn crc(key: &PackedKey, value: &[u8]) -> [u8; CRC_BYTES] {
-    crc32c::crc32c_append(crc32c::crc32c(key), value).to_le_bytes()
+/// What a row takes in the files of a segment. Nothing if it belongs in sled.
+pub(super) fn disk_bytes(key: &[u8], value: &[u8]) -> u64 {
+    let Some(key) = Key::of(key) else { return 0 };
+    let mut entry = Vec::new();
+    TableEntry::append(&mut entry, key, value);
+    ((CRC_BYTES + value.len() + entry.len()) * (1 + usize::from(key.is_numbered()))) as u64
+}
+
+fn crc(key: Key, value: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&key), value)
+}
+
+/// Zero if a stored row matches its checksum.
+fn crc_difference(key: Key, stored: &[u8]) -> u32 {
+    stored.split_first_chunk().map_or(u32::MAX, |(found, value)| u32::from_le_bytes(*found) ^ crc(key, value))
 }
 
 pub(super) fn is_bad_sector(error: &io::Error) -> bool {

@@ -4,7 +4,7 @@
 //! replaced. So deleting a gigabyte changes a few kilobytes, and a segment's file goes with its last row.
 
 use std::collections::BTreeMap;
-use std::iter;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,16 +14,13 @@ use serde::{Deserialize, Serialize};
 use super::directory::Directory;
 use super::error::StoreError;
 use super::index::{Index, Place};
+use super::key::Key;
 use super::segment::{Segment, SegmentWriter, TableRef};
-use crate::state::eviction::are_neighbours;
-use crate::state::rows::PackedKey;
-
-/// A large index takes about a millisecond for this many changes.
-const STEP_CHANGES: usize = 1024;
 
 /// Records of the manifest, by the number of their segment. `None` removes one.
-pub(super) type ManifestChanges = Vec<(u64, Option<Vec<u8>>)>;
+pub(super) type ManifestChanges = Vec<(u64, Option<Arc<[u8]>>)>;
 
+/// One more byte follows for a segment of numbered rows.
 #[derive(Serialize, Deserialize)]
 struct ManifestRecord<'a> {
     table: TableRef,
@@ -38,12 +35,12 @@ pub(super) struct Segments {
     pub(super) unreadable: Vec<Unreadable>,
 }
 
-/// A segment of the manifest whose table could not be read when the store was opened. Its rows are not in the index. Its
+/// A segment of packed rows whose table could not be read when the store was opened. Its rows are not in the index. Its
 /// record stays, so that they are back at the next start if its file is.
 #[derive(Clone, Debug)]
 pub(super) struct Unreadable {
     number: u64,
-    record: Vec<u8>,
+    record: Arc<[u8]>,
     pub(super) why: String,
     pub(super) since: Instant,
 }
@@ -64,7 +61,7 @@ pub(super) struct Usage {
 /// A row that can be read without a lock.
 #[derive(Debug)]
 pub(super) struct RowRef {
-    pub(super) key: PackedKey,
+    pub(super) key: Key,
     pub(super) segment: Arc<Segment>,
     pub(super) row: u16,
 }
@@ -72,11 +69,16 @@ pub(super) struct RowRef {
 impl RowRef {
     /// The value, verified.
     pub(super) fn read(&self) -> Result<Vec<u8>, StoreError> {
-        self.segment.read(self.row, &self.key)
+        self.segment.read(self.row, self.key)
     }
 
     pub(super) fn bytes(&self) -> u64 {
         self.segment.row_bytes(self.row)
+    }
+
+    /// About what it takes once it is read.
+    pub(super) fn memory_bytes(&self) -> usize {
+        usize::try_from(self.bytes()).unwrap_or(usize::MAX).saturating_add(self.key.len())
     }
 }
 
@@ -87,16 +89,21 @@ impl Usage {
         Self { segment, dead, live_rows, live_bytes, evicted_bytes: None, unswept_since: Some(written_at) }
     }
 
+    /// The share of its files that the living rows take, with their part of the table.
+    pub(super) fn live_disk_bytes(&self) -> u64 {
+        self.segment.file_bytes() * self.live_bytes / self.segment.rows_bytes().max(1)
+    }
+
     /// What a rewrite would free, as far as it is counted.
     pub(super) fn dead_bytes(&self) -> u64 {
-        self.segment.rows_bytes() - self.live_bytes + self.evicted_bytes.unwrap_or(0)
+        self.segment.file_bytes() - self.live_disk_bytes() + self.evicted_bytes.unwrap_or(0)
     }
 
     pub(super) fn is_alive(&self, row: u16) -> bool {
         !is_set(&self.dead, row)
     }
 
-    pub(super) fn row(&self, key: PackedKey, row: u16) -> RowRef {
+    pub(super) fn row(&self, key: Key, row: u16) -> RowRef {
         RowRef { key, segment: Arc::clone(&self.segment), row }
     }
 
@@ -121,7 +128,7 @@ impl Usage {
     }
 
     fn note_deletion(&mut self) {
-        self.evicted_bytes = None;
+        self.evicted_bytes = self.segment.is_numbered().then_some(0);
         self.unswept_since.get_or_insert_with(Instant::now);
     }
 
@@ -136,9 +143,11 @@ impl Usage {
         }
     }
 
-    fn record(&self) -> Option<Vec<u8>> {
+    fn record(&self) -> Option<Arc<[u8]>> {
         let record = ManifestRecord { table: self.segment.table, dead: &self.dead };
-        (self.live_rows > 0).then(|| postcard::to_stdvec(&record).expect("a vector can grow"))
+        let mut record = postcard::to_stdvec(&record).expect("a vector can grow");
+        record.extend(self.segment.is_numbered().then_some(1));
+        (self.live_rows > 0).then(|| record.into())
     }
 }
 
@@ -148,16 +157,18 @@ fn is_set(bits: &[u8], row: u16) -> bool {
 
 impl Segments {
     /// Reads the table of each segment in the manifest.
-    pub(super) fn open(directory: &Arc<Directory>, manifest: &[(u64, Vec<u8>)]) -> Result<Self, StoreError> {
+    pub(super) fn open(directory: &Arc<Directory>, manifest: &BTreeMap<u64, Arc<[u8]>>) -> Result<Self, StoreError> {
         // A record has a bit for each row.
-        let mut rows = Vec::with_capacity(manifest.iter().map(|(_, record)| 8 * record.len()).sum());
+        let mut rows = Vec::with_capacity(manifest.values().map(|record| 8 * record.len()).sum());
         let mut segments = Self::default();
         for (number, record) in manifest {
-            let ManifestRecord { table, dead } = postcard::from_bytes(record)
+            let (ManifestRecord { table, dead }, rest) = postcard::take_from_bytes(record)
                 .map_err(|_| directory.damaged(format!("the record of segment {number} can't be read")))?;
-            let (segment, table) = match Segment::open(directory, *number, table) {
-                Err(StoreError::Damaged { what: why, .. }) => {
-                    let (number, record, since) = (*number, record.clone(), Instant::now());
+            let is_numbered = !rest.is_empty();
+            let (segment, table) = match Segment::open(directory, *number, table, is_numbered) {
+                // Without numbered rows nothing may go on: they could come back after what has replaced them.
+                Err(StoreError::Damaged { what: why, .. }) if !is_numbered => {
+                    let (number, record, since) = (*number, Arc::clone(record), Instant::now());
                     segments.unreadable.push(Unreadable { number, record, why, since });
                     continue;
                 }
@@ -182,6 +193,10 @@ impl Segments {
         self.by_number.values()
     }
 
+    pub(super) fn by_number(&self, number: u64) -> Option<&Usage> {
+        self.by_number.get(&number)
+    }
+
     /// The oldest segment after the one with this number.
     pub(super) fn after(&self, number: u64) -> Option<&Usage> {
         self.by_number.range(number + 1..).next().map(|(_, usage)| usage)
@@ -191,8 +206,13 @@ impl Segments {
         self.all().map(|usage| usage.segment.file_bytes()).sum()
     }
 
+    /// Makes their files outlive them. They must as soon as a manifest on disk may name them.
+    pub(super) fn keep(&self) {
+        self.all().for_each(|usage| usage.segment.keep());
+    }
+
     pub(super) fn manifest(&self) -> ManifestChanges {
-        let unreadable = self.unreadable.iter().map(|segment| (segment.number, Some(segment.record.clone())));
+        let unreadable = self.unreadable.iter().map(|segment| (segment.number, Some(Arc::clone(&segment.record))));
         manifest(&self.by_number).into_iter().chain(unreadable).collect()
     }
 
@@ -206,7 +226,8 @@ impl Segments {
 
     /// The update that removes the unreadable segments from the manifest.
     pub(super) fn without_unreadable(&self) -> Update {
-        Update { forgotten: self.unreadable.iter().map(|segment| segment.number).collect(), ..Update::default() }
+        let forgotten = self.unreadable.iter().map(|segment| segment.number).collect();
+        Update { index: self.index.clone(), changed: BTreeMap::new(), forgotten }
     }
 
     /// The rows in a range, sorted by key.
@@ -214,21 +235,19 @@ impl Segments {
         self.index.range(keys).map(|found| self.row(found))
     }
 
+    pub(super) fn get(&self, key: Key) -> Option<RowRef> {
+        self.index.at_or_before(key).filter(|(found, _)| *found == key).map(|found| self.row(found))
+    }
+
     /// A row that the index has found.
-    pub(super) fn row(&self, (key, place): (PackedKey, Place)) -> RowRef {
+    pub(super) fn row(&self, (key, place): (Key, Place)) -> RowRef {
         self.usage(place).row(key, place.row())
     }
 
-    /// Takes over what has been committed. Returns the segments that are no longer needed: dropping them deletes files,
-    /// which takes too long for a lock.
-    pub(super) fn apply(&mut self, Update { changed, removed, added, forgotten }: Update) -> Vec<Arc<Segment>> {
+    /// Takes over what has been committed. Returns the old index, and the segments that are no longer needed: dropping them takes
+    /// too long for a lock.
+    pub(super) fn apply(&mut self, Update { index, changed, forgotten }: Update) -> (Index, Vec<Arc<Segment>>) {
         self.unreadable.retain(|segment| !forgotten.contains(&segment.number));
-        for (first, last) in removed {
-            self.index.remove(&first, &last);
-        }
-        for (key, place) in added {
-            self.index.insert(&key, place);
-        }
         let mut emptied = Vec::new();
         for (number, usage) in changed {
             if usage.live_rows == 0 {
@@ -239,7 +258,7 @@ impl Segments {
                 self.by_number.insert(number, usage);
             }
         }
-        emptied
+        (std::mem::replace(&mut self.index, index), emptied)
     }
 
     fn usage(&self, place: Place) -> &Usage {
@@ -253,13 +272,12 @@ fn manifest(segments: &BTreeMap<u64, Usage>) -> ManifestChanges {
 
 /// The changes of one commit to [`Segments`]. Its new files are complete, but deleted again unless it is
 /// [kept](Self::keep).
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Update {
+    /// The whole new one, which shares what has not changed.
+    index: Index,
     /// New segments, and copies of those that lose rows.
     changed: BTreeMap<u64, Usage>,
-    /// The first and the last key of each range to remove, before `added` is inserted.
-    removed: Vec<(PackedKey, PackedKey)>,
-    added: BTreeMap<PackedKey, Place>,
     /// The numbers of [`Unreadable`] segments that are no longer needed.
     pub(super) forgotten: Vec<u64>,
 }
@@ -272,32 +290,6 @@ impl Update {
     pub(super) fn keep(&self) {
         self.changed.values().for_each(|usage| usage.segment.keep());
     }
-
-    /// Small updates that add up to this one. After each, a topic has all of its old messages or all of its new ones.
-    pub(super) fn into_steps(self) -> impl Iterator<Item = Self> {
-        let Self { changed, mut removed, added, forgotten } = self;
-        let (emptied, living) = changed.into_iter().partition(|(_, usage)| usage.live_rows == 0);
-        removed.sort_unstable();
-        let (mut removed, mut added) = (removed.into_iter().peekable(), added.into_iter().peekable());
-        let of_index = iter::from_fn(move || {
-            let mut step = Self::default();
-            while step.index_changes() < STEP_CHANGES {
-                let next = [removed.peek().map(|(first, _)| *first), added.peek().map(|(key, _)| *key)];
-                let Some(next) = next.into_iter().flatten().min() else { break };
-                step.removed.extend(iter::from_fn(|| removed.next_if(|(first, _)| are_neighbours(first, &next))));
-                step.added.extend(iter::from_fn(|| added.next_if(|(key, _)| are_neighbours(key, &next))));
-            }
-            (step.index_changes() > 0).then_some(step)
-        });
-        // A segment is there as long as the index has a row of it.
-        let first = Self { changed: living, ..Self::default() };
-        let last = Self { changed: emptied, forgotten, ..Self::default() };
-        iter::once(first).chain(of_index).chain([last])
-    }
-
-    fn index_changes(&self) -> usize {
-        self.removed.len() + self.added.len()
-    }
 }
 
 /// Builds an [`Update`], and writes the new rows as they come.
@@ -305,47 +297,32 @@ impl Update {
 pub(super) struct Edit<'a> {
     before: &'a Segments,
     directory: &'a Arc<Directory>,
-    update: Update,
-    writer: Option<SegmentWriter>,
-    /// Rows of this edit that it has deleted or replaced again.
-    superseded: Vec<Place>,
+    changed: BTreeMap<u64, Usage>,
+    /// The new place of each row, in the order of the changes. `None` deletes it.
+    places: Vec<(Key, Option<Place>)>,
+    /// By whether their rows are numbered ones.
+    writers: BTreeMap<bool, SegmentWriter>,
 }
 
 impl<'a> Edit<'a> {
     pub(super) fn new(before: &'a Segments, directory: &'a Arc<Directory>) -> Self {
-        Self { before, directory, update: Update::default(), writer: None, superseded: Vec::new() }
+        Self { before, directory, changed: BTreeMap::new(), places: Vec::new(), writers: BTreeMap::new() }
     }
 
-    pub(super) fn put(&mut self, key: &PackedKey, value: &[u8]) -> Result<(), StoreError> {
-        if self.writer.as_ref().is_some_and(SegmentWriter::is_full) {
-            self.close_segment()?;
+    pub(super) fn put(&mut self, key: Key, value: &[u8]) -> Result<(), StoreError> {
+        if self.writers.get(&key.is_numbered()).is_some_and(SegmentWriter::is_full) {
+            self.close_segment(key.is_numbered())?;
         }
-        let writer = match &mut self.writer {
-            Some(writer) => writer,
-            none => none.insert(SegmentWriter::create(self.directory)?),
+        let writer = match self.writers.entry(key.is_numbered()) {
+            Entry::Occupied(writer) => writer.into_mut(),
+            Entry::Vacant(none) => none.insert(SegmentWriter::create(self.directory, key.is_numbered())?),
         };
-        self.superseded.extend(self.update.added.insert(*key, writer.append(key, value)?));
-        self.before.index.get(key).into_iter().for_each(|old| self.kill(old));
+        self.places.push((key, Some(writer.append(key, value)?)));
         Ok(())
     }
 
-    pub(super) fn delete(&mut self, key: &PackedKey) {
-        self.superseded.extend(self.update.added.remove(key));
-        if let Some(old) = self.before.index.get(key) {
-            self.kill(old);
-            self.update.removed.push((*key, *key));
-        }
-    }
-
-    /// Deletes the keys in a range that existed before.
-    pub(super) fn delete_range(&mut self, keys: &Range<Vec<u8>>) {
-        let mut removed = None;
-        for (key, old) in self.before.index.range(keys) {
-            self.superseded.extend(self.update.added.remove(&key));
-            self.kill(old);
-            removed = Some((removed.map_or(key, |(first, _)| first), key));
-        }
-        self.update.removed.extend(removed);
+    pub(super) fn delete(&mut self, key: Key) {
+        self.places.push((key, None));
     }
 
     /// Notes that some of the records of a row are evicted.
@@ -353,20 +330,33 @@ impl<'a> Edit<'a> {
         self.usage(place).note_deletion();
     }
 
-    /// Makes the new segments durable.
-    pub(super) fn finish(mut self) -> Result<Update, StoreError> {
-        if self.writer.is_some() {
-            self.close_segment()?;
-            self.directory.sync_segments()?;
-        }
-        std::mem::take(&mut self.superseded).into_iter().for_each(|place| self.kill(place));
-        Ok(self.update)
+    pub(super) fn has_full_segment(&self) -> bool {
+        self.writers.values().any(SegmentWriter::is_full)
     }
 
-    fn close_segment(&mut self) -> Result<(), StoreError> {
-        if let Some(writer) = self.writer.take() {
+    /// Makes the new segments durable.
+    pub(super) fn finish(mut self) -> Result<Update, StoreError> {
+        if !self.writers.is_empty() {
+            [false, true].into_iter().try_for_each(|is_numbered| self.close_segment(is_numbered))?;
+            self.directory.sync_segments()?;
+        }
+        let (mut places, mut index) = (std::mem::take(&mut self.places), self.before.index.clone());
+        // The sort is stable, so the last change of a row wins.
+        places.sort_by_key(|(key, _)| *key);
+        places.dedup_by(|(key, later), (kept_key, kept)| {
+            if key == kept_key {
+                std::mem::replace(kept, *later).into_iter().for_each(|superseded| self.kill(superseded));
+            }
+            key == kept_key
+        });
+        index.change(&places, |old| self.kill(old));
+        Ok(Update { index, changed: self.changed, forgotten: Vec::new() })
+    }
+
+    fn close_segment(&mut self, is_numbered: bool) -> Result<(), StoreError> {
+        if let Some(writer) = self.writers.remove(&is_numbered) {
             let segment = writer.finish()?;
-            self.update.changed.insert(segment.number(), Usage::new(segment, Instant::now()));
+            self.changed.insert(segment.number(), Usage::new(segment, Instant::now()));
         }
         Ok(())
     }
@@ -376,6 +366,6 @@ impl<'a> Edit<'a> {
     }
 
     fn usage(&mut self, place: Place) -> &mut Usage {
-        self.update.changed.entry(place.segment()).or_insert_with(|| self.before.usage(place).clone())
+        self.changed.entry(place.segment()).or_insert_with(|| self.before.usage(place).clone())
     }
 }

@@ -1,10 +1,10 @@
 //! What only the crate can call: reclaiming, scrubs, virtual exports, and the migration. `tests/durability` has the rest.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 use std::time::Instant;
 
-use super::database::Batch;
 use super::segment::BYTES_MAX;
 use super::*;
 use crate::fuzz::{Target, tmpfs_dir};
@@ -95,24 +95,6 @@ fn the_small_segments_of_a_quiet_node_are_merged() {
 }
 
 #[test]
-fn a_database_that_has_become_mostly_empty_is_replaced() {
-    let dir = tmpfs_dir();
-    let store = Store::open(dir.path()).expect("opens");
-    let key = |number: u32| [&[2][..], &number.to_be_bytes()].concat();
-    for round in 0..8 {
-        let new = (0..1_000).map(|number| Change::Put { key: key(round * 1_000 + number), value: vec![7; 4_000] });
-        store.commit(new.chain([put(1, round.into(), 100)])).expect("commits");
-    }
-    store.commit([Change::DeleteRange { keys: key(10)..=key(u32::MAX), keep_last: false }]).expect("commits");
-    let expected = rows(&store);
-    while store.reclaim(PLENTY, PLENTY).expect("works") {}
-    assert!(store.size_on_disk().expect("reads") < 25 * 1024 * 1024);
-    store.commit([put(1, 0, 100)]).expect("commits go on");
-    drop(store);
-    assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
-}
-
-#[test]
 fn a_frozen_store_reads_like_its_export_whatever_is_committed_and_then_frees_its_files() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
@@ -173,12 +155,13 @@ fn any_one_bit_of_a_table_is_corrected_when_the_store_is_opened() {
     let store = Store::open(dir.path()).expect("opens");
     store.commit((1..=2).map(|position| put(1, position, 10))).expect("commits");
     let (file, manifest) = (files(dir.path()).remove(0), store.segments().manifest());
-    let (intact, record) = (fs::read(&file).expect("reads"), manifest[0].1.clone().expect("a record"));
+    let intact = fs::read(&file).expect("reads");
+    let manifest = manifest.into_iter().map(|(number, record)| (number, record.expect("a record"))).collect();
     for bit in 8 * 2 * 14..8 * intact.len() {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         fs::write(&file, bytes).expect("writes");
-        let segments = Segments::open(&store.inner.directory, &[(1, record.clone())]).expect("opens");
+        let segments = Segments::open(&store.inner.directory, &manifest).expect("opens");
         assert!(segments.index.all().eq(store.segments().index.all()), "bit {bit}");
         assert!(segments.all().all(|usage| usage.segment.damage().table), "it is to be rewritten");
     }
@@ -217,24 +200,114 @@ fn a_sweep_rewrites_only_segments_that_have_had_dead_rows_for_long() {
     assert!(store.unswept_since() > Some(between) && rows(&store) == expected);
 }
 
-#[test]
-fn the_scrub_finds_damage_in_sled_that_its_cache_hides() {
-    let dir = tmpfs_dir();
-    let store = Store::open(dir.path()).expect("opens");
-    let all = || [Change::Put { key: vec![1], value: b"a needle".to_vec() }];
-    store.commit(all().into_iter().chain([put(1, 1, 100)])).expect("commits");
-    store.commit([put(1, 2, 100)]).expect("commits");
-    store.scrub_database(ScrubOccasion::Regular).expect("works");
-    assert!(store.database_damage().is_none());
+pub(super) fn numbered_key(number: u64) -> Vec<u8> {
+    [&[2][..], &number.to_be_bytes()].concat()
+}
 
-    let file = store.database().dir().join("db");
-    let at = memchr::memmem::find(&fs::read(&file).expect("reads"), b"a needle").expect("it is stored");
-    flip_a_bit(&file, |_| at);
+pub(super) fn put_numbered(number: u64, bytes: usize) -> Change {
+    Change::Put { key: numbered_key(number), value: vec![number.to_le_bytes()[0]; bytes] }
+}
+
+/// Ten numbered rows of 100 bytes. Also returns the two files of their segment.
+fn numbered_store(dir: &Path) -> (Store, [PathBuf; 2]) {
+    let store = Store::open(dir).expect("opens");
+    store.commit((0..10).map(|number| put_numbered(number, 96))).expect("commits");
+    (store, files(dir).try_into().expect("two files"))
+}
+
+const DAMAGES: [fn(&Path); 5] = [
+    |file| fs::remove_file(file).expect("removes"),
+    |file| fs::write(file, "").expect("writes"),
+    |file| fs::write(file, vec![0; fs::read(file).expect("reads").len()]).expect("writes"),
+    |file| (50..60).for_each(|at| flip_a_bit(file, |_| at)),
+    |file| (1..9).for_each(|back| flip_a_bit(file, |len| len - back)),
+];
+
+#[test]
+fn any_damage_to_one_file_of_numbered_rows_costs_nothing_and_is_repaired() {
+    for (damage, damaged) in DAMAGES.into_iter().flat_map(|damage| [(damage, 0), (damage, 1)]) {
+        let dir = tmpfs_dir();
+        let (store, pair) = numbered_store(dir.path());
+        let expected = rows(&store);
+        drop(store);
+        damage(&pair[damaged]);
+        let store = Store::open(dir.path()).expect("opens");
+        assert_eq!(rows(&store), expected);
+        scrub_all(&store);
+        assert!(store.damage().is_none() && store.reclaim(PLENTY, PLENTY).expect("works"));
+        let new: Vec<_> = files(dir.path()).iter().map(|file| fs::read(file).expect("reads")).collect();
+        assert!(matches!(new.as_slice(), [file, copy] if file == copy) && !pair[1 - damaged].exists());
+        assert_eq!(rows(&store), expected);
+    }
+}
+
+#[test]
+fn a_numbered_row_is_lost_only_with_more_than_a_bit_in_both_files() {
+    let dir = tmpfs_dir();
+    let (store, pair) = numbered_store(dir.path());
     let expected = rows(&store);
-    store.scrub_database(ScrubOccasion::Regular).expect("works");
-    assert!(store.needs_renewal());
-    store.commit_anew(all()).expect("commits");
-    assert!(store.database_damage().is_none());
+    pair.iter().for_each(|file| flip_a_bit(file, |_| 350));
+    assert_eq!(rows(&store), expected);
+    pair.iter().for_each(|file| flip_a_bit(file, |_| 360));
+    store.scrub_numbered(PLENTY).expect("works");
+    assert_eq!(store.damaged_numbered_rows(9), [numbered_key(3)]);
+    assert!(store.damaged_rows(9).is_empty() && store.get(&numbered_key(4)).is_ok());
+    store.commit([put_numbered(3, 96)]).expect("it needs no old row");
+    assert!(store.damage().is_none() && rows(&store) == expected);
+}
+
+#[test]
+fn a_store_without_both_files_of_numbered_rows_is_refused_until_one_is_back() {
+    let dir = tmpfs_dir();
+    let (store, pair) = numbered_store(dir.path());
+    let (expected, intact) = (rows(&store), fs::read(&pair[0]).expect("reads"));
+    drop(store);
+    pair.iter().for_each(|file| fs::remove_file(file).expect("removes"));
+    assert!(matches!(Store::open_if(dir.path(), |_| Ok(())), Err(StoreError::Damaged { .. })));
+    fs::write(&pair[0], intact).expect("writes");
+    assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+}
+
+#[test]
+fn replaced_and_deleted_rows_do_not_come_back_with_their_files() {
+    let dir = tmpfs_dir();
+    let (store, pair) = numbered_store(dir.path());
+    let old = fs::read(&pair[0]).expect("reads");
+    store.commit([put_numbered(1, 5), Change::Delete { key: numbered_key(2) }]).expect("commits");
+    while store.sweep(Instant::now(), PLENTY).expect("works").is_some() {}
+    let expected = rows(&store);
+    drop(store);
+    pair.iter().for_each(|file| File::create_new(file).and_then(|mut file| file.write_all(&old)).expect("it was gone"));
+    assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+    assert!(expected.len() == 9 && pair.iter().all(|file| !file.exists()));
+}
+
+#[test]
+fn any_damage_to_one_file_of_the_database_costs_nothing() {
+    for (damage, name) in DAMAGES.into_iter().flat_map(|damage| [(damage, "db"), (damage, "copy")]) {
+        let dir = tmpfs_dir();
+        let (store, _) = numbered_store(dir.path());
+        store.commit((0..10).map(|number| put_numbered(number, 7))).expect("commits");
+        store.commit([Change::Put { key: vec![1], value: vec![1; 100] }]).expect("commits");
+        let expected = rows(&store);
+        drop(store);
+        damage(&dir.path().join("state-1").join(name));
+        assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+        // That start has written both anew.
+        let database = ["state-1", "state-2"].map(|name| dir.path().join(name)).into_iter().find(|dir| dir.exists());
+        damage(&database.expect("it has one").join(if name == "db" { "copy" } else { "db" }));
+        assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+    }
+}
+
+#[test]
+fn a_new_database_replaces_one_that_is_lost_under_an_open_store() {
+    let dir = tmpfs_dir();
+    let (store, _) = numbered_store(dir.path());
+    fs::remove_dir_all(dir.path().join("state-1")).expect("removes");
+    store.commit([Change::Put { key: vec![1], value: vec![1] }]).expect("commits");
+    let expected = rows(&store);
+    store.renew_database().expect("works");
     drop(store);
     assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
 }
@@ -249,21 +322,10 @@ fn a_leftover_that_can_not_be_read_stays_while_a_segment_is_missing() {
     fs::remove_file(&files(dir.path())[0]).and_then(|()| fs::write(&leftover, [3; 200])).expect("writes");
 
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
-    let store = Store::open_if(dir.path(), &mut |_, _| {}, |_| Ok::<_, StoreError>(())).expect("opens");
+    let store = Store::open_if(dir.path(), |_| Ok::<_, StoreError>(())).expect("opens");
     assert!(store.unreadable().is_some() && leftover.exists());
     store.forget_unreadable().expect("commits");
     assert!(store.damage().is_none() && files(dir.path()).is_empty());
-}
-
-#[test]
-fn a_database_that_may_have_had_messages_is_copied_once() {
-    let dir = tmpfs_dir();
-    let store = Store::open(dir.path()).expect("opens");
-    let old = store.database().dir().to_owned();
-    fs::remove_file(old.join("no-messages")).expect("removes");
-    assert!(store.reclaim(PLENTY, PLENTY).expect("works") && !old.exists());
-    drop(store);
-    assert!(!Store::open(dir.path()).expect("opens").reclaim(PLENTY, PLENTY).expect("works"));
 }
 
 #[test]
@@ -285,25 +347,6 @@ fn opening_reads_the_newest_segments_and_the_tables_of_all() {
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
 }
 
-#[test]
-fn packed_rows_in_sled_are_moved_into_segments() {
-    let dir = tmpfs_dir();
-    let expected: BTreeMap<_, _> =
-        (0..3_000).map(|position| (key(position % 7, position), vec![7; 3_000])).chain([(vec![1], vec![8])]).collect();
-    let store = Store::open(dir.path()).expect("opens");
-    let mut database = store.database_mut();
-    let old = expected.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
-    let batch = Batch::of(&database, old, Vec::new()).expect("fits");
-    database.apply(batch).and_then(|_| database.sync()).expect("commits");
-    drop(database);
-    drop(store);
-    for _ in 0..2 {
-        let store = Store::open(dir.path()).expect("opens");
-        assert!(rows(&store) == expected);
-        assert!(store.database().content_bytes() < 10_000);
-    }
-}
-
 /// Tables and records have checksums, but those are no proof against another version of the program.
 #[test]
 fn fuzz_tables_of_segments() {
@@ -312,13 +355,14 @@ fn fuzz_tables_of_segments() {
     store.commit((0..9).map(|position| put(position % 2, position, 10))).expect("commits");
     let (file, directory) = (files(dir.path()).remove(0), Arc::clone(&store.inner.directory));
     let intact = fs::read(&file).expect("reads");
+    let number = store.segments().manifest()[0].0;
     let (rows, table) = intact.split_at(9 * 14);
     Target { iterations_divisor: 10, ..Target::new("tables of segments", vec![table.to_vec()]) }.run(|table| {
         fs::write(&file, [rows, table].concat()).expect("writes");
         let record = postcard::to_stdvec(&(rows.len(), table.len(), crc32c::crc32c(table), [2_u8].as_slice()));
-        if let Ok(segments) = Segments::open(&directory, &[(1, record.expect("encodes"))]) {
+        if let Ok(segments) = Segments::open(&directory, &[(number, record.expect("encodes").into())].into()) {
             let _ = segments.verify_newest();
         }
-        let _ = segment::Segment::find(&directory, 1);
+        let _ = segment::Segment::find(&directory, number);
     });
 }

@@ -4,9 +4,10 @@
 //! them. Only truncation comes last, because the file system's journal writes everything else first.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
-use std::{fs, mem};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use fastrand::Rng;
 use repl::storage::{Store, StoreError};
@@ -35,7 +36,10 @@ impl Outcomes {
         let crashed = directory_in_memory();
         files::copy(dir, crashed.path());
         files::copy(&earlier_segments(dir), &crashed.path().join("segments"));
-        fs::write(crashed.path().join(DB), db).expect("writes");
+        let path = crashed.path().join(files::db(dir).expect("it has a database"));
+        // It would hide what sled does.
+        fs::remove_file(path.with_file_name("copy")).expect("removes");
+        fs::write(path, db).expect("writes");
         let store = match Store::open(crashed.path()) {
             Ok(store) => store,
             Err(StoreError::Damaged { what: cause, .. }) => {
@@ -59,47 +63,30 @@ fn earlier_segments(dir: &Path) -> PathBuf {
     dir.join("earlier")
 }
 
-/// Copies of sled's file after each sync.
-#[derive(Clone, Default)]
-struct SyncedCopies(Arc<Mutex<Vec<Vec<u8>>>>);
-
-impl SyncedCopies {
-    fn open(&self, dir: &Path) -> Store {
-        let (synced, db) = (Arc::clone(&self.0), dir.join(DB));
-        let add = move || {
-            // While a store is being created, its file has another name.
-            if db.exists() {
-                synced.lock().expect("not poisoned").push(read_when_stable(&db));
-            }
-        };
-        Store::open_with_sync_hook(dir, add).expect("opens")
-    }
-
-    fn take(&self) -> Vec<Vec<u8>> {
-        mem::take(&mut self.0.lock().expect("not poisoned"))
-    }
-}
-
-/// Commits one generation after the other, and reopens the store now and then. Calls `crash` for each interval between two
-/// syncs, with the generation, and sled's file before and after.
+/// Commits one generation after the other, and reopens the store now and then. Calls `crash` with the generation, and sled's file
+/// before and after the one sync of its commit.
 fn for_each_sync(dir: &Path, generations: u64, mut crash: impl FnMut(u64, &[u8], &[u8])) {
-    let synced = SyncedCopies::default();
-    let mut store = synced.open(dir);
-    let mut files = vec![read_when_stable(&dir.join(DB))];
+    let syncs = Arc::new(AtomicU32::new(0));
+    let open = || {
+        let syncs = Arc::clone(&syncs);
+        Store::open_with_sync_hook(dir, move || _ = syncs.fetch_add(1, Ordering::Relaxed)).expect("opens")
+    };
+    let (mut store, db) = (open(), || dir.join(files::db(dir).expect("it has a database")));
     for generation in 1..=generations {
         let _ = fs::remove_dir_all(earlier_segments(dir));
         files::copy(&dir.join("segments"), &earlier_segments(dir));
+        // A new database comes by a rename, before the commit.
+        assert!(store.reserve(1).expect("reserves"));
+        let (path, before) = (db(), read_when_stable(&db()));
+        syncs.store(0, Ordering::Relaxed);
         store.commit(varied_changes(generation)).expect("commits");
-        files.extend(synced.take());
-        assert!(files.len() > 1, "a commit is synced");
-        for (before, after) in files.iter().zip(files.iter().skip(1)) {
-            crash(generation, before, after);
+        if path == db() {
+            assert_eq!(syncs.load(Ordering::Relaxed), 1);
+            crash(generation, &before, &read_when_stable(&path));
         }
-        files.drain(..files.len() - 1);
-        if generation.is_multiple_of(7) {
+        if generation.is_multiple_of(13) {
             drop(store);
-            store = synced.open(dir);
-            files = synced.take();
+            store = open();
         }
     }
 }
@@ -145,7 +132,7 @@ fn a_power_cut_during_a_commit_leaves_that_commit_or_the_previous_one() {
     let dir = directory_in_memory();
     for_each_sync(dir.path(), 24, |generation, before, after| {
         found.open(dir.path(), before, generation, "nothing written");
-        for _ in 0..3 {
+        for _ in 0..6 {
             found.open(dir.path(), &partly_written(&mut rng, before, after), generation, "partly written");
         }
         found.open(dir.path(), after, generation, "all written");
@@ -194,7 +181,8 @@ fn a_damaged_store_can_be_moved_away_and_replaced() {
     let state = dir.path().join("state");
     for number in 1..=2 {
         generations::commit_up_to(&Store::open(&state).expect("opens"), 3, varied_changes);
-        fs::remove_file(state.join(DB)).expect("removes");
+        let db = state.join(files::db(&state).expect("it has a database"));
+        fs::remove_file(&db).and_then(|()| fs::remove_file(db.with_file_name("copy"))).expect("removes");
         assert!(matches!(Store::open(&state), Err(StoreError::Damaged { .. })));
         let quarantined = Store::quarantine(&state).expect("quarantined");
         assert_eq!(quarantined, dir.path().join(format!("state-damaged-{number}")));

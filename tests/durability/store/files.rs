@@ -2,14 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use repl::storage::{Change, Store};
 
-/// The path of sled's file in a store.
+/// The path of sled's file in a new store.
 pub(crate) const DB: &str = "state-1/db";
 
 pub(crate) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The path of sled's current file in a store.
+pub(crate) fn db(dir: &Path) -> Option<PathBuf> {
+    let generation = names(dir).iter().filter_map(|name| name.strip_prefix("state-")?.parse::<u64>().ok()).max()?;
+    Some(PathBuf::from(format!("state-{generation}/db")))
+}
+
+/// The key of a topic (2), a tombstone (5), a member (8) or the like.
+pub(crate) fn numbered_key(kind: u8, number: u64) -> Vec<u8> {
+    [&[kind][..], &number.to_be_bytes()].concat()
+}
 
 /// Applies changes as a commit does.
 pub(crate) fn commit(rows: &mut Rows, changes: Vec<Change>) {

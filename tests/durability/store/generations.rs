@@ -69,6 +69,15 @@ pub(crate) fn changes(generation: u64) -> Vec<Change> {
     for row in 0..new_row_count(generation) {
         changes.push(put(format!("window/{generation:020}/{row}"), generation << 20 | row));
     }
+    // Rows of members, which come, change and go.
+    changes.extend((0..40).filter_map(|row| {
+        let (key, seed) = (files::numbered_key(8, row), mix(generation ^ row << 40));
+        match seed % 4 {
+            0 => Some(Change::Delete { key }),
+            1 => Some(Change::Put { key, value: bytes(seed, seed % 200) }),
+            _ => None,
+        }
+    }));
     // Rows of messages, in three topics.
     let packed = |position: u64| [&[3][..], &(generation % 3).to_be_bytes(), &position.to_be_bytes()].concat();
     changes.extend((0..4).map(|row| Change::Put { key: packed(4 * generation + row), value: value(generation + row) }));

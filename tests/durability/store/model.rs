@@ -22,16 +22,25 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         prop::collection::vec(0_u8..3, 0..4),
         Just(vec![1, 0, 0, 0, 1]),
-        // Those of packed rows, and others between them.
+        // Those of numbered rows and of packed ones, and others between them.
+        numbered_key(),
+        numbered_key(),
+        (numbered_key(), 0_usize..20).prop_map(resized),
         packed_key(),
         packed_key(),
-        (packed_key(), 0_usize..20).prop_map(|(mut key, len)| {
-            key.resize(len, 0);
-            key
-        }),
+        (packed_key(), 0_usize..20).prop_map(resized),
         Just(vec![1, 0, 0, 0, 1, 0, 0, 0, 1]),
         (0_u8..200).prop_map(|last| vec![2; 300].into_iter().chain([last]).collect()),
     ]
+}
+
+fn resized((mut key, len): (Vec<u8>, usize)) -> Vec<u8> {
+    key.resize(len, 0);
+    key
+}
+
+fn numbered_key() -> impl Strategy<Value = Vec<u8>> {
+    (prop::sample::select(&[2, 5, 8]), 0_u64..4).prop_map(|(kind, number)| files::numbered_key(kind, number))
 }
 
 fn packed_key() -> impl Strategy<Value = Vec<u8>> {

@@ -132,7 +132,7 @@ fn sled_truncates_its_file_under_large_commits() {
     // The timing depends on sled's threads.
     for generation in 1..=60 {
         store = LargeCommits::advance(store, dir.path(), generation);
-        sizes.push(files::read_when_stable(&dir.path().join(files::DB)).len());
+        sizes.push(files::read_when_stable(&dir.path().join(files::db(dir.path()).expect("a database"))).len());
         if sizes.iter().max() > sizes.last() {
             return;
         }

@@ -1,0 +1,105 @@
+//! All rows of a store as of one commit: those of sled themselves, and where the others are.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::directory::Directory;
+use super::key::Key;
+use super::segments::{Edit, RowRef, Segments};
+use super::{Row, StoreError, bulk};
+
+/// A key, and its verified value or why it can't be read.
+pub(super) type ReadRow = (Vec<u8>, Result<Vec<u8>, StoreError>);
+
+/// The rows that aren't in segments.
+pub(super) type SledRows = BTreeMap<Vec<u8>, Arc<[u8]>>;
+
+/// A clone keeps all of its rows readable, whatever is committed meanwhile.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Contents {
+    pub(super) in_sled: Arc<SledRows>,
+    pub(super) segments: Segments,
+}
+
+/// Neighbouring rows, which can be read without a lock.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    in_sled: Vec<Row>,
+    in_segments: Vec<RowRef>,
+    reverse: bool,
+}
+
+impl Contents {
+    /// The first rows of a range, or the last ones, until they have about this size. Empty only if the range is.
+    pub(super) fn chunk(&self, keys: &Range<Vec<u8>>, reverse: bool, bytes: usize) -> Chunk {
+        let (in_sled, in_segments) = (self.range_in_sled(keys), self.segments.range(keys));
+        if reverse {
+            Chunk::merge(in_sled.rev(), in_segments.rev(), reverse, bytes)
+        } else {
+            Chunk::merge(in_sled, in_segments, reverse, bytes)
+        }
+    }
+
+    pub(super) fn range_in_sled(
+        &self,
+        keys: &Range<Vec<u8>>,
+    ) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Arc<[u8]>)> + use<'_> {
+        (!keys.is_empty()).then(|| self.in_sled.range::<Vec<u8>, _>(&keys.start..&keys.end)).into_iter().flatten()
+    }
+
+    /// Adds rows, in bounded memory. The new segments go with this value, unless they are [kept](Segments::keep).
+    pub(super) fn fill(
+        &mut self,
+        directory: &Arc<Directory>,
+        rows: impl Iterator<Item = Result<Row, StoreError>>,
+    ) -> Result<(), StoreError> {
+        let mut rows = rows.peekable();
+        while rows.peek().is_some() {
+            let mut edit = Edit::new(&self.segments, directory);
+            while let Some((key, value)) = rows.next_if(|_| !edit.has_full_segment()).transpose()? {
+                match Key::of(&key) {
+                    Some(key) => edit.put(key, &value)?,
+                    None => drop(Arc::make_mut(&mut self.in_sled).insert(key, value.into())),
+                }
+            }
+            let update = edit.finish()?;
+            self.segments.apply(update);
+        }
+        Ok(())
+    }
+}
+
+impl Chunk {
+    fn merge<'a>(
+        in_sled: impl Iterator<Item = (&'a Vec<u8>, &'a Arc<[u8]>)>,
+        in_segments: impl Iterator<Item = RowRef>,
+        reverse: bool,
+        mut room: usize,
+    ) -> Self {
+        let (mut in_sled, mut in_segments) = (in_sled.peekable(), in_segments.peekable());
+        let mut chunk = Self { in_sled: Vec::new(), in_segments: Vec::new(), reverse };
+        while room > 0 {
+            let is_next = |row: &RowRef| in_sled.peek().is_none_or(|(key, _)| (*row.key < ***key) != reverse);
+            if let Some(row) = in_segments.next_if(is_next) {
+                room = room.saturating_sub(row.memory_bytes());
+                chunk.in_segments.push(row);
+            } else if let Some((key, value)) = in_sled.next() {
+                room = room.saturating_sub(key.len() + value.len());
+                chunk.in_sled.push((key.clone(), value.to_vec()));
+            } else {
+                break;
+            }
+        }
+        chunk
+    }
+
+    /// Its rows, in order.
+    pub(super) fn read(self) -> Vec<ReadRow> {
+        let in_segments = bulk::read_batch(&self.in_segments).into_iter().map(|(key, value)| (key.to_vec(), value));
+        let mut rows: Vec<_> =
+            self.in_sled.into_iter().map(|(key, value)| (key, Ok(value))).chain(in_segments).collect();
+        rows.sort_by(|(one, _), (other, _)| if self.reverse { other.cmp(one) } else { one.cmp(other) });
+        rows
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads a database that an earlier process has written.
+
+use std::fs::{self, File, TryLockError};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{io, iter, thread};
+
+use tracing::warn;
+
+use super::{CHECKSUM, COMMITS, Committed, Sled, VERSION, damaged, strip_crc, sync_files};
+use crate::storage::Space;
+use crate::storage::durable::{parent, sync_directory};
+use crate::storage::store::directory::Temporary;
+use crate::storage::store::key::Key;
+use crate::storage::store::layout::{self, RowHeader, StoreChecksum};
+use crate::storage::store::{FORMAT_VERSION, Row, StoreError, segment};
+
+/// How long sled's threads may keep its file locked after the last handle was dropped.
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// sled's files are copied only if that leaves as much again free, and this much for the log.
+const SLACK_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Those of an earlier version can be too large to copy in a few seconds.
+const COPIED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+
+/// What a database holds.
+#[derive(Debug)]
+pub(in crate::storage::store) struct Found {
+    /// Without the rows that belong in segments.
+    pub(in crate::storage::store) committed: Committed,
+    /// If it has an earlier version.
+    pub(in crate::storage::store) unconverted: Option<Reader>,
+    /// Whether both sled's file and the copy have it.
+    pub(in crate::storage::store) is_redundant: bool,
+}
+
+/// A database that is open, and has all of its rows.
+#[derive(Debug)]
+pub(in crate::storage::store) struct Reader {
+    sled: Sled,
+    /// The disk space that its rows would take in segments.
+    pub(in crate::storage::store) segments_bytes: u64,
+    /// If sled has opened a copy.
+    scratch: Option<Temporary>,
+}
+
+impl Found {
+    /// Reads and checks a whole database. sled writes to what it opens, so it gets a copy at `scratch` if there is room for one.
+    pub(in crate::storage::store) fn read(dir: &Path, scratch: Option<Temporary>) -> Result<Self, StoreError> {
+        // After a kill the last commit may be only in the page cache, and what it has made unnecessary is about to be removed.
+        sync_files(dir).and_then(|()| sync_directory(parent(dir))).map_err(StoreError::io("cannot sync", dir))?;
+        let scratch = scratch.filter(|scratch| copy_files(dir, &scratch.0).is_ok());
+        let found = Reader::open(dir, scratch).and_then(Reader::check).map_err(|error| match error {
+            StoreError::Damaged { what, .. } => damaged(dir, what),
+            StoreError::Io { source, .. } if segment::is_bad_sector(&source) => damaged(dir, source.to_string()),
+            StoreError::Version { found, known, .. } => StoreError::Version { path: dir.to_owned(), found, known },
+            error => error,
+        });
+        let Some(committed) = Committed::load(dir) else { return found };
+        let error = match found {
+            Ok(found) if found.committed.commits >= committed.commits => {
+                return Ok(Self { is_redundant: found.committed.commits == committed.commits, ..found });
+            }
+            Ok(_) => damaged(dir, "it lacks its last commit".into()),
+            Err(error @ StoreError::Damaged { .. }) => error,
+            Err(error) => return Err(error),
+        };
+        warn!(error = &error as &dyn std::error::Error, "the store's database is damaged; using its copy");
+        Ok(Self { committed, unconverted: None, is_redundant: false })
+    }
+}
+
+impl Reader {
+    pub(super) fn open(dir: &Path, scratch: Option<Temporary>) -> Result<Self, StoreError> {
+        let dir = scratch.as_ref().map_or(dir, |scratch| &scratch.0);
+        let path = dir.join("db");
+        let file = match File::open(&path) {
+            // sled would create a new one.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(damaged(dir, "its file `db` is missing".into()));
+            }
+            result => result.map_err(StoreError::io("cannot open", &path))?,
+        };
+        wait_for_lock_release(dir, &file)?;
+        remove_unfinished_snapshots(dir).map_err(StoreError::io("cannot clean up", dir))?;
+        Ok(Self { sled: Sled::start(dir)?, segments_bytes: 0, scratch })
+    }
+
+    /// All rows, verified and sorted.
+    pub(in crate::storage::store) fn rows(&self) -> impl Iterator<Item = Result<Row, StoreError>> {
+        let all = layout::all_keys();
+        self.entries(layout::header_key(&all.start), layout::header_key(&all.end)).map(|entry| {
+            let (key, stored) = entry?;
+            let key = layout::row_key(&key);
+            let damaged = || damaged(&self.sled.dir, format!("the row \"{}\" is damaged", key.escape_ascii()));
+            let (header, first) = RowHeader::decode(&stored).ok_or_else(damaged)?;
+            let mut value = first.to_vec();
+            for number in header.parts() {
+                value.extend_from_slice(
+                    &self.sled.guard(|db| db.get(layout::part_key(key, number)))?.ok_or_else(damaged)?,
+                );
+            }
+            if header.verifies(key, &value) { Ok((key.to_vec(), value)) } else { Err(damaged()) }
+        })
+    }
+
+    /// sled's recovery skips what it can't read, so all rows have to be read to know that none is missing.
+    pub(super) fn check(mut self) -> Result<Found, StoreError> {
+        let version = u32::from_le_bytes(self.meta(VERSION)?);
+        if !(1..=FORMAT_VERSION).contains(&version) {
+            return Err(StoreError::Version { path: self.sled.dir.clone(), found: version, known: FORMAT_VERSION });
+        }
+        let is_current = version == FORMAT_VERSION;
+        let commits = if is_current { u64::from_le_bytes(self.meta(COMMITS)?) } else { 0 };
+        let (mut committed, mut checksum) = (Committed { commits, ..Committed::default() }, StoreChecksum::default());
+        let mut segments_bytes = 0;
+        for row in self.rows() {
+            let (key, value) = row?;
+            checksum.add(&key, RowHeader::new(&key, &value)?);
+            segments_bytes += segment::disk_bytes(&key, &value);
+            if Key::of(&key).is_none() {
+                Arc::make_mut(&mut committed.rows).insert(key, value.into());
+            }
+        }
+        for entry in self.entries(layout::segment_key(0), layout::segment_key(u64::MAX)) {
+            let (key, record) = entry?;
+            checksum.add(&key, RowHeader::new(&key, &record)?);
+            committed.manifest.extend(key.last_chunk().map(|number| (u64::from_be_bytes(*number), (*record).into())));
+        }
+        let expected = StoreChecksum::decode(self.meta(CHECKSUM)?);
+        if checksum != expected {
+            let (expected, found) = (expected.rows, checksum.rows);
+            let what = format!("{expected} rows were committed, found {found}, and their checksum is wrong");
+            return Err(damaged(&self.sled.dir, what));
+        }
+        if self.scratch.is_none() {
+            // Opening has rewritten sled's index of the file, and zeroed what a crash had left after the last commit.
+            self.sled.sync_all()?;
+        }
+        self.segments_bytes = segments_bytes;
+        Ok(Found { committed, unconverted: (!is_current).then_some(self), is_redundant: false })
+    }
+
+    fn entries(
+        &self,
+        from: Vec<u8>,
+        to: Vec<u8>,
+    ) -> impl Iterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> {
+        let mut entries = self.sled.db.range(from..to);
+        iter::from_fn(move || self.sled.guard(|_| entries.next().transpose()).transpose())
+    }
+
+    fn meta<const LEN: usize>(&self, name: &str) -> Result<[u8; LEN], StoreError> {
+        let stored = self.sled.guard(|db| db.get(layout::meta_key(name)))?;
+        let payload = stored.and_then(|stored| strip_crc(name, &stored)?.try_into().ok());
+        payload.ok_or_else(|| damaged(&self.sled.dir, format!("its row `{name}` is missing or damaged")))
+    }
+}
+
+/// Without sled's directory for large values, which stays empty.
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    let mut files = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
+    files.retain(|entry| entry.path().is_file());
+    let bytes: u64 = files.iter().map(|file| file.metadata().map_or(0, |metadata| metadata.len())).sum();
+    if bytes > COPIED_BYTES_MAX || Space::of(from)?.free < 2 * bytes + SLACK_BYTES {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    fs::create_dir(to)?;
+    files.iter().try_for_each(|file| fs::copy(file.path(), to.join(file.file_name())).map(drop))
+}
+
+/// sled writes a snapshot of its index when it opens, and would take one that a crash has interrupted for damage.
+fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "generating") {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until sled's threads have released the lock of its file. They may outlive the last handle for a moment. No other
+/// process can have it, since it would need the lock of the directory.
+fn wait_for_lock_release(dir: &Path, file: &File) -> Result<(), StoreError> {
+    let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return file.unlock().map_err(StoreError::io("cannot unlock", dir)),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                thread::park_timeout(Duration::from_millis(1));
+            }
+            Err(TryLockError::WouldBlock) => return Err(StoreError::Locked { dir: dir.to_owned() }),
+            Err(TryLockError::Error(error)) => return Err(StoreError::io("cannot lock", dir)(error)),
+        }
+    }
+}
