@@ -1,7 +1,9 @@
 //! A full disk of one node. Skipped without root, which is needed to mount a small file system.
 
+use std::fs::File;
 use std::slice;
 
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::json;
 
 use crate::cluster::{Client, Cluster, wait_until};
@@ -9,6 +11,23 @@ use crate::ext4::Ext4;
 
 /// Enough for a node with a few megabytes of log.
 const DISK_BYTES: u64 = 64 << 20;
+
+impl Ext4 {
+    /// As [`Self::fill_leaving`], but it writes nothing, frees nothing, and never leaves less.
+    pub(crate) fn take_all_but(&self, bytes: u64) {
+        let filler = File::options().create(true).append(true).open(self.path().join("filler")).expect("a file");
+        let stat = statvfs(self.path()).expect("it is mounted");
+        if let Some(excess @ 1..) = (stat.f_bavail * stat.f_frsize).checked_sub(bytes) {
+            let end = filler.metadata().expect("it is open").len();
+            fallocate(&filler, FallocateFlags::empty(), end, excess).expect("there is room");
+        }
+    }
+
+    /// Without what the file system needs for itself.
+    pub(crate) fn size(&self) -> u64 {
+        statvfs(self.path()).map(|stat| stat.f_blocks * stat.f_frsize).expect("it is mounted")
+    }
+}
 
 /// Waits until a node is not ready because its disk is full. It may report a missing leader first.
 async fn wait_for_full_disk(client: &Client, node: &str) {
@@ -21,7 +40,7 @@ async fn wait_for_full_disk(client: &Client, node: &str) {
 }
 
 /// Fills a disk, and also the space that its node then frees for deletions.
-async fn fill(disk: &Ext4, cluster: &Cluster) {
+pub(crate) async fn fill(disk: &Ext4, cluster: &Cluster) {
     let ballast = cluster.nodes[0].data_dir().join("ballast");
     wait_until("the ballast is there", async || ballast.exists().then_some(())).await;
     disk.fill();

@@ -36,8 +36,8 @@ const MEMORY_SLACK_KIB: u64 = 48 * 1024;
 const DISK_SLACK_KIB: u64 = 16 * 1024;
 const DESCRIPTORS_SLACK: u64 = 32;
 
-/// Checkpoints depend on the log's size and not on time, so that their number doesn't vary with machine speed:
-/// sled's disk usage grows over the first ten. The number of idempotency keys is capped, too.
+/// Checkpoints depend on the log's size and not on time, so that their number doesn't vary with machine speed.
+/// The number of idempotency keys is capped, too.
 const ARGUMENTS: [&str; 6] = ["--checkpoint-bytes", "256KiB", "--checkpoint-interval", "1m", "--key-max-count", "1000"];
 
 /// The number of messages or topics, and whether to print resource usage, which is done if the variable is set.

@@ -1,14 +1,16 @@
 //! No lack of space or descriptors ends a node, and what is deleted makes room.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::Read;
 use std::process::Stdio;
 
 use reqwest::Method;
-use serde_json::json;
+use rustix::process::Signal;
+use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, STABLE_LEADER, wait_until};
+use crate::cluster::{Client, Cluster, FsyncFaults, STABLE_LEADER, wait_until};
 use crate::ext4::Ext4;
+use crate::full_disk::fill;
 use crate::storage::{delete, finding, publish, save_backup, segments, wait_for_finding};
 
 const MIB: u64 = 1 << 20;
@@ -16,12 +18,17 @@ const DISK_BYTES: u64 = 64 * MIB;
 
 const KEEP_ALL: [&str; 5] = ["--auto-create", "--max-messages", "10000000", "--max-bytes", "1GiB"];
 
+const MANY_TOPICS: [&str; 3] = ["--auto-create", "--max-creation-rate", "1000000"];
+
+/// The topics of one request.
+const MANY: usize = 500;
+
 #[tokio::test]
 async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite_a_stalled_backup() {
     let Some(disk) = Ext4::new(DISK_BYTES) else { return };
     let cluster = Cluster::build(1, &KEEP_ALL, None, std::slice::from_ref(&disk)).await;
     let (client, url) = (&cluster.client, cluster.url(0));
-    disk.fill_leaving(24 * MIB);
+    disk.take_all_but(24 * MIB);
     let kept = async || client.metric(url, "repl_retained_bytes").await.expect("a metric");
     let mut topics = (0..6).cycle().map(|number| format!("t{number}"));
     wait_until("publishes are refused although the log holds nothing", async || {
@@ -30,7 +37,6 @@ async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite
         while publish(client, url, &topics.next()?, 60_000).await.status == 201 {
             taken += 1;
         }
-        // At first the node may go by a measurement from while the disk was being filled.
         (taken == 0 && log < Some(10_000) && kept().await > MIB).then_some(())
     })
     .await;
@@ -57,38 +63,140 @@ async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite
     .await;
 }
 
-#[tokio::test]
-async fn a_node_waits_for_room_for_a_snapshot_that_grows_as_it_is_stored() {
+/// Publishes a short message to each of [`MANY`] new topics. Returns the status.
+async fn publish_to_many(client: &Client, url: &str, prefix: &str) -> u16 {
+    let line = |number| format!("{}\n", json!({ "topic": format!("{prefix}-{number}"), "value": "x".repeat(80) }));
+    let request = client.request(Method::POST, &format!("{url}/messages"));
+    let lines: String = (0..MANY).map(line).collect();
+    client.send_with_retries(request.header("Content-Type", "application/x-ndjson").body(lines)).await.status
+}
+
+/// Sends a request for all topics that match, until it has reached all.
+async fn write_all(client: &Client, url: &str, method: Method, pattern: &str, body: &Value) {
+    let request = || client.request(method.clone(), &format!("{url}/topics?match={pattern}")).json(body);
+    while client.send(request()).await.expect(200).json()["more"] == true {}
+}
+
+/// Fills a disk with small topics, changes all of them, and sends a request for half of them.
+async fn check_way_out(method: Method, body: Value) {
     let Some(disk) = Ext4::new(DISK_BYTES) else { return };
-    let mut cluster = Cluster::with(1, &[&KEEP_ALL[..], &["--checkpoint-bytes", "16KiB"]].concat()).await;
-    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
-    // A topic takes far less in a snapshot than sled needs to store it.
-    for request in 0..8 {
-        let lines: String = (0..500)
-            .map(|line| format!("{}\n", json!({ "topic": format!("t{request}:{line}"), "value": "x".repeat(40) })))
-            .collect();
-        let lines = || {
-            client
-                .request(Method::POST, &format!("{url}/messages"))
-                .header("Content-Type", "application/x-ndjson")
-                .body(lines.clone())
-        };
-        wait_until("topics are created", async || (client.send(lines()).await.status == 201).then_some(())).await;
+    let cluster = Cluster::build(1, &MANY_TOPICS, None, std::slice::from_ref(&disk)).await;
+    let (client, url) = (&cluster.client, cluster.url(0));
+    wait_until("the ballast is there", async || disk.path().join("ballast").exists().then_some(())).await;
+    disk.take_all_but(disk.size() / 8 + 8 * MIB);
+    let mut requests = 0;
+    wait_until("publishes are refused although the log holds nothing", async || {
+        let (log, before) = (client.metric(url, "repl_log_disk_bytes").await, requests);
+        while publish_to_many(client, url, &format!("{}:{requests}", ["old", "kept"][requests % 2])).await == 201 {
+            requests += 1;
+        }
+        (requests == before && requests > 0 && log < Some(10_000)).then_some(())
+    })
+    .await;
+    let advice = finding(client, url, "disk_low").await["advice"].to_string();
+    assert!(advice.contains(&format!("the records of {} topics", requests * MANY)), "{advice}");
+
+    // Together, the new rows take more than is free.
+    for count in [7, 8] {
+        write_all(client, url, Method::PATCH, "**", &json!({ "retention": { "maxMessages": count } })).await;
     }
+    write_all(client, url, method, "old:*", &body).await;
+    let mut again = 0;
+    wait_until("half as many topics are created again", async || {
+        again += usize::from(publish_to_many(client, url, &format!("new:{again}")).await == 201);
+        (again >= requests / 4).then_some(())
+    })
+    .await;
+    assert!(!cluster.nodes[0].log().contains("disk full"));
+}
+
+#[tokio::test]
+async fn deleting_small_topics_at_the_watermark_frees_half_of_their_space() {
+    check_way_out(Method::DELETE, Value::Null).await;
+}
+
+#[tokio::test]
+async fn letting_small_topics_expire_at_the_watermark_frees_half_of_their_space() {
+    check_way_out(Method::PATCH, json!({ "expireAfterSeconds": 1 })).await;
+}
+
+#[tokio::test]
+async fn a_change_of_many_topics_is_refused_while_no_checkpoint_would_fit() {
+    let Some(disk) = Ext4::new(DISK_BYTES) else { return };
+    let cluster = Cluster::build(1, &MANY_TOPICS, None, std::slice::from_ref(&disk)).await;
+    let (client, url) = (&cluster.client, cluster.url(0));
+    assert_eq!(publish_to_many(client, url, "user:0").await, 201);
+    fill(&disk, &cluster).await;
+    let mut count = 0;
+    let refused = wait_until("the node has measured its disk", async || {
+        count += 1;
+        let request = client.request(Method::PATCH, &format!("{url}/topics?match=user:0-0"));
+        let response = client.send(request.json(&json!({ "retention": { "maxMessages": count } }))).await;
+        (response.status != 200).then_some(response)
+    })
+    .await;
+    assert_eq!(refused.code().as_deref(), Some("storage-full"), "{refused:?}");
+    disk.free();
+    write_all(client, url, Method::DELETE, "user:*", &Value::Null).await;
+    client.get(url, "/topics/user:0-0").await.expect(404);
+}
+
+#[tokio::test]
+async fn a_snapshot_is_exported_only_for_a_node_with_room_and_a_moment_without_it_bars_none() {
+    let Some(disk) = Ext4::new(DISK_BYTES) else { return };
+    let arguments = ["--checkpoint-bytes", "16KiB", "--log-level", "info,repl::consensus::transport::network=debug"];
+    let mut cluster = Cluster::with(1, &[&MANY_TOPICS[..], &arguments].concat()).await;
+    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
+    // A snapshot of 4 MiB, whose rows take nearly twice as much in a store.
+    let prefix = |request: usize| format!("{request}:{}", "t".repeat(240));
+    for request in 0..20 {
+        assert_eq!(publish_to_many(&client, &url, &prefix(request)).await, 201);
+    }
+    save_backup(&cluster, 0).await;
     cluster.nodes[0].wait_for_log("purging the log").await;
-    disk.fill_leaving(8 * MIB);
+    disk.take_all_but(8 * MIB);
     // A new node takes no directory with foreign files.
-    let filler = disk.path().join("lost+found/filler");
-    fs::rename(disk.path().join("filler"), &filler).expect("moved");
+    let fillers = ["filler", "lost+found/filler"].map(|name| disk.path().join(name));
+    fs::rename(&fillers[0], &fillers[1]).expect("moved");
     cluster.prepare_on(Some(&disk));
+    let Some(fsync) = FsyncFaults::new(&cluster.path("")) else { return };
+    cluster.nodes[1].set_fsync_faults(fsync.clone());
     cluster.nodes[1].spawn();
-    cluster.nodes[1].wait_for_log("cannot import").await;
     let says_why = async || client.get(&url, "/cluster").await.text.contains("has no room for it").then_some(());
     wait_until("a finding says why", says_why).await;
+    fs::rename(&fillers[1], &fillers[0]).expect("moved");
+    let logged = |text: &str| cluster.nodes[0].log().matches(text).count();
+    let leave = |bytes: u64| {
+        let filler = File::options().write(true).open(&fillers[0]).expect("it is there");
+        filler.set_len(filler.metadata().expect("it is open").len() - 24 * MIB).expect("cut");
+        disk.take_all_but(bytes);
+    };
+    let is_refused_after = async |exports: usize| {
+        wait_until("an export", async || (logged("exported a snapshot") >= exports).then_some(())).await;
+        let before = logged("has no room for a snapshot");
+        wait_until("more refusals", async || (logged("has no room for a snapshot") > before + 1).then_some(())).await;
+        assert_eq!(logged("exported a snapshot"), exports);
+    };
+    is_refused_after(1).await;
+    // Enough for the file, and too little for its rows.
+    cluster.nodes[1].suspend().await;
+    leave(10 * MIB);
+    cluster.nodes[1].signal(Signal::CONT);
+    is_refused_after(2).await;
 
-    fs::remove_file(filler).expect("removed");
+    let incoming = || fs::read_dir(disk.path().join("incoming")).expect("a directory").flatten();
+    let has_file = || incoming().any(|file| file.metadata().is_ok_and(|file| file.len() > 0));
+    fsync.hang();
+    leave(24 * MIB);
+    wait_until("the snapshot arrives", async || has_file().then_some(())).await;
+    disk.fill();
+    fsync.restore();
+    wait_until("the snapshot is given up", async || (!has_file()).then_some(())).await;
+    assert!(!cluster.nodes[1].log().contains("installed a snapshot"));
+    leave(24 * MIB);
     cluster.nodes[1].wait_until_serving().await;
-    assert_eq!(client.messages(cluster.url(1), "t7:499").await.map(|messages| messages.len()), Some(1));
+    let last = format!("{}-499", prefix(19));
+    assert_eq!(client.messages(cluster.url(1), &last).await.map(|messages| messages.len()), Some(1));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -12,9 +12,15 @@ use crate::ext4::Ext4;
 
 const DISK_BYTES: u64 = 64 << 20;
 
+/// Whether a segment has messages and keys. The others have the rows of topics and the like, and a copy.
+pub(crate) fn holds_messages(segment: &Path) -> bool {
+    !segment.with_extension("copy").exists()
+}
+
+/// Those with messages and keys.
 pub(crate) fn segments(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let entries = fs::read_dir(cluster.nodes[node].data_dir().join("state/segments")).expect("a directory");
-    entries.map(|entry| entry.expect("an entry").path()).collect()
+    entries.map(|entry| entry.expect("an entry").path()).filter(|path| holds_messages(path)).collect()
 }
 
 pub(crate) async fn publish(client: &Client, node: &str, topic: &str, bytes: usize) -> Response {
@@ -143,7 +149,7 @@ async fn disks_that_fill_together_refuse_publishes_until_a_topic_is_deleted() {
     let arguments = [&STABLE_LEADER[..], &["--auto-create", "--checkpoint-bytes", "512KiB"]].concat();
     let cluster = Cluster::build(3, &arguments, None, &disks).await;
     let (client, node) = (&cluster.client, cluster.url(1));
-    disks.iter().for_each(|disk| disk.fill_leaving(18 << 20));
+    disks.iter().for_each(|disk| disk.take_all_but(18 << 20));
     let refused = wait_until("publishes are refused for good", async || {
         let response = loop {
             let response = publish(client, node, "exports", 60_000).await;
