@@ -51,6 +51,9 @@ pub(super) enum Fault {
     FullDisk,
     /// Topics grow until publishes are refused, and are then deleted.
     Hoard,
+    /// Another program fills all disks to their watermark, until the [clutter](super::clutter) of small topics has gone. Only beside a
+    /// multitude, so not in [`Self::ALL`].
+    Clutter,
     /// Every fsync of every node takes longer.
     SlowDisks,
     /// No fsync of one node returns.
@@ -63,6 +66,8 @@ pub(super) enum Fault {
     DamageMessage,
     /// Half of such a segment turns to zeros while the node runs.
     DamageSegment,
+    /// The same in one of the two files of a segment with rows of topics. Only beside clutter, so not in [`Self::ALL`].
+    DamageTopics,
     /// A follower loses its data, and rejoins as a new node.
     LoseDisk,
     /// Any node is removed from the cluster, and rejoins as a new one.
@@ -145,9 +150,12 @@ impl Fault {
             | Self::IsolateFollower
             | Self::DamageSegment
             | Self::LoseDisk => Target::Follower,
-            Self::FullDisk | Self::HungDisk | Self::DamageLog | Self::DamageCheckpoint | Self::DamageMessage => {
-                Target::AnyNode
-            }
+            Self::FullDisk
+            | Self::HungDisk
+            | Self::DamageLog
+            | Self::DamageCheckpoint
+            | Self::DamageMessage
+            | Self::DamageTopics => Target::AnyNode,
             Self::KillMajority
             | Self::KillAll
             | Self::Restart(_)
@@ -155,6 +163,7 @@ impl Fault {
             | Self::PartialPartition
             | Self::PowerCut
             | Self::Hoard
+            | Self::Clutter
             | Self::Remove
             | Self::GrowAndShrink
             | Self::TransferLeader
@@ -197,14 +206,19 @@ impl Fault {
     pub(super) fn destroys_data(self) -> bool {
         matches!(
             self,
-            Self::DamageLog | Self::DamageCheckpoint | Self::DamageMessage | Self::DamageSegment | Self::LoseDisk
+            Self::DamageLog
+                | Self::DamageCheckpoint
+                | Self::DamageMessage
+                | Self::DamageSegment
+                | Self::DamageTopics
+                | Self::LoseDisk
         )
     }
 
     /// How many nodes can't write while it lasts.
     fn nodes_lost(self, nodes: usize) -> usize {
         match (self, self.target()) {
-            (Self::KillMajority | Self::KillAll | Self::PowerCut | Self::Hoard, _) => nodes,
+            (Self::KillMajority | Self::KillAll | Self::PowerCut | Self::Hoard | Self::Clutter, _) => nodes,
             (_, Target::Database | Target::Surroundings) | (Self::Backup, _) => 0,
             (_, Target::Leader | Target::Follower | Target::AnyNode | Target::Cluster) => 1,
         }
@@ -238,6 +252,13 @@ impl Disturbance {
             faults.insert(0, Fault::Flood);
         }
         Self { faults, length: Duration::from_secs(one_of(rng, &LENGTHS)), rush: rng.bool() }
+    }
+
+    /// Clutter on full disks, and damage that leaves a majority to take it away.
+    pub(super) fn draw_clutter(rng: &mut Rng, nodes: usize) -> Self {
+        let others = one_of(rng, &[Fault::DamageSegment, Fault::DamageMessage, Fault::DamageCheckpoint]);
+        let damage = if nodes == 1 || rng.bool() { Fault::DamageTopics } else { others };
+        Self { faults: vec![Fault::Clutter, damage], length: Duration::ZERO, rush: false }
     }
 
     /// How many nodes can't write while it lasts, at most.

@@ -22,9 +22,11 @@ use super::situation::Situation;
 use super::testbed::{NODES_MAX, Testbed};
 use super::topics::Topics;
 use super::world::one_of;
-use super::{backup, outbox, rest};
+use super::{backup, clutter, outbox, rest};
 use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, copy_dir, wait_until, with_timeout, within};
 use crate::damage::{Damage, files_by_kind};
+use crate::ext4::Ext4;
+use crate::storage::holds_messages;
 
 /// Requests that have to be acknowledged during faults that leave a majority, and after all faults.
 const ACKS: usize = 20;
@@ -147,13 +149,14 @@ impl<'a> Injector<'a> {
             }
             Fault::FullDisk => self.fill_disk(node).await,
             Fault::Hoard => self.hoard().await,
+            Fault::Clutter => clutter::pile_up(self.testbed, &mut self.caller).await,
             Fault::SlowDisks => self.testbed.fsyncs.iter().for_each(|fsync| fsync.delay(SLOW_FSYNC)),
             Fault::HungDisk => self.testbed.fsyncs[node].hang(),
             Fault::DamageLog | Fault::DamageCheckpoint | Fault::DamageMessage => {
                 self.kill(node);
                 self.damage(fault, node);
             }
-            Fault::DamageSegment => self.damage(fault, node),
+            Fault::DamageSegment | Fault::DamageTopics => self.damage(fault, node),
             Fault::LoseDisk => {
                 self.kill(node);
                 self.wipe(node);
@@ -201,6 +204,12 @@ impl<'a> Injector<'a> {
             Fault::DropLeaderInbound | Fault::PartialPartition => self.cluster().network().heal(),
             Fault::FullDisk => self.testbed.disks[node].free(),
             Fault::Hoard => with_timeout("a topic is deleted", rest::delete_hoard(&mut self.caller)).await,
+            Fault::Clutter => {
+                clutter::clear(&mut self.caller).await;
+                self.load.wait_for_acks(ACKS).await;
+                self.testbed.journal.count_if(self.damaged.is_some(), Situation::WayOutDespiteDamage);
+                self.testbed.disks.iter().for_each(Ext4::free);
+            }
             Fault::SlowDisks => self.testbed.fsyncs.iter().for_each(FsyncFaults::restore),
             Fault::HungDisk => self.testbed.fsyncs[node].restore(),
             Fault::GrowAndShrink => self.shrink().await,
@@ -308,6 +317,7 @@ impl<'a> Injector<'a> {
             files.remove(&format!("{kind}, the newest")).or_else(|| files.remove(kind))
         };
         let segments = fs::read_dir(directory.join("state/segments")).into_iter().flatten().flatten();
+        let segments = segments.filter(|file| holds_messages(&file.path()) != (fault == Fault::DamageTopics));
         let file = match fault {
             Fault::DamageLog => newest("log/.seg"),
             Fault::DamageCheckpoint => newest("state/state-/db"),
@@ -318,9 +328,10 @@ impl<'a> Injector<'a> {
         else {
             return;
         };
-        let copy = (self.testbed.world.nodes == 1).then(|| TempDir::new().expect("a directory"));
+        let is_running = matches!(fault, Fault::DamageSegment | Fault::DamageTopics);
+        let copy = (self.testbed.world.nodes == 1 && !is_running).then(|| TempDir::new().expect("a directory"));
         copy.iter().for_each(|copy| copy_dir(&directory, copy.path()));
-        if fault == Fault::DamageSegment {
+        if is_running {
             // In place, since the node may be reading it. It may also have deleted it by now.
             let (zeros, middle) = (vec![0; intact.len() / 2], intact.len() as u64 / 2);
             let _ = File::options().write(true).open(&file).and_then(|file| file.write_all_at(&zeros, middle));

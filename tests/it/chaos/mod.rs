@@ -18,6 +18,7 @@ mod caller;
 mod checker;
 mod checker_tests;
 mod churn;
+mod clutter;
 mod crowd;
 mod event_source;
 mod fault;

@@ -1,6 +1,7 @@
 //! Rest: when the clients are gone and the topics are deleted, each node goes back to what it held before the load.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -15,6 +16,7 @@ use super::world::{Feature, KIB, MIB};
 use super::{crowd, presence, topics};
 use crate::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
 use crate::erasure::files_with;
+use crate::storage::holds_messages;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -24,13 +26,13 @@ const DESCRIPTORS_SLACK: u64 = 24;
 /// Caches fill, and the allocator keeps pages.
 pub(super) const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 
-/// For each topic of a multitude. A checkpoint takes 4 KiB for a row, and a deletion changes two.
-const MEMORY_SLACK_PER_TOPIC_KIB: u64 = 10;
+/// For each topic of a multitude.
+const MEMORY_SLACK_PER_TOPIC_KIB: u64 = 2;
 
-/// The log keeps two files of up to 16 MiB here, and sled compacts only when it has grown by 24 MiB.
+/// The log keeps two files of up to 16 MiB here, and the store tolerates dead rows of topics of the size of a segment.
 const DISK_SLACK_KIB: u64 = 48 * KIB;
 
-/// What segments may hold when no topic is left.
+/// What segments of messages may hold when no topic is left.
 const SEGMENTS_BYTES_MAX: u64 = MIB;
 
 /// The updates of the hub stay. Beside living rows, the store tolerates dead ones of the size of a segment.
@@ -127,7 +129,7 @@ pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) 
 /// What is not at rest on a node.
 async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usage) -> Option<String> {
     let now = node.usage();
-    // Segments, and what is set aside, have rules of their own.
+    // Messages, and what is set aside, have rules of their own.
     let other_disk_kib = now.disk_kib.saturating_sub((segments_bytes(node) + set_aside_bytes(node)) / KIB);
     let memory_slack_kib = MEMORY_SLACK_KIB + MEMORY_SLACK_PER_TOPIC_KIB * testbed.world.multitude as u64;
     let limits = [
@@ -161,7 +163,9 @@ fn segments_bytes_max(testbed: &Testbed) -> u64 {
 }
 
 fn segments_bytes(node: &Node) -> u64 {
-    disk_bytes(&node.data_dir().join("state/segments"))
+    let files = fs::read_dir(node.data_dir().join("state/segments")).into_iter().flatten().flatten();
+    let of_messages = files.filter(|file| holds_messages(&file.path()));
+    of_messages.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
 }
 
 fn set_aside_bytes(node: &Node) -> u64 {

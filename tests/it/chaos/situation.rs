@@ -24,6 +24,8 @@ pub(super) enum Situation {
     /// All nodes started from rows that had lost their evicted keys.
     RestartAfterSweep,
     NoRoom,
+    /// Thousands of topics went from disks at their watermark while a file of a store was damaged.
+    WayOutDespiteDamage,
     /// A subscriber that had received messages opened another stream.
     Resume,
     /// A subscriber gave up a stream that had been silent for 30 s.
@@ -79,6 +81,7 @@ impl Situation {
             Self::OldestKeyRepeated,
             Self::RestartAfterSweep,
             Self::NoRoom,
+            Self::WayOutDespiteDamage,
             Self::Resume,
             Self::SilentStream,
             Self::GapByCount,
@@ -103,7 +106,7 @@ impl Situation {
             Self::NodeRebuilt,
             Self::SnapshotInstalled,
         ];
-        let faults = Fault::ALL.into_iter().map(Self::Fault);
+        let faults = Fault::ALL.into_iter().chain([Fault::Clutter, Fault::DamageTopics]).map(Self::Fault);
         faults.chain(Feature::ALL.map(Self::Feature)).chain(Protocol::ALL.map(Self::Stream)).chain(others)
     }
 }

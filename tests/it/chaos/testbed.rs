@@ -119,7 +119,7 @@ impl Testbed {
     /// Whether this machine has what the fault needs.
     pub(super) fn can_inject(&self, fault: Fault) -> bool {
         match fault {
-            Fault::PowerCut | Fault::FullDisk | Fault::Hoard => !self.disks.is_empty(),
+            Fault::PowerCut | Fault::FullDisk | Fault::Hoard | Fault::Clutter => !self.disks.is_empty(),
             Fault::DatabaseDown | Fault::DatabaseHangs | Fault::RowsHidden => self.postgres.is_some(),
             _ if fault.needs_fsyncs() => !self.fsyncs.is_empty(),
             _ => !fault.needs_network() || self.cluster.has_network(),

@@ -203,6 +203,9 @@ impl World {
         }
         world.rivals = rng.bool() && world.has(Feature::ShortKeys);
         world.crowd = rng.bool() && world.multitude > 0;
+        if world.multitude > 0 && world.disk_bytes.is_some() {
+            world.disturbances.push(Disturbance::draw_clutter(rng, world.nodes));
+        }
         world
     }
 
