@@ -195,11 +195,12 @@ fn filled_servers_are_restarted_and_serve_resumes() {
         assert_positive(row, &["fill_peak_mib", "start_seconds", "started_pss_mib", "resume_by_name_us", "pss_mib"]);
         assert_eq!(row["resume_by_pattern_us"].is_number(), row["system"] != "redis-streams", "{row}");
     }
-    assert_positive(&rows[0], &["server_us_per_publish"]);
+    assert_positive(&rows[0], &["server_us_per_publish", "server_us_per_publish_to_one"]);
+    assert_positive(&rows[0], &["server_us_per_line", "server_us_per_line_to_one"]);
     assert!(rows[0]["checkpoint_ms"].is_number(), "{rows:?}");
     let costs = rows[0]["operations"].as_array().expect("the operations of repl");
     let names: Vec<_> = costs.iter().map(|cost| &cost["operation"]).collect();
-    assert_eq!(names, ["checkpoints", "listing", "backup", "join", "snapshot", "verify", "expiry"]);
+    assert_eq!(names, ["checkpoints", "scrub", "listing", "backup", "join", "snapshot", "verify", "expiry"]);
     for cost in costs {
         assert_eq!(count(cost, "topics"), 1_200, "{cost}");
         assert_positive(cost, &["peak_mib", "longest_publish_ms"]);

@@ -6,7 +6,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use tokio::task::JoinSet;
 
-use super::client::{self, Client, Selection};
+use super::client::{self, Client, Dataset, Selection};
 use super::{Figure, Run, mib, wait_until_idle};
 use crate::meter::counts::to_f64;
 use crate::meter::process::{self, ThreadTimes};
@@ -115,15 +115,30 @@ impl Run<'_> {
     async fn publish_at_random(&mut self) -> Result<()> {
         let pid = self.running.first_pid()?;
         process::reset_peak(pid)?;
+        let kib = self.measure_publishes(Figure::ServerUsPerPublish, 1, Dataset::random).await?;
+        self.row.record(Figure::PublishPeakMib, mib(process::peak_kib(pid)?));
+        self.row.record(Figure::PssMib, mib(kib));
+        Ok(())
+    }
+
+    /// What the number of topics adds to the cost of a message, alone and in batches.
+    pub(super) async fn compare_with_one_topic(&mut self) -> Result<()> {
+        self.measure_publishes(Figure::ServerUsPerPublishToOne, 1, |_| 0).await?;
+        self.measure_publishes(Figure::ServerUsPerLine, FILL_BATCH, Dataset::random).await?;
+        self.measure_publishes(Figure::ServerUsPerLineToOne, FILL_BATCH, |_| 0).await.map(drop)
+    }
+
+    /// Records the CPU time for a message, in requests with so many `lines`. Returns the server's memory at their end, in KiB.
+    async fn measure_publishes(&mut self, figure: Figure, lines: usize, choose: fn(&Dataset) -> usize) -> Result<u64> {
         let (before, mut tasks) = (self.running.begin().await?, JoinSet::new());
-        for _ in 0..PUBLISHERS {
+        for _ in 0..if lines == 1 { PUBLISHERS } else { FILL_CONNECTIONS } {
             let (mut client, dataset) = (self.client().await?, self.dataset.clone());
             let deadline = Instant::now() + self.options.duration();
             tasks.spawn(async move {
                 let mut count = 0;
                 while count == 0 || Instant::now() < deadline {
-                    client.publish(&dataset, [dataset.random()]).await?;
-                    count += 1;
+                    client.publish(&dataset, (0..lines).map(|_| choose(&dataset))).await?;
+                    count += lines as u64;
                 }
                 Ok(count)
             });
@@ -131,12 +146,10 @@ impl Run<'_> {
         let published = tasks.join_all().await.into_iter().sum::<Result<u64>>()?;
         let kib = self.running.memory()?.pss_kib;
         // The checkpoint that is under way belongs to the cost.
-        wait_until_idle(pid).await?;
+        wait_until_idle(self.running.first_pid()?).await?;
         let interval = self.running.end(before, "publish", published).await?;
-        self.row.record(Figure::ServerUsPerPublish, interval.server_us_per(published));
-        self.row.record(Figure::PublishPeakMib, mib(process::peak_kib(pid)?));
-        self.row.record(Figure::PssMib, mib(kib));
-        Ok(())
+        self.row.record(figure, interval.server_us_per(published));
+        Ok(kib)
     }
 
     pub(super) async fn client(&self) -> Result<Client> {

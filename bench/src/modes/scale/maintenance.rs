@@ -4,7 +4,6 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, ensure};
-use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -39,6 +38,9 @@ const WRITE_EVERY: Duration = Duration::from_millis(10);
 /// The first one may have begun before the measurement.
 const CHECKPOINTS_MIN: usize = 3;
 
+/// The pace at which a node scrubs.
+const SCRUB_BYTES_PER_SECOND: f64 = 16.0 * 1024.0 * 1024.0;
+
 /// A longer listing is cut short.
 const LISTING_MAX: Duration = Duration::from_secs(30);
 
@@ -62,13 +64,16 @@ impl Run<'_> {
         // Before any learner is killed: a virtual machine may stall its disk while it returns that memory to its host.
         let mut results = vec![
             self.observe(Operation::Checkpoints, Self::cause_checkpoints).await,
+            self.scrub().await,
             self.observe(Operation::Listing, Self::list).await,
             self.save_backup().await,
         ];
         let joined = self.observe(Operation::Join, Self::add_learner).await;
         self.kill_learner();
         results.push(if joined.is_ok() { self.bring_learner_back().await } else { joined });
-        results.push(self.pause_learner());
+        self.kill_learner();
+        // This late, since its batches leave many more messages behind.
+        results.push(self.step("publish to one topic, and in batches", Self::compare_with_one_topic).await);
         results.push(self.expire().await);
         results.into_iter().filter_map(Result::err).collect()
     }
@@ -99,17 +104,34 @@ impl Run<'_> {
     }
 
     async fn cause_checkpoints(&mut self) -> Result<Done> {
-        let (cluster, mut client) = (self.cluster()?, self.client().await?);
+        let cluster = self.cluster()?;
         let (earlier, deadline) = (cluster.checkpoints_ms().len(), Instant::now() + self.options.duration());
-        let mut ticks = interval(WRITE_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        while Instant::now() < deadline || cluster.checkpoints_ms().len() < earlier + CHECKPOINTS_MIN {
-            ticks.tick().await;
-            client.publish(&self.dataset, (0..WRITE_BATCH).map(|_| self.dataset.random())).await?;
-        }
+        self.write_while(|| Instant::now() < deadline || cluster.checkpoints_ms().len() < earlier + CHECKPOINTS_MIN)
+            .await?;
         let took_ms = cluster.checkpoints_ms().split_off(earlier);
         self.row.record(Figure::CheckpointMs, took_ms.iter().sum::<f64>() / to_f64(took_ms.len() as u64));
         Ok(Done::default())
+    }
+
+    /// A node scrubs its store after its start.
+    async fn scrub(&mut self) -> Result<()> {
+        self.step("start for a scrub", async |run| run.running.restart().await).await?;
+        let write = async |run: &mut Self| {
+            let seconds = run.metric(LEADER, "store_disk_bytes").await? / SCRUB_BYTES_PER_SECOND;
+            let end = Instant::now() + Duration::from_secs_f64(seconds);
+            run.write_while(|| Instant::now() < end).await.map(|()| Done::default())
+        };
+        self.observe(Operation::Scrub, write).await
+    }
+
+    async fn write_while(&self, goes_on: impl Fn() -> bool) -> Result<()> {
+        let (mut client, mut ticks) = (self.client().await?, interval(WRITE_EVERY));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        while goes_on() {
+            ticks.tick().await;
+            client.publish(&self.dataset, (0..WRITE_BATCH).map(|_| self.dataset.random())).await?;
+        }
+        Ok(())
     }
 
     async fn list(&mut self) -> Result<Done> {
@@ -190,12 +212,6 @@ impl Run<'_> {
         if let Some(cluster) = &mut self.running.cluster {
             cluster.kill(LEARNER);
         }
-    }
-
-    /// Takes its load away, and unlike a kill frees no memory.
-    fn pause_learner(&self) -> Result<()> {
-        let pid = self.cluster()?.pids().nth(LEARNER).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
-        pid.map_or(Ok(()), |pid| kill_process(pid, Signal::STOP)).context("can't pause the learner")
     }
 
     async fn expire(&mut self) -> Result<()> {

@@ -38,6 +38,9 @@ pub(crate) enum Figure {
     ServerUsPerPublish,
     PublishPeakMib,
     PssMib,
+    ServerUsPerPublishToOne,
+    ServerUsPerLine,
+    ServerUsPerLineToOne,
     CheckpointMs,
 }
 
@@ -46,6 +49,7 @@ pub(crate) enum Figure {
 pub(crate) enum Operation {
     Join,
     Checkpoints,
+    Scrub,
     Listing,
     Backup,
     Snapshot,
@@ -123,6 +127,9 @@ impl Figure {
             Self::ResumeByPatternUs => "resume by a pattern for one topic, CPU µs",
             Self::ResumeAllUs => "resume by a pattern for all topics, CPU µs",
             Self::ServerUsPerPublish => "publish to a random topic, CPU µs",
+            Self::ServerUsPerPublishToOne => "publish to one topic, CPU µs",
+            Self::ServerUsPerLine => "message of a batch to random topics, CPU µs",
+            Self::ServerUsPerLineToOne => "message of a batch to one topic, CPU µs",
             Self::PublishPeakMib => "during these publishes, peak MiB",
             Self::PssMib => "after these publishes, MiB",
             Self::CheckpointMs => "mean checkpoint, ms",
@@ -135,6 +142,7 @@ impl Operation {
         match self {
             Self::Join => "a new learner joins",
             Self::Checkpoints => "checkpoints",
+            Self::Scrub => "a scrub",
             Self::Listing => "listing",
             Self::Backup => "backup save",
             Self::Snapshot => "the learner starts and installs a snapshot",

@@ -54,16 +54,32 @@ impl<'a> Scale<'a> {
         let cost = |operation| self.row(Repl, topics)?.cost(operation);
         let other_peak = |operation| cost(operation)?.other_peak_mib;
         let snapshot = [other_peak(Operation::Snapshot).map(|mib| mib - 100.0), figure(Figure::StartedPssMib)(Repl)];
+        let against_one = |name: &str, figures: [Figure; 2], bound| {
+            Target::ratio(
+                &what(&format!("{name}, against one topic")),
+                figures.map(|one| figure(one)(Repl)),
+                AtMost(bound),
+            )
+        };
         let mut targets = vec![
             Target::against(&what("memory per topic"), figure(Figure::BytesPerTopic), [Repl, Jetstream1], AtMost(2.0)),
             Target::against(&what("CPU of a start"), figure(Figure::StartCpuSeconds), [Repl, Jetstream1], AtMost(2.5)),
             Target::ratio(&what("peak of installing a snapshot less 100 MiB, against idle"), snapshot, AtMost(1.2)),
             Target::new(&what("peak of backup save itself"), other_peak(Operation::Backup), AtMost(150.0), " MiB"),
+            against_one("CPU of a publish", [Figure::ServerUsPerPublish, Figure::ServerUsPerPublishToOne], 1.5),
+            against_one("CPU of a message in a batch", [Figure::ServerUsPerLine, Figure::ServerUsPerLineToOne], 3.0),
         ];
-        targets.extend([Operation::Checkpoints, Operation::Listing, Operation::Expiry].map(|operation| {
-            let longest = cost(operation).map(|cost| cost.longest_publish_ms);
-            Target::new(&what(&format!("longest publish during {}", operation.name())), longest, AtMost(50.0), " ms")
-        }));
+        targets.extend([Operation::Checkpoints, Operation::Scrub, Operation::Listing, Operation::Expiry].map(
+            |operation| {
+                let longest = cost(operation).map(|cost| cost.longest_publish_ms);
+                Target::new(
+                    &what(&format!("longest publish during {}", operation.name())),
+                    longest,
+                    AtMost(50.0),
+                    " ms",
+                )
+            },
+        ));
         if self.sizes.contains(&(topics / 10)) {
             targets.extend(self.linear_growth(topics));
         }
