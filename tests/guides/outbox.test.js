@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import {readFileSync} from 'node:fs'
 import test from 'node:test'
 
 import {createClient, watchRows} from '../../clients/ts/dist/index.js'
@@ -20,7 +21,7 @@ assert.deepEqual(guide.unusedBlocks(), [])
 test('the commands for the outbox do what its page says', {skip: process.env.NO_POSTGRES, timeout}, async (t) => {
   const workspace = await Workspace.create(t)
   const psql = (sql) => `psql --set ON_ERROR_STOP=1 <<'END'\n${sql}\nEND\n`
-  const postgres = await workspace.createDatabase(t, psql('create table orders (id int, state text)'))
+  const postgres = await workspace.createDatabase(t, psql('create table orders (id bigint, state text)'))
   await workspace.startBroker(`DATABASE_URL="postgresql://postgres@/postgres?host=$PGHOST&port=$PGPORT"\n${start}`)
   await workspace.runInTerminal(`${policy.trim()} --server ${workspace.brokerUrl}`).waitForSuccess()
   const run = (sql) => workspace.runInTerminal(psql(sql)).waitForSuccess()
@@ -33,7 +34,8 @@ test('the commands for the outbox do what its page says', {skip: process.env.NO_
 
 /** Checks that a list equals the table `orders` after each kind of statement. */
 async function checkLiveList(t, url, postgres) {
-  const load = async () => JSON.parse(await postgres.query("select coalesce(json_agg(orders), '[]') from orders"))
+  const [, rows] = /`load` return the same JSON: `(.*?)`/.exec(readFileSync(new URL('../../docs/outbox.md', import.meta.url), 'utf8'))
+  const load = async () => JSON.parse(await postgres.query(`select coalesce(json_agg(value), '[]') from (${rows}) rows(value)`))
   let shown
   const list = watchRows(createClient({url}), 'orders', {load, onChange: (rows) => (shown = rows)})
   t.after(list.unsubscribe)
@@ -44,6 +46,8 @@ async function checkLiveList(t, url, postgres) {
     'update orders set id = 99 where id = 1',
     "update orders set state = repeat('ü', 100000) where id = 2",
     'begin; delete from orders; rollback; delete from orders where id = 2',
+    "insert into orders select 1870000000000000000 + n, 'paid' from generate_series(1, 5) n",
+    'delete from orders where id = 1870000000000000003',
     'truncate orders',
   ]) {
     await postgres.query(statement)

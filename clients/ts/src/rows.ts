@@ -18,7 +18,7 @@ export interface RowSource<Row> {
    * changes may have been missed. If it fails, it is retried.
    */
   readonly load: (signal: AbortSignal) => Iterable<Row> | PromiseLike<Iterable<Row>>
-  /** What identifies a row. Default: its `id`. */
+  /** What identifies a row. Default: its `id`. JSON rounds a number beyond 2^53, so such an id must come as text. */
   readonly key?: ((row: Row) => string | number) | undefined
 }
 
@@ -55,7 +55,7 @@ export function watchRows<Row>(
   let isStale = false
 
   // Drivers load a `bigint` as a string, where a trigger publishes a number.
-  const keyOf = (row: Row): string => String(key(row))
+  const keyOf = (row: Row): string => String(exactKey(row, key))
 
   const apply = (list: Map<string, Row>, changes: Iterable<Message>): void => {
     for (const {type, value} of changes as Iterable<Message<Row>>) {
@@ -128,11 +128,28 @@ export function watchRows<Row>(
 
 function hasKey<Row>(value: Row, key: (row: Row) => unknown): boolean {
   try {
-    return value !== null && key(value) !== undefined
+    return value !== null && exactKey(value, key) !== undefined
   } catch {
     // If `key` throws for the rows too, the load reports it.
     return false
   }
+}
+
+/** Throws if the key is a rounded number, or is made of a member that is one. Rows would share it. */
+function exactKey<Row>(row: Row, key: (row: Row) => unknown): unknown {
+  const id = key(row)
+  const members = Object.values(Object(row))
+  // A row may have its id twice, as text and as a number.
+  const sources = members.includes(id) ? [id] : [id, ...members]
+  if (sources.some((value) => isRoundedIn(String(id), value)))
+    throw new RangeError(`the id ${id} may be rounded: load and publish ids beyond 2^53 as text`)
+  return id
+}
+
+/** Whether a key has the digits of a number that is too large to be exact. */
+function isRoundedIn(key: string, value: unknown): boolean {
+  if (!Number.isInteger(value) || Number.isSafeInteger(value)) return false
+  return key.includes(`${value}`) || key.includes(`${BigInt(value as number)}`)
 }
 
 function idOf(row: unknown): string | number {

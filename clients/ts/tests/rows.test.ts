@@ -3,7 +3,7 @@ import {expect, onTestFinished, test} from 'vitest'
 
 import {changeTopic, createClient, createTopic, getTopic, watchRows} from '../src/index.js'
 import {noBrowser, openScript, waitForItems, waitForText} from './support/chromium.js'
-import {startNode, until, WAIT_TIMEOUT_MS, type Broker} from './support/cluster.js'
+import {startNode, until, untilEqual, WAIT_TIMEOUT_MS, type Broker} from './support/cluster.js'
 import {sign, startNodeWithAuth, writer} from './support/tokens.js'
 
 const ROWS = Number(process.env['ROWS'] ?? 5_000)
@@ -195,4 +195,30 @@ test.skipIf(noBrowser)('hooks for rows and events follow their user, and throw n
   for (const id of ['#orders', '#bell']) await waitForText(page, id, 'forbidden')
   await waitForItems(page)
   expect(uncaught).toEqual([])
+})
+
+test.each([
+  ['its id', undefined],
+  ['a key made of its id', ({id}: {id: unknown}): string => `order ${id}`],
+])('a row is never identified by %s if that is rounded', async (_, key) => {
+  const client = createClient({url: (await startNode('--auto-create')).url, backoffMaxMs: 20})
+  const ids = ['1870000000000000001', '1870000000000000002']
+  let table: {id: unknown}[] = ids.map((id) => ({id: Number(id)}))
+  let [shown, error]: unknown[] = []
+  const list = watchRows(client, 'orders', {
+    key,
+    load: () => table,
+    onChange: (rows) => (shown = [...rows.values()]),
+    onLoadError: (cause) => (error = cause),
+  })
+  onTestFinished(list.unsubscribe)
+  await until('the error', () => `${error}`.includes('may be rounded'))
+  expect(shown).toBeUndefined()
+
+  table = ids.map((id) => ({id}))
+  await untilEqual('ids as text', () => shown, table)
+  await client.subscribe('orders', () => {}).ready
+  table = table.slice(1)
+  await client.publish('orders', {id: Number(ids[0])}, {type: 'deleted'})
+  await untilEqual('the other row', () => shown, table)
 })
