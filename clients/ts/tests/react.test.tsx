@@ -1,6 +1,6 @@
 import type {Page} from 'playwright-core'
 import {renderToString} from 'react-dom/server'
-import {expect, onTestFinished, test} from 'vitest'
+import {expect, onTestFinished, test, vi} from 'vitest'
 
 import {
   createClient,
@@ -12,7 +12,16 @@ import {
   type Message,
   type SubscribeOptions,
 } from '../src/index.js'
-import {ReplProvider, useConnection, useTopic, useTopics} from '../src/react/index.js'
+import {
+  ReplProvider,
+  useConnection,
+  useNow,
+  usePresence,
+  useRows,
+  useSubscription,
+  useTopic,
+  useTopics,
+} from '../src/react/index.js'
 import {createMessageStore} from '../src/react/message-store.js'
 import {createRecentList, createLatestPerTopicList} from '../src/react/message-list.js'
 import {bundle} from './support/bundle.js'
@@ -24,6 +33,27 @@ function TopicSummary() {
   const {messages, isReady} = useTopic('a')
   return <p>{`${useConnection().kind}, ${messages.length} messages, ready: ${isReady}`}</p>
 }
+
+test('no hook reads the clock on a server, where Next.js forbids it', () => {
+  const client = createClient({url: 'http://127.0.0.1:9'})
+  const from = {since: new Date(0)}
+  function Hooks() {
+    useTopic('a', {from})
+    useTopics({match: '*'})
+    useSubscription('a', () => {})
+    useRows('a', {load: () => []})
+    usePresence('a')
+    return useNow()
+  }
+  const now = vi.spyOn(Date, 'now')
+  onTestFinished(() => now.mockRestore())
+  const html = renderToString(
+    <ReplProvider client={client}>
+      <Hooks />
+    </ReplProvider>,
+  )
+  expect([html, now.mock.calls]).toEqual(['0', []])
+})
 
 test('rendering on a server opens no connection, and shows an empty topic', () => {
   const fetch = () => Promise.reject(new Error('unexpected request'))

@@ -71,14 +71,16 @@ const idle = (): ConnectionState => IDLE
  */
 export function useNow(everyMs = 1_000): number {
   const client = useClient()
-  const [now, setNow] = useState(client.now)
+  const [now, setNow] = useState<number>()
+  const first = useRef<number>(undefined)
   useEffect(() => {
     const timer = setInterval(() => setNow(client.now()), everyMs)
     return () => clearInterval(timer)
   }, [client, everyMs])
   return useSyncExternalStore(
     unchanging,
-    () => now,
+    // Only a browser asks: Next.js doesn't prerender a component that reads the clock.
+    () => now ?? (first.current ??= client.now()),
     () => 0,
   )
 }
