@@ -128,6 +128,8 @@ describe('signToken', () => {
   test('takes keys as variables have them, and names mistakes', async () => {
     const pem = privateKeys[0]?.[1]
     expect(isSignedWith(await signToken(`"${SECRET}"\r`), SECRET)).toBe(true)
+    for (const pasted of [`${SECRET}\u00a0`, `\ufeff\u2003'${SECRET}\u00a0'\u00a0`])
+      expect(isSignedWith(await signToken(pasted), SECRET)).toBe(true)
     await signToken(JSON.stringify(pem), {algorithm: 'EdDSA'})
     await expect(signToken(undefined)).rejects.toThrow('is its variable set?')
     await expect(signToken(pem)).rejects.toThrow('name the `algorithm`')

@@ -17,8 +17,11 @@ const UTF16 = /^(\xff\xfe.\0|\xfe\xff\0.|([^\0]\0){3}|(\0[^\0]){3})/s
 /** What a node ignores around a secret: a byte-order mark, and the whitespace of ASCII. */
 const PADDING = /^(\xef\xbb\xbf)?[ \t\n\f\r]*|[ \t\n\f\r]+$/g
 
+/** What a node ignores around a variable besides: all whitespace, such as a no-break space that was pasted with it. */
+const VARIABLE_PADDING = /^\ufeff*\p{White_Space}*|\p{White_Space}+$/gu
+
 /** Some readers of `.env` files leave the quotes in a variable. */
-const QUOTED = /^\s*(["'])(.*)\1\s*$/s
+const QUOTED = /^(["'])(.*)\1$/s
 
 /** Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public. */
 const DOCUMENT = /[ \t\n\f\r]|^(\{|-----|\x30\x82)/
@@ -27,7 +30,7 @@ const DOCUMENT = /[ \t\n\f\r]|^(\{|-----|\x30\x82)/
 export async function sign(text: string, key: string | Uint8Array, algorithm: SigningAlgorithm): Promise<Uint8Array> {
   const parameters = PARAMETERS[algorithm]
   if (!parameters) throw new TypeError(`the algorithm must be one of ${Object.keys(PARAMETERS).join(', ')}`)
-  const content = binaryString(typeof key === 'string' ? key.replace(QUOTED, '$2') : key)
+  const content = binaryString(typeof key === 'string' ? variableValue(key) : key)
   if (UTF16.test(content)) throw new TypeError('the key is UTF-16: save it as UTF-8')
   const imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
   return new Uint8Array(await crypto.subtle.sign(parameters, imported, new TextEncoder().encode(text)))
@@ -37,6 +40,10 @@ export async function sign(text: string, key: string | Uint8Array, algorithm: Si
 export function binaryString(data: string | Uint8Array): string {
   const bytes = typeof data === 'string' ? new TextEncoder().encode(data) : data
   return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')
+}
+
+function variableValue(text: string): string {
+  return text.replace(VARIABLE_PADDING, '').replace(QUOTED, '$2').replace(VARIABLE_PADDING, '')
 }
 
 function importSecret(content: string): Promise<CryptoKey> {
