@@ -20,6 +20,11 @@ export interface PipeOptions {
    * repeat. By default, every writer of a topic begins with its first piece.
    */
   readonly append?: boolean | undefined
+  /**
+   * How long a piece waits for others before they are sent together, in milliseconds. Default 30. Raise it where
+   * requests are limited, as in a Cloudflare Worker.
+   */
+  readonly lingerMs?: number | undefined
 }
 
 /** How a {@link pipe} has ended. */
@@ -50,12 +55,12 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   client: Client<Map>,
   topic: Name,
   source: Response | AsyncIterable<InputOf<Map, Name>> | Promise<Response | AsyncIterable<InputOf<Map, Name>>>,
-  {signal, append}: PipeOptions = {},
+  {signal, append, lingerMs}: PipeOptions = {},
 ): Promise<PipeResult> {
   const {pieces, cancel} = openSource(source)
   const tokens = internals.get(client.onState)?.[0].tokens
   const hasUserChanged = tokens && watchUser(tokens)
-  const writer = createWriter(client, topic, {hasUserChanged, signal, append})
+  const writer = createWriter(client, topic, {hasUserChanged, signal, append, lingerMs})
   /** It may be a refusal too, but of another topic. */
   let sourceError: unknown
   let isEmpty = true

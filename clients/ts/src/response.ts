@@ -22,6 +22,9 @@ const HEADERS = {
   'X-Accel-Buffering': 'no',
 }
 
+/** Longest silence of the body. `Bun.serve` closes a response after 10 s, and counts them in steps of 4 s. */
+const HEARTBEAT_MS = 5_000
+
 /** How long a topic may be empty before `watchForWriter` is worth a connection. */
 const WRITER_WAIT_MS = 1_000
 
@@ -69,9 +72,15 @@ export async function response(
 
   return new Promise((resolve, reject) => {
     let opened: Response | undefined
+    let cancelHeartbeat = (): void => {}
+    const enqueue = (text: string): void => {
+      controller.enqueue(utf8.encode(text))
+      cancelHeartbeat()
+      cancelHeartbeat = context.clock.after(HEARTBEAT_MS, () => abort.signal.aborted || enqueue(format.heartbeat()))
+    }
     const write: Output['write'] = (text) => {
       resolve((opened ??= new Response(body, {headers: HEADERS})))
-      controller.enqueue(utf8.encode(text))
+      enqueue(text)
       return Number(controller.desiredSize) > 0 ? undefined : new Promise((resolve) => (resume = resolve))
     }
     const copied = copy(context, topic, patienceMs, {write, format, signal: abort.signal}).catch((error: ReplError) => {
@@ -88,6 +97,7 @@ export async function response(
         controller.error(reason)
         reject(reason)
       })
+      .finally(() => cancelHeartbeat())
   })
 }
 

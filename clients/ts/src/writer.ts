@@ -41,6 +41,7 @@ export interface WriterOptions {
   readonly signal: AbortSignal | undefined
   /** Whether its messages claim no place, and so never meet another writer's. */
   readonly append: boolean | undefined
+  readonly lingerMs: number | undefined
 }
 
 interface Entry extends Outgoing {
@@ -50,7 +51,7 @@ interface Entry extends Outgoing {
 export function createWriter(
   client: Pick<Client, 'request'>,
   topic: string,
-  {hasUserChanged, signal, append}: WriterOptions,
+  {hasUserChanged, signal, append, lingerMs = LINGER_MS}: WriterOptions,
 ): Writer {
   const prefix = append ? randomKey() : 'piece'
   const failure = new AbortController()
@@ -58,6 +59,9 @@ export function createWriter(
   const backlog: Entry[] = []
   /** Pending while the backlog is being stored. After a failure it stays rejected. */
   let storing: Promise<void> | undefined
+  /** Resolves when the oldest piece that is not sent has waited long enough for others. */
+  let lingering: Promise<void> | undefined
+  let stopLingering = (): void => {}
   let pieces = 0
   let acknowledged = 0
   let charsSinceFlush = 0
@@ -108,14 +112,24 @@ export function createWriter(
     if (failed) splitFirst(failed.reason)
   }
 
+  const linger = (): Promise<void> =>
+    new Promise((resolve) => {
+      const timer = setTimeout(resolve, lingerMs)
+      stopLingering = () => resolve(clearTimeout(timer))
+    })
+
   const storeSoon = async (): Promise<void> => {
-    await new Promise((resolve) => setTimeout(resolve, LINGER_MS))
-    while (backlog[0]) await send(signal ? {signal} : {})
+    while (backlog[0]) {
+      await lingering
+      lingering = undefined
+      await send(signal ? {signal} : {})
+    }
     storing = undefined
   }
 
   const flush = async (): Promise<void> => {
     charsSinceFlush = 0
+    stopLingering()
     await storing
   }
 
@@ -136,6 +150,7 @@ export function createWriter(
       if (json.length > MESSAGE_BYTES_MAX && new TextEncoder().encode(textOf(value)).length > EVENT_CHARS_MAX)
         throw new RangeError('an event is too large: the limit is 16 MiB')
       backlog.push({json, key: nextKey()})
+      lingering ??= linger()
       if (!storing) (storing = storeSoon()).catch(() => failure.abort())
       charsSinceFlush += json.length
       // Back-pressure.

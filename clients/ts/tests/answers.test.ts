@@ -16,7 +16,7 @@ import {
 } from '../src/index.js'
 import type {Client, HistoryOptions, Message, ReplError} from '../src/index.js'
 import {FakeClock} from './support/clock.js'
-import {leaderOf, startNode, startNodes, until} from './support/cluster.js'
+import {leaderOf, startNode, startNodes, until, untilEqual} from './support/cluster.js'
 import {MockServer, message, open} from './support/mock-server.js'
 import {revoke, sign, startClient, startNodeWithAuth, writer} from './support/tokens.js'
 
@@ -495,6 +495,30 @@ describe('response', () => {
     await expect(response(client, 'answer', {signal: abort.signal})).rejects.toThrow('enough')
     await until('no stream', async () => (await getTopic(client, 'answer'))?.subscribers === 0)
   })
+})
+
+test('a silent response has a heartbeat within the 10 s of Bun, and leaves no timer', async () => {
+  const clock = new FakeClock()
+  const client = createClient({url: (await startNode('--auto-create')).url, clock})
+  await client.publish('answer', 'first')
+  const reader = (await response(client, 'answer')).body!.pipeThrough(new TextDecoderStream()).getReader()
+  while (!(await reader.read()).value?.includes('first'));
+  await until('the stream and its heartbeat', () => clock.timers.join() === '5000,30000')
+  clock.advance(5_000)
+  expect((await reader.read()).value).toBe(':\n')
+  await reader.cancel()
+  await untilEqual('no timer', () => clock.timers, [])
+})
+
+test('with lingerMs, pieces wait for each other, but not beyond the end of their source', async () => {
+  const spy = vi.fn(fetch)
+  const client = createClient({url: (await startNode('--auto-create')).url, fetch: spy})
+  async function* model(): AsyncGenerator<number> {
+    for (let n = 0; n < 5; n++) yield await new Promise<number>((resolve) => setTimeout(resolve, 40, n))
+  }
+  await pipe(client, 'answer', model(), {lingerMs: 3_600_000})
+  expect(spy.mock.calls.filter(([, init]) => init?.method === 'POST')).toHaveLength(2)
+  expect((await stored(client)).map(({value}) => value)).toEqual([0, 1, 2, 3, 4, null])
 })
 
 describe('a publisher', () => {
