@@ -140,7 +140,10 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
       if (schema) check(schema, topic, value)
       return value
     },
-    close: transport.close,
+    close() {
+      context.closing.abort()
+      transport.close()
+    },
   }
   internals.set(client.onState, [context, transport])
   return client

@@ -1,7 +1,8 @@
 import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError} from './error.js'
-import {send, authorization, responseError, unavailable} from './http.js'
+import {send, authorization, foreign, responseError, unavailable} from './http.js'
 import {createParser, type StreamEvent} from './parser.js'
+import {withRoomForStream} from './runtime.js'
 import {abortable} from './signal.js'
 
 /** Missed keep-alives after which a stream counts as dead. One may still be in flight. */
@@ -40,7 +41,9 @@ export function connect(
   sink: ConnectionSink,
 ): Connection {
   const {clock, fetch, timeoutMs, keepAliveMs} = context
-  const abort = new AbortController()
+  /** Ends the stream, or later the diagnosis of its silence. */
+  let abort = new AbortController()
+  const {signal} = abort
   const close = (): void => abort.abort()
   let lastReadAt = clock.now()
   let retryMs = 0
@@ -63,14 +66,14 @@ export function connect(
     checkIdle()
     try {
       // A custom `fetch` may ignore the signal.
-      await abortable(abort.signal, open())
+      await withRoomForStream(context.states, (init) => abortable(signal, open(init)))
     } catch (caught) {
-      if (abort.signal.aborted && !isSilent) return
       const error = isSilent
         ? await diagnoseSilence()
         : caught instanceof ReplError
           ? caught
           : unavailable('unreachable', url, caught)
+      if (abort.signal.aborted) return
       if (error instanceof UnavailableError && !error.retryMs) Object.assign(error, {retryMs})
       throw error
     } finally {
@@ -79,14 +82,14 @@ export function connect(
     }
   }
 
-  const open = async (): Promise<never> => {
+  const open = async (init: object | undefined): Promise<never> => {
     const headers = {Accept: 'text/event-stream', ...authorization(token)}
     // Every stream's path has a query. Older nodes ignore the parameter.
     if (context.compress) path += '&compress=gzip'
-    const response = await fetch(url + path, {headers, cache: 'no-store', signal: abort.signal})
-    if (response.status !== 200) throw await responseError(response, clock)
+    const response = await fetch(url + path, {...init, headers, cache: 'no-store', signal})
+    if (response.status !== 200) throw await responseError(context, url, response, path)
     if (!response.headers.get('Content-Type')?.startsWith('text/event-stream')) {
-      throw new UnavailableError('not-a-broker', 'no event stream')
+      throw foreign(url, 200)
     }
     if (!response.body) throw new UnavailableError('buffered', BUFFERED)
     // How far the broker's clock is ahead of this machine's.
@@ -98,10 +101,10 @@ export function connect(
   const read = async (reader: ReadableStreamDefaultReader<Uint8Array>): Promise<void> => {
     const parseChunk = createParser({event: sink.event, retry: (ms) => (retryMs = ms)})
     // Frees the connection, and ends the loop.
-    abortable(abort.signal, reader.closed).catch(() => reader.cancel().catch(() => {}))
+    abortable(signal, reader.closed).catch(() => reader.cancel().catch(() => {}))
     for (;;) {
       const {done, value} = await reader.read()
-      if (done || abort.signal.aborted) return
+      if (done || signal.aborted) return
       lastReadAt = clock.now()
       if (!hasReceived) {
         hasReceived = true
@@ -119,14 +122,13 @@ export function connect(
 
   /** Finds out why the stream is silent. */
   const diagnoseSilence = async (): Promise<UnavailableError> => {
-    if (hasReceived) return new UnavailableError('stalled', 'the stream fell silent')
-    const isReachable = await send(context, url, token, {path: '/livez'}).then(
+    abort = new AbortController()
+    if (hasReceived) return unavailable('stalled', url, 'the stream fell silent')
+    const isReachable = await send(context, url, token, {path: '/livez', signal: abort.signal}).then(
       () => true,
       (error) => error instanceof RefusedError,
     )
-    return isReachable
-      ? new UnavailableError('buffered', BUFFERED)
-      : new UnavailableError('timeout', 'the node does not respond')
+    return isReachable ? new UnavailableError('buffered', BUFFERED) : unavailable('timeout', url, 'no response')
   }
 
   return {idleMs, close, ended: run()}

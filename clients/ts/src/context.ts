@@ -12,6 +12,8 @@ export interface Context {
   readonly tokens: TokenProvider
   /** The state of the connection, and its listeners. */
   readonly states: StateStore
+  /** Aborts when the client is closed. */
+  readonly closing: AbortController
   /** The wait after this many failures in a row. "Full jitter": random, up to a bound that doubles. */
   readonly backoffMs: (failures: number) => number
   readonly keepAliveMs: number
@@ -40,5 +42,6 @@ export function createContext({
   const nodes = createNodes(url, clock, backoffMs)
   const tokens = createTokenProvider(token, clock, timeoutMs)
   const states = createStateStore(clock)
-  return {clock, fetch, nodes, tokens, states, backoffMs, keepAliveMs, timeoutMs, user, compress}
+  const closing = new AbortController()
+  return {clock, fetch, nodes, tokens, states, closing, backoffMs, keepAliveMs, timeoutMs, user, compress}
 }

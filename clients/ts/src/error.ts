@@ -10,11 +10,11 @@ export type UnavailableCode =
   | 'buffered'
   /** The node ended the stream, or serves no streams at the moment. */
   | 'ended'
-  /** The response is not from a broker, but from a captive portal or an error page. */
+  /** The response is not from a broker, but from a proxy, a gateway or a captive portal. */
   | 'not-a-broker'
   /** The node is temporarily unable to serve, and responded with a status such as 503. */
   | 'busy'
-  /** No broker address is known, or fetching a token failed. */
+  /** No broker address is known, fetching a token failed, or the runtime allows no more streams. */
   | 'no-way'
 
 /** The base class of this package's errors. `code` is stable. */

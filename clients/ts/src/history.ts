@@ -16,7 +16,7 @@ export interface HistoryOptions extends RequestOptions {
   readonly before?: Cursor
   /** Newest first. */
   readonly reverse?: boolean
-  /** Messages to fetch at a time, 1 to 1,000. Default 100. */
+  /** Messages to fetch at a time, 1 to 1,000. Default 100. Fewer after a page has failed to arrive. */
   readonly pageSize?: number
   /**
    * A large piece was skipped because its first parts are gone, or come before `after` (`piece-incomplete`). Without
@@ -30,7 +30,7 @@ export interface HistoryOptions extends RequestOptions {
  * `{after: cursor}`: then no change is missing.
  */
 export async function getCursor(client: AnyClient, options?: RequestOptions): Promise<Cursor> {
-  return ((await client.request({path: '/cursor', ...options})).body as {cursor: Cursor}).cursor
+  return ((await client.request({path: '/cursor', expects: 'cursor', ...options})).body as {cursor: Cursor}).cursor
 }
 
 /** Reads the retained messages of a topic, oldest first by default. Pages are fetched as the loop needs them. */
@@ -71,11 +71,18 @@ async function* stored(
   {after, before, reverse = false, pageSize = 100, ...options}: HistoryOptions,
 ): AsyncGenerator<Message> {
   const range: Record<string, string> = {...(after && {after}), ...(before && {before})}
+  let limit = pageSize
   const readPage = async (compress: boolean | undefined): Promise<unknown> => {
-    const query = {...range, limit: `${pageSize}`, reverse: `${reverse}`, ...(compress && {compress: 'gzip'})}
-    const path = `${topicPath(topic)}/messages?${new URLSearchParams(query)}`
+    const withLimit = (): {path: string} => {
+      const query = {...range, limit: `${limit}`, reverse: `${reverse}`, ...(compress && {compress: 'gzip'})}
+      return {path: `${topicPath(topic)}/messages?${new URLSearchParams(query)}`}
+    }
+    const shrink = (): {path: string} => {
+      limit = Math.ceil(limit / 4)
+      return withLimit()
+    }
     try {
-      return (await client.request({path, ...options})).body
+      return (await client.request({...withLimit(), expects: 'messages', shrink, ...options})).body
     } catch (error) {
       // Older nodes refuse the parameter.
       if (compress && error instanceof RefusedError && error.problem['parameter'] === 'compress') return readPage(false)
@@ -88,5 +95,6 @@ async function* stored(
     yield* messages
     if (!next) return
     range[reverse ? 'before' : 'after'] = next
+    limit = Math.min(limit * 2, pageSize)
   }
 }

@@ -1,7 +1,6 @@
-import type {Clock} from './clock.js'
 import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from './error.js'
-import {abortable} from './signal.js'
+import {abortable, onAbort, throwIfAborted} from './signal.js'
 
 /** Statuses worth retrying: request timeout, too early, too many requests. */
 const RETRYABLE_STATUSES = [408, 425, 429]
@@ -11,6 +10,12 @@ const RETRYABLE_STATUSES = [408, 425, 429]
  * (a short-lived read credential), a revocation or messages have to go first.
  */
 const PERMANENT_CODES = /^(topics|policies|revocations|subject-tickets|storage)-full$/
+
+/** A proxy or gateway that finds a request of this length too large has another problem. */
+const SMALL_REQUEST_CHARS_MAX = 1_024
+
+/** How far a proxy's `Retry-After` counts. A maintenance page may ask for an hour, and be gone in a minute. */
+const FOREIGN_RETRY_MS_MAX = 15_000
 
 /** A request to any node. It may be sent more than once, so it must be idempotent. */
 export interface Request {
@@ -23,7 +28,16 @@ export interface Request {
   readonly signal?: AbortSignal | undefined
   /** How long to retry, in milliseconds. Default 30,000: longer than a cluster needs to elect a leader. */
   readonly patienceMs?: number | undefined
+  /** @internal A member that the broker's response has, or `''` if its status is 204. Any other is not the broker's. */
+  readonly expects?: string
+  /** @internal Called after a failure that the size may have caused. Returns what changes for the next attempts. */
+  readonly shrink?: (origin: Origin) => Partial<Request>
+  /** @internal Set if this is the rest of a request that has shrunk. */
+  readonly origin?: Origin | undefined
 }
+
+/** @internal For how long, and in whose name, a request may have taken effect. */
+export type Origin = readonly [sentMs: () => number, sender: string | undefined]
 
 /** A node's response. */
 export interface ApiResponse {
@@ -32,19 +46,24 @@ export interface ApiResponse {
   readonly body: unknown
 }
 
-/** Sends a request to one node, once. */
+/**
+ * Sends a request to one node, once. It times out when nothing has arrived for the client's timeout. `fetch` doesn't tell
+ * how an upload gets on, so the first byte may take `uploadMs` longer.
+ */
 export async function send(
   context: Context,
   url: string,
   token: string | undefined,
   request: Request,
+  uploadMs = 0,
+  onChunk?: () => void,
 ): Promise<ApiResponse> {
-  const {fetch, clock, timeoutMs} = context
-  const {path, headers, signal} = request
+  const {fetch, clock, timeoutMs, states} = context
+  const {path, headers, body = '', signal, expects} = request
   const abort = new AbortController()
   const stop = (): void => abort.abort()
-  const cancel = clock.after(timeoutMs, stop)
-  signal?.addEventListener('abort', stop)
+  let cancel = clock.after(timeoutMs + uploadMs, stop)
+  const stopListening = onAbort(signal, stop)
   const exchange = async (): Promise<ApiResponse> => {
     const response = await fetch(url + path, {
       ...request,
@@ -53,20 +72,32 @@ export async function send(
       // Following a redirect could turn a POST into a GET, whose success means nothing.
       redirect: 'manual',
     })
-    if (!response.ok) throw await responseError(response, clock)
-    const text = await response.text()
-    return {status: response.status, body: text ? JSON.parse(text) : undefined}
+    const {ok, status} = response
+    if (!ok) throw await responseError(context, url, response, path + body)
+    const text = await readText(response, () => {
+      throwIfAborted(abort.signal)
+      cancel()
+      cancel = clock.after(timeoutMs, stop)
+      onChunk?.()
+    })
+    const json = parseJson(text)
+    // A batch has the acknowledgement of each line. Some gateways put an empty `messages` into every response.
+    const evidence = (expects === 'seq' && Object(json).messages?.[0]) || json
+    if (expects ? !(expects in Object(evidence)) : expects === '' ? status !== 204 : text && json === undefined)
+      throw foreign(url, status)
+    if (expects) states.hasMetBroker = true
+    return {status, body: json}
   }
   try {
     // A custom `fetch` may ignore the signal.
     return await abortable(abort.signal, exchange())
   } catch (error) {
+    throwIfAborted(signal)
     if (error instanceof ReplError) throw error
-    const code = error instanceof SyntaxError ? 'not-a-broker' : abort.signal.aborted ? 'timeout' : 'unreachable'
-    throw unavailable(code, url, error)
+    throw abort.signal.aborted ? unavailable('timeout', url, 'no response') : unavailable('unreachable', url, error)
   } finally {
     cancel()
-    signal?.removeEventListener('abort', stop)
+    stopListening()
   }
 }
 
@@ -80,28 +111,59 @@ export function authorization(token: string | undefined): Record<string, string>
   return token ? {Authorization: `Bearer ${token}`} : {}
 }
 
-/** The error for a response that is not a success. */
-export async function responseError(response: Response, clock: Clock): Promise<ReplError> {
-  const {status} = response
+/**
+ * The error for a response that is not a success, to a request with this path and body. Only a problem document makes it
+ * the broker's verdict. Anybody else's refusal counts until the client has met a broker: the address may be wrong.
+ */
+export async function responseError(
+  {clock, states}: Context,
+  url: string,
+  response: Response,
+  sent: string,
+): Promise<ReplError> {
+  const {status, headers} = response
   // Read the body even if it is not needed: only then can the connection be reused.
-  const body = parseProblem(await response.text())
+  const body = Object(parseJson(await response.text())) as Record<string, unknown>
+  const isOwn = /^urn:repl:problem:/.test(body['type'] as string)
+  states.hasMetBroker ||= isOwn
+  const detail = isOwn ? `${body['detail']}` : foreignDetail(url, status)
   const isBusy = (status >= 500 || RETRYABLE_STATUSES.includes(status)) && !PERMANENT_CODES.test(body['code'] as string)
-  if (!isBusy && (status >= 400 || status === 204)) return new RefusedError(status, body)
-  const detail = `${body['detail'] ?? `status ${status}`}`
-  return new UnavailableError(isBusy ? 'busy' : 'not-a-broker', detail, undefined, retryAfter(response, clock), status)
+  const isTooLarge = (status === 413 || status === 414) && sent.length > SMALL_REQUEST_CHARS_MAX
+  if (!isBusy && (status >= 400 || status === 204) && (isOwn || isTooLarge || !states.hasMetBroker))
+    return new RefusedError(status, isOwn ? body : {code: body['code'], detail})
+  // Seconds, or a date.
+  const value = headers.get('Retry-After') ?? ''
+  const askedMs = Number(value) * 1_000 || Math.max(0, Date.parse(value) - clock.date()) || 0
+  const retryMs = isOwn ? askedMs : Math.min(askedMs, FOREIGN_RETRY_MS_MAX)
+  return new UnavailableError(isBusy ? 'busy' : 'not-a-broker', detail, undefined, retryMs, status)
 }
 
-/** The body as an RFC 9457 problem, or `{}`. */
-function parseProblem(text: string): Record<string, unknown> {
-  try {
-    return Object(JSON.parse(text)) as Record<string, unknown>
-  } catch {
-    return {}
+/** The error for a success that is not the broker's, such as the page of a captive portal. */
+export function foreign(url: string, status: number): UnavailableError {
+  return new UnavailableError('not-a-broker', foreignDetail(url, status), undefined, 0, status)
+}
+
+/** It doesn't quote the body: an error page may repeat the request, with its token. */
+function foreignDetail(url: string, status: number): string {
+  return `${url}: status ${status}, not from a broker`
+}
+
+async function readText(response: Response, onChunk: () => void): Promise<string> {
+  // React Native's `fetch` has no streams, and those of node-fetch have no reader.
+  const reader = response.body?.getReader?.()
+  if (!reader) return response.text()
+  const decoder = new TextDecoder()
+  for (let text = ''; ; onChunk()) {
+    const {done, value} = await reader.read()
+    if (done) return text
+    text += decoder.decode(value, {stream: true})
   }
 }
 
-/** `Retry-After` in milliseconds. The header holds seconds or a date. */
-function retryAfter({headers}: Response, clock: Clock): number {
-  const value = headers.get('Retry-After') ?? ''
-  return Number(value) * 1_000 || Math.max(0, Date.parse(value) - clock.date()) || 0
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return undefined
+  }
 }

@@ -37,7 +37,7 @@ export interface ClientOptions {
   readonly streamPerSubscription?: boolean | undefined
   /** The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected. Default 15,000. */
   readonly keepAliveMs?: number
-  /** How long to wait for a node's response, and for `token` and `url`. Default 10,000. */
+  /** How long a node may be silent during a request, and how long `token` and `url` may take. Default 10,000. */
   readonly answerMs?: number
   /** Upper bound of the random wait after a node's first failure; doubles with each further one. Default 200. */
   readonly backoffMinMs?: number

@@ -114,7 +114,7 @@ function replaceOlder(latest: Destination['latest'], line: Publish & Line): void
 /** Each attempt has the lines that are still wanted. */
 async function post(context: Context, destination: Destination, batch: Batch<Publish>): Promise<ApiResponse> {
   const {topic, queue, latest} = destination
-  const {open, signal} = batch
+  const {open} = batch
   const attempts: Attempts = {
     content(user) {
       for (const line of open) {
@@ -135,7 +135,7 @@ async function post(context: Context, destination: Destination, batch: Batch<Pub
     },
   }
   try {
-    return await request(context, {method: 'POST', path: topicPath(topic), signal}, attempts)
+    return await request(context, {method: 'POST', path: topicPath(topic), ...batch.request}, attempts)
   } finally {
     for (const line of latest)
       if (!line.isSent && line.isLate(0)) line.reject(new UnavailableError('timeout', 'the value is stale'))

@@ -40,7 +40,15 @@ export async function publishAll<Map extends TopicMap>(
   checkLimit(new TextEncoder().encode(body).length, BATCH_BYTES_MAX, 'bytes')
   const headers = {'Content-Type': 'application/x-ndjson'}
   try {
-    const response = await client.request({method: 'POST', path: '/messages', headers, body, signal, patienceMs})
+    const response = await client.request({
+      method: 'POST',
+      path: '/messages',
+      headers,
+      body,
+      signal,
+      patienceMs,
+      expects: 'seq',
+    })
     return (response.body as {messages: (Acknowledgement & {topic: string})[]}).messages
   } catch (error) {
     if (!(error instanceof RefusedError) || error.code !== 'route-not-found') throw error

@@ -1,4 +1,5 @@
 import type {Client} from './client.js'
+import {systemClock} from './clock.js'
 import {ReplError} from './error.js'
 import {internals} from './internals.js'
 import type {Acknowledgement} from './message.js'
@@ -13,6 +14,7 @@ import {
 } from './publish.js'
 import {createEndGuard, createQueue, type Outgoing, type Queue} from './queue.js'
 import {userChanged} from './request.js'
+import {sleep} from './signal.js'
 import {watchUser} from './token.js'
 import type {InputOf, TopicMap, TopicOf} from './topic-map.js'
 
@@ -99,12 +101,12 @@ export function createPublisherQueue(
   const queue = createQueue<Publish>({
     batchMax: Math.min(batchMax, BATCH_LINES_MAX),
     stopOnFailure,
-    linger: () => new Promise((resolve) => (lingerMs > 0 ? setTimeout(resolve, lingerMs) : resolve())),
-    async post({open: [first], content}) {
+    linger: async () => lingerMs > 0 && sleep(systemClock, lingerMs, signal).catch(() => {}),
+    async post({open: [first], content, request}) {
       try {
         if (first?.hasUserChanged?.()) throw userChanged()
         const path = topicPath(topic) + (first?.writerSeq ? `?writerSeq=${first.writerSeq}` : '')
-        return await client.request({method: 'POST', path, ...content(), signal, patienceMs})
+        return await client.request({method: 'POST', path, ...request, ...content(), signal, patienceMs})
       } catch (error) {
         // All that wait are the previous user's.
         if (error instanceof ReplError && error.code === 'user-changed')

@@ -1,10 +1,14 @@
 import {RefusedError, ReplError} from './error.js'
-import type {ApiResponse, Request} from './http.js'
+import type {ApiResponse, Origin, Request} from './http.js'
 import type {Acknowledgement} from './message.js'
 import {BATCH_LINES_MAX} from './publish.js'
 
-/** Small enough to pass a slow uplink before the request times out. */
+/** The size of a request, until one has timed out. */
 const BATCH_CHARS_MAX = 200_000
+
+/** After a timeout, requests have a quarter of the size and this much, and grow by a tenth with each success. */
+const BATCH_CHARS_MIN = 1_000
+const GROWTH = 1.1
 
 /** A message to publish. */
 export interface Outgoing {
@@ -28,14 +32,14 @@ export interface Line {
   reject(error: unknown): void
 }
 
-/** The lines of one request. */
+/** Lines that are sent together, unless a request with all of them times out. */
 export interface Batch<Entry> {
   /** Those that have no result yet. */
   readonly open: ReadonlySet<Entry & Line>
-  /** Aborts when none is left. */
-  readonly signal: AbortSignal
-  /** What an attempt sends: the lines that are open now. */
-  content(): Pick<Request, 'headers' | 'body'>
+  /** Options for the request. Its signal aborts when no line is left. */
+  readonly request: Partial<Request>
+  /** What an attempt sends: the first lines that are open now. */
+  content(): Partial<Request>
 }
 
 export interface QueueOptions<Entry> {
@@ -43,7 +47,7 @@ export interface QueueOptions<Entry> {
   post(batch: Batch<Entry>): Promise<ApiResponse>
   readonly batchMax?: number
   /** Waits for more lines before the first batch. */
-  linger?(): Promise<void>
+  linger?(): Promise<unknown>
   /** Whether all lines fail behind one that the broker hasn't stored. */
   readonly stopOnFailure?: boolean | undefined
   onIdle?(): void
@@ -70,19 +74,20 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
   /** Those that end the topic, and are not sent yet. */
   const ends = new Set<Entry & Line>()
   let count = 0
+  let charsMax = BATCH_CHARS_MAX
   let sending: Promise<void> | undefined
   /** Tells the batch in flight. */
   let onSettled: ((line: Entry & Line) => void) | undefined
 
-  /** A final message goes alone: it may need a right that the others don't, and waits for their results. */
-  const nextBatch = (): (Entry & Line)[] => {
+  /** The first lines that fit a request. A final message goes alone: it may need a right that the others don't. */
+  const take = (candidates: Iterable<Entry & Line>): (Entry & Line)[] => {
     const batch: (Entry & Line)[] = []
     let chars = 0
-    for (const line of lines) {
+    for (const line of candidates) {
       chars += line.json.length
-      if (batch[0] && (batch[0].end || line.end || chars > BATCH_CHARS_MAX || batch.length >= batchMax)) break
+      if (batch[0] && (batch[0].end || line.end || chars > charsMax || batch.length >= batchMax)) break
+      if (!line.isSent) queue.unsent--
       line.isSent = true
-      queue.unsent--
       ends.delete(line)
       batch.push(line)
     }
@@ -90,32 +95,41 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
   }
 
   /** Settles every line of a batch. */
-  const send = async (batch: readonly (Entry & Line)[]): Promise<void> => {
+  const send = async (batch: readonly (Entry & Line)[], origin?: Origin): Promise<void> => {
     const abort = new AbortController()
     const open = new Set(batch.filter((line) => lines.has(line)))
-    if (!open.size) return
     onSettled = (line) => open.delete(line) && !open.size && abort.abort()
-    let sent = batch
-    try {
-      const {status, body} = await post({open, signal: abort.signal, content: () => encode((sent = [...open]))})
-      const {id, seq, messages} = body as Acknowledgement & {messages?: Acknowledgement[]}
-      // 200 instead of 201: a duplicate of a message that is already stored.
-      sent.forEach((line, n) => line.resolve(messages?.[n] ?? {id, seq, repeated: status === 200}))
-    } catch (error) {
-      // A batch is refused as a whole because of one line, or because of its size, perhaps by a proxy.
-      if (sent[1] && error instanceof RefusedError && (error.problem['line'] || error.status === 413)) {
-        const middle = sent.length >> 1
-        for (const half of [sent.slice(0, middle), sent.slice(middle)]) await send(half)
-      } else {
+    let sent: (Entry & Line)[]
+    const content = (): Partial<Request> => encode((sent = take(open)))
+    const shrink = (since: Origin): Partial<Request> => {
+      origin = since
+      charsMax = sent.reduce((chars, {json}) => chars + json.length / 4, BATCH_CHARS_MIN)
+      return content()
+    }
+    while (open.size) {
+      sent = [...open]
+      try {
+        const {status, body} = await post({open, content, request: {signal: abort.signal, origin, shrink}})
+        const {id, seq, messages} = body as Acknowledgement & {messages?: Acknowledgement[]}
+        // 200 instead of 201: a duplicate of a message that is already stored.
+        sent.forEach((line, n) => line.resolve(messages?.[n] ?? {id, seq, repeated: status === 200}))
+        charsMax = Math.min(charsMax * GROWTH, BATCH_CHARS_MAX)
+      } catch (error) {
+        // A batch is refused as a whole because of one line, or because of its size, perhaps by a proxy.
+        if (sent[1] && error instanceof RefusedError && (error.problem['line'] || error.status === 413)) {
+          const middle = sent.length >> 1
+          for (const part of [sent.slice(0, middle), sent.slice(middle), [...open]]) await send(part, origin)
+          return
+        }
         if (stopOnFailure) queue.failure = {error}
-        for (const line of stopOnFailure ? lines : open) line.reject(error)
+        for (const line of stopOnFailure ? lines : error instanceof RefusedError ? sent : open) line.reject(error)
       }
     }
   }
 
   const sendAll = async (): Promise<void> => {
     if (linger) await linger()
-    while (lines.size) await send(nextBatch())
+    while (lines.size) await send(take(lines))
     sending = undefined
     onIdle?.()
   }
@@ -181,16 +195,20 @@ export function createEndGuard(): (topic: string, end: boolean | undefined, enco
   }
 }
 
-function encode(batch: readonly Outgoing[]): Pick<Request, 'headers' | 'body'> {
+function encode(batch: readonly Outgoing[]): Partial<Request> {
   const [first, second] = batch
   if (!first) throw new ReplError('closed', 'nothing is left to send')
-  if (second) return {headers: {'Content-Type': 'application/x-ndjson'}, body: batch.map(withKey).join('\n')}
   const {json, key = ''} = first
-  const headers = {'Content-Type': 'application/json'}
   // A header would lose the quotes and spaces of a key, and can't hold every character.
-  return /^[\w-]+$/.test(key)
-    ? {headers: {...headers, 'Idempotency-Key': key}, body: json}
-    : {headers, body: withKey(first)}
+  const hasHeader = !second && /^[\w-]+$/.test(key)
+  return {
+    headers: {
+      'Content-Type': `application/${second ? 'x-ndjson' : 'json'}`,
+      ...(hasHeader && {'Idempotency-Key': key}),
+    },
+    body: hasHeader ? json : batch.map(withKey).join('\n'),
+    expects: 'seq',
+  }
 }
 
 function withKey({json, key}: Outgoing): string {

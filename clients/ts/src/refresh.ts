@@ -10,6 +10,7 @@ import {within} from './signal.js'
  *
  * Resolves when no stream uses the old token any more. An idle client fetches nothing until it is used.
  *
+ * @throws {RefusedError} The broker refuses the new token. Subscriptions go on with the old one while that is valid.
  * @throws What the `token` function throws, or an {@link UnavailableError} after `answerMs`. The client keeps trying.
  */
 export async function refreshToken(client: Pick<Client, 'onState'>): Promise<void> {

@@ -7,10 +7,13 @@ import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
 import {abortable, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
 
+/** The slowest uplink that a retry allows for: 64 kbit/s. */
+const UPLOAD_CHARS_PER_MS = 8
+
 /** Lets a request change between its attempts. */
 export interface Attempts {
   /** What to send now, in this user's name. */
-  content(user: string): Pick<Request, 'headers' | 'body'>
+  content(user: string): Partial<Request>
   /** Returns how long to wait instead of `ms`. It replaces the retry timeout: to give up, throw or abort. */
   beforeWait(ms: number, error: UnavailableError): number
 }
@@ -25,46 +28,62 @@ export interface Attempts {
  */
 export function request(
   context: Context,
-  {patienceMs: retryTimeoutMs = 30_000, ...init}: Request,
+  {patienceMs: retryTimeoutMs = 30_000, shrink, origin, ...init}: Request,
   custom?: Attempts,
 ): Promise<ApiResponse> {
-  const {clock, states, tokens} = context
+  const {clock, states, tokens, timeoutMs} = context
   const {signal, method, path} = init
-  const ageMs = stopwatch(clock)
+  const ageMs = origin?.[0] ?? stopwatch(clock)
   /** How long a rate limit has held it back, before any attempt may have taken effect. */
   let limitedMs = 0
-  let isInDoubt = false
+  /** For how long the response to the first attempt was arriving. On a slow link, that may outlast the retry timeout. */
+  let receivingMs = 0
+  let isInDoubt = !!origin
+  const sentMs = (): number => Math.max(0, Math.ceil(ageMs() - limitedMs))
   /** The path for retries. A node refuses a publish if it may have forgotten its idempotency key by then. */
   const nextPath = (): string => {
     const isPublish = method === 'POST' && /^\/(topics\/|messages)/.test(path)
-    const sentMs = Math.max(0, Math.ceil(ageMs() - limitedMs))
-    return isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs}` : path
+    return isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs()}` : init.path
   }
   const beforeWait = (ms: number, error: UnavailableError): number => {
     if (custom) return custom.beforeWait(ms, error)
     // A publisher's default only keeps retries within the time for which the broker remembers keys.
     const isPatient = retryTimeoutMs === PUBLISH_RETRY_TIMEOUT_MS && path.startsWith('/topics/')
-    if (ageMs() + ms - (isPatient ? limitedMs : 0) > retryTimeoutMs) throw error
+    if (ageMs() + ms - receivingMs - (isPatient ? limitedMs : 0) > retryTimeoutMs) throw error
     return ms
   }
-  let attempts = 0
+  let isRetry = isInDoubt
+  let timeouts = 0
   /** The user of the last attempt. */
   let user: string | undefined
   /** Once the request has had to wait, it is only sent in this user's name. */
-  let sender: string | undefined
+  let sender = origin?.[1]
   const hasUserChanged = watchUser(tokens)
   const release = tokens.hold()
   const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
       user = userOf(token)
       if (user !== (sender ?? user) || hasUserChanged()) throw userChanged()
-      const response = await send(context, url, token, {
-        ...init,
-        ...custom?.content(user),
-        path: attempts++ ? nextPath() : path,
-      })
-      markHealthy()
-      return response
+      const isFirst = !isRetry
+      isRetry = true
+      const sent = {...init, ...custom?.content(user), path: isFirst ? path : nextPath()}
+      // For what can't shrink, such as one large message.
+      const uploadMs = timeouts * Math.min((sent.body ?? '').length / UPLOAD_CHARS_PER_MS, timeoutMs)
+      try {
+        const response = await send(context, url, token, sent, uploadMs, () => isFirst && (receivingMs = ageMs()))
+        markHealthy()
+        return response
+      } catch (error) {
+        const {code, status} = error as UnavailableError
+        // A proxy or a node may give up on a slow upload first, and a long download is likelier to break.
+        if (code === 'timeout' || status === 408 || (code === 'unreachable' && !method)) {
+          timeouts++
+          Object.assign(init, shrink?.([sentMs, user]))
+        }
+        // A browser keeps a gateway's 301 or 410 for good.
+        if (code === 'not-a-broker') Object.assign(init, {cache: 'no-store'})
+        throw error
+      }
     },
     pause: async (ms, error) => {
       sender = user

@@ -1,6 +1,6 @@
 import type {Context} from './context.js'
 import {ReplError, UnavailableError} from './error.js'
-import {send} from './http.js'
+import {send, unavailable} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {abortable, throwIfAborted, within} from './signal.js'
@@ -69,14 +69,15 @@ export async function retry<T>(
         isRenewed = true
         continue
       }
-      // `no-way`: getting an address or a token failed.
       error =
         caught instanceof UnavailableError
           ? caught
-          : new UnavailableError(node ? 'unreachable' : 'no-way', `${caught}`, caught)
+          : unavailable(node ? 'unreachable' : 'no-way', node?.url ?? '`token`', caught)
       // "Too many requests" applies to this request, its topic or its user. Other requests may still use the node.
       const isLimited = error.status === 429
-      if (node && !isLimited) nodes.failed(node, error.retryMs)
+      if (node && !isLimited && error.code !== 'no-way') nodes.failed(node, error.retryMs)
+      // A gateway may check tokens too. The old one stays meanwhile, since the broker hasn't refused it.
+      if (mayLackRight(error)) tokens.renew().catch(() => {})
       isRenewed = false
       tokensLeft = undefined
       // Spreads the clients of a dead node over time.
@@ -87,13 +88,16 @@ export async function retry<T>(
 }
 
 /** Whether another token might be accepted. A topic for which a token has no right at all is "not found". */
-function mayLackRight({status, code}: {readonly status?: number; readonly code: string}): boolean {
+function mayLackRight({status, code}: {readonly status?: number | undefined; readonly code: string}): boolean {
   return status === 401 || status === 403 || code === 'topic-not-found'
 }
 
 /** Learns the cluster's nodes from one of them. This is optional, so errors are ignored. */
 async function discoverNodes(context: Context, url: string, token: string | undefined): Promise<void> {
   try {
-    context.nodes.learn((await send(context, url, token, {path: '/cluster'})).body as Cluster)
+    context.nodes.learn(
+      (await send(context, url, token, {path: '/cluster', expects: 'nodes', signal: context.closing.signal}))
+        .body as Cluster,
+    )
   } catch {}
 }

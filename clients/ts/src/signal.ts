@@ -31,20 +31,24 @@ export function within<T>(clock: Clock, ms: number, promise: Promise<T>, error: 
   })
 }
 
-const listenersOf = new WeakMap<AbortSignal, Set<(reason: unknown) => void>>()
+type Listener = (reason: unknown) => void
+
+const listenersOf = new WeakMap<AbortSignal, Set<Listener>>()
 
 /**
  * Calls `listener` when a signal aborts. Returns a function that removes it. The signal itself gets one listener for
  * all: in Node.js, adding one takes longer the more there are.
  */
-export function onAbort(signal: AbortSignal | undefined, listener: (reason: unknown) => void): () => void {
-  const listeners = (signal && listenersOf.get(signal)) ?? new Set()
-  if (signal && !listenersOf.has(signal)) {
-    listenersOf.set(signal, listeners)
-    signal.addEventListener('abort', () => listeners.forEach((each) => each(reasonOf(signal))))
-  }
-  listeners.add(listener)
-  return () => listeners.delete(listener)
+export function onAbort(signal: AbortSignal | undefined, listener: Listener): () => void {
+  if (!signal) return () => {}
+  const listeners = listenersOf.get(signal) ?? new Set()
+  listenersOf.set(signal, listeners.add(listener))
+  signal.addEventListener('abort', callListeners)
+  return () => listeners.delete(listener) && !listeners.size && signal.removeEventListener('abort', callListeners)
+}
+
+function callListeners(this: AbortSignal): void {
+  listenersOf.get(this)?.forEach((listener) => listener(reasonOf(this)))
 }
 
 function reasonOf({reason}: AbortSignal): unknown {

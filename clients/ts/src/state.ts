@@ -27,6 +27,8 @@ export interface StateStore {
   readonly state: ConnectionState
   /** How far the broker's clock is ahead of this machine's, as far as known. */
   aheadMs: number
+  /** Whether a broker has ever answered, so that its address is right. */
+  hasMetBroker: boolean
   set(next: ConnectionState): void
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
@@ -49,9 +51,11 @@ export function createStateStore(clock: Clock): StateStore {
       return current
     },
     aheadMs: 0,
+    hasMetBroker: false,
     set(next) {
       if (next === current || current.kind === 'closed' || (next.kind === 'idle' && current.kind === 'idle')) return
       current = next
+      states.hasMetBroker ||= 'url' in next
       for (const listener of listeners) runCallback(() => listener(next))
       if (next.kind === 'offline') {
         offlineAt ??= clock.now()

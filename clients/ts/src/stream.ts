@@ -51,7 +51,7 @@ export interface Stream {
   isFresh(): boolean
   /** Time since the last byte arrived. */
   idleMs(): number
-  /** Adds a subscriber. On a live stream it continues from the current cursor. */
+  /** Adds a subscriber. On a live stream it starts at the current cursor, or else when a replacement is live. */
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
   /** Requests a replacement, and continues until it takes over. */
@@ -105,7 +105,9 @@ export function openStream(
         if (position && (!oldest || isAfter(oldest, position))) oldest = position
       }
     }
-    return streamPath(dispatcher.begin(included, oldest), oldest ? {after: oldest} : from, context.user)
+    const selection = dispatcher.begin(included, oldest)
+    for (const subscriber of included) if (subscriber.isPending) dispatcher.remove(subscriber)
+    return streamPath(selection, oldest ? {after: oldest} : from, context.user)
   }
 
   /** If a loop is not reading, returns a promise that settles when it is. Warns if others wait for it for long. */
@@ -136,6 +138,8 @@ export function openStream(
         }
         if (type === 'repl.ready') setState({kind: 'live', url: stream.url})
         dispatcher.dispatch(type, data, id)
+        if (type === 'repl.ready')
+          for (const subscriber of subscribers) if (subscriber.isPending) stream.add(subscriber)
         if (type === 'repl.auth') onTokenEnded()
       },
       afterChunk() {
@@ -209,10 +213,13 @@ export function openStream(
       subscribers.add(subscriber)
       if (stream.state.kind !== 'live') return
       void watchLoops()
+      const isSelected = dispatcher.add(subscriber)
+      subscriber.resumeAfter = isSelected ? undefined : dispatcher.cursor
+      // The cursor says nothing about other topics, unless the stream has just caught up.
+      subscriber.isPending = !isSelected && !subscriber.isPending
       // A tab resumes from there if its hub goes away before the first message.
-      subscriber.cursor = dispatcher.cursor
-      if (dispatcher.add(subscriber)) subscriber.ready()
-      else subscriber.resumeAfter = dispatcher.cursor
+      if (!subscriber.isPending) subscriber.cursor = dispatcher.cursor
+      if (isSelected) subscriber.ready()
     },
     remove(subscriber) {
       subscribers.delete(subscriber)
@@ -235,7 +242,7 @@ export function openStream(
           subscriber.resumeAfter ??= replaced.dispatcher.cursor
           subscribers.add(subscriber)
           // Subscribers that were added in the meantime. Those that need another selection wait for the next stream.
-          dispatcher.add(subscriber)
+          if (!subscriber.isPending) dispatcher.add(subscriber)
         }
       }
       stream.replaces = []

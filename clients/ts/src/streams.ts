@@ -18,7 +18,7 @@ export interface Streams {
   remove(subscriber: Subscriber): void
   /** Moves every stream to the current token. */
   replace(change: TokenChange): void
-  /** Resolves when no stream uses an outdated token. */
+  /** Resolves when no stream uses an outdated token. Rejects if one goes on, since the broker refuses the new token. */
   renewed(): Promise<void>
   /** Ends all waits, and replaces the connections that may be dead. */
   wake(networkChanged: boolean): void
@@ -46,7 +46,7 @@ export function createStreams(
   const waiting = new Set<Subscriber>()
   let isScheduled = false
   /** Callers of `renewed`. */
-  const renewals: (() => void)[] = []
+  const renewals: ((error?: RefusedError) => void)[] = []
   let states: readonly ConnectionState[] = []
 
   const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
@@ -93,9 +93,9 @@ export function createStreams(
     settleRenewals()
   }
 
-  const settleRenewals = (): void => {
+  const settleRenewals = (error?: RefusedError): void => {
     if (all().some(({mustReplace, state}) => mustReplace && state.kind !== 'offline')) return
-    for (const resolve of renewals.splice(0)) resolve()
+    for (const settle of renewals.splice(0)) settle(error)
   }
 
   /** Assigns a subscriber to a stream, if there is one for it now. */
@@ -166,7 +166,7 @@ export function createStreams(
         context.states.warn(error.message)
       }
       onRefusal(lost, error, !streams.size && !waiting.size)
-      if (!lost[0]) settleRenewals()
+      if (!lost[0]) settleRenewals(error.code === 'invalid-token' ? error : undefined)
     },
   }
 
@@ -184,8 +184,8 @@ export function createStreams(
       }
     },
     renewed: () =>
-      new Promise((resolve) => {
-        renewals.push(resolve)
+      new Promise((resolve, reject) => {
+        renewals.push((error) => (error ? reject(error) : resolve()))
         reconcileSoon()
       }),
     wake(networkChanged) {

@@ -14,6 +14,8 @@ export interface Subscriber {
   cursor: Cursor | undefined
   /** Everything up to here has been delivered. If unset, its stream's cursor applies. */
   resumeAfter: Cursor | undefined
+  /** Whether it starts when its stream is next up to date. What the stream catches up on is older than its `now`. */
+  isPending?: boolean
   message(message: Message): void
   /** Messages were missed, and can't be replayed. */
   gap(gap: Gap): void

@@ -21,6 +21,12 @@ const RENEW_AFTER = 0.8
 /** Shortest time before a replacement. Prevents a busy loop with tokens that are always about to expire. */
 const RENEW_MS_MIN = 1_000
 
+/** One line of ASCII that begins like neither HTML nor JSON. For `--auth-url`, a token need not be a JWT. */
+const TOKEN = /^(?![<{["])[ -~]*$/
+
+/** Its header begins with `{"` and a letter, which is `eyJ` in Base64. */
+const JWT = /^eyJ\S+\.\S+\.\S*$/
+
 /**
  * The token of a client. Concurrent requests share one fetch. While the token is held, it is renewed before it expires;
  * then it is forgotten, since the next request may be another user's.
@@ -41,6 +47,8 @@ export interface TokenProvider {
   hold(isFresh?: boolean): () => void
   /** The current token; `undefined` if the client uses none. Only for holders. */
   get(): Promise<string | undefined>
+  /** Fetches the next token. The current one stays until then, and if that fails. */
+  renew(): Promise<string | undefined>
   /** Whether this token has been neither replaced nor dropped. */
   has(token: string | undefined): boolean
   /** Adopts a token. Fetches in progress are ignored. */
@@ -60,6 +68,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
   let token = isFetched ? undefined : checkToken(source)
   /** The reason for the next fetch. */
   let reason: TokenReason = 'first'
+  let hasSeenJwt = false
   /** Increases when the answers to earlier fetches become outdated. */
   let round = 0
   /** Until then, the token is not forgotten. Only a backend's is kept: it acts for no single user. */
@@ -84,7 +93,9 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
     cancel()
     cancel = clock.after(timeoutMs, () => fail(new Error('`token` did not answer')))
     try {
-      const next = checkToken(isFetched ? await source(reason) : source)
+      // A proxy's "Bad Gateway" looks like the placeholder of a program whose broker asks for no tokens.
+      const form = hasSeenJwt ? JWT : reason === 'refused' ? /^\S+$/ : TOKEN
+      const next = checkToken(await (source as Exclude<TokenSource, string>)(reason), form)
       if (asked === round) tokens.set(next ?? '')
     } catch (error) {
       if (asked === round) fail(error)
@@ -125,12 +136,14 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
         if (!tokens.holders || isFresh) forget()
       }
     },
-    get: async () => (isFetched ? (token ?? renew()) : token),
+    get: async () => token ?? tokens.renew(),
+    renew: async () => (isFetched ? renew() : token),
     has: (other) => other === token,
     set(next) {
       const [before, user] = [token, tokens.user]
       round++
       token = next
+      hasSeenJwt ||= JWT.test(next)
       reason = 'expiring'
       tokens.user = userOf(next)
       keepUntil = claimsOf(next).repl?.service ? clock.date() + renewAfterMs() : 0
@@ -182,14 +195,21 @@ export function userOf(token: string | undefined): string {
 /** The claims of a JWT, unverified; none for any other token. */
 function claimsOf(token = ''): {sub?: unknown; exp?: unknown; repl?: {service?: unknown}} {
   try {
-    return Object(JSON.parse(atob((token.split('.')[1] as string).replace(/-/g, '+').replace(/_/g, '/'))))
+    const json = atob((token.split('.')[1] as string).replace(/-/g, '+').replace(/_/g, '/'))
+    // As a number, an id of 64 bits would be rounded to that of another user.
+    return Object(JSON.parse(json.replace(/("sub":\s*)(\d{16,})/, '$1"$2"')))
   } catch {
     return {}
   }
 }
 
-/** Plain JavaScript may pass a promise or a response, which the broker would refuse as if the user were at fault. */
-function checkToken(token: string | undefined): string | undefined {
-  if (token && typeof token !== 'string') throw new TypeError(`the token is ${token}, not a string`)
-  return token ?? undefined
+/**
+ * A route may answer with an error page, and plain JavaScript may pass a promise or a response. The broker would refuse
+ * those as if the user were at fault. The error doesn't quote the text, which may contain a token.
+ */
+function checkToken(text: string | undefined, form = TOKEN): string | undefined {
+  if (text && typeof text !== 'string') throw new TypeError('the token is not a string')
+  const token = text ? text.trim() : (text ?? undefined)
+  if (token && !(TOKEN.test(token) && form.test(token))) throw new TypeError('the text is not a token')
+  return token
 }

@@ -49,13 +49,14 @@ export async function createTopic(
   options: RequestOptions & TopicSettings = {},
 ): Promise<Topic> {
   const topic = {name, retention, ...settingsOf(options)}
-  return (await send(client, 'POST', '/topics', topic, options)) as Topic
+  return (await send(client, 'POST', '/topics', 'retention', topic, options)) as Topic
 }
 
 /** Returns a topic, or `undefined` if it doesn't exist. */
 export async function getTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<Topic | undefined> {
-  return (await send(client, 'GET', topicPath(name), undefined, options).catch(ignore('topic-not-found'))) as
-    Topic | undefined
+  return (await send(client, 'GET', topicPath(name), 'retention', undefined, options).catch(
+    ignore('topic-not-found'),
+  )) as Topic | undefined
 }
 
 /** Changes a topic's settings. Omitted ones are unchanged. */
@@ -66,7 +67,7 @@ export async function changeTopic(
   options: RequestOptions & TopicSettings = {},
 ): Promise<Topic> {
   const change = {retention, ...settingsOf(options)}
-  return (await send(client, 'PATCH', topicPath(name), change, options)) as Topic
+  return (await send(client, 'PATCH', topicPath(name), 'retention', change, options)) as Topic
 }
 
 /** Returns the number of open streams of a topic, or `undefined` if it doesn't exist. */
@@ -76,12 +77,13 @@ export async function getOccupancy(
   options?: RequestOptions,
 ): Promise<Occupancy | undefined> {
   const path = `${topicPath(name)}/occupancy`
-  return (await send(client, 'GET', path, undefined, options).catch(ignore('topic-not-found'))) as Occupancy | undefined
+  return (await send(client, 'GET', path, 'streams', undefined, options).catch(ignore('topic-not-found'))) as
+    Occupancy | undefined
 }
 
 /** Deletes a topic and its messages, if it exists. Subscribers are notified. */
 export async function deleteTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<void> {
-  await send(client, 'DELETE', topicPath(name), undefined, options).catch(ignore('topic-not-found'))
+  await send(client, 'DELETE', topicPath(name), '', undefined, options).catch(ignore('topic-not-found'))
 }
 
 /** Lists all topics, or those with a prefix, sorted by the bytes of their names. */
@@ -92,7 +94,7 @@ export async function* listTopics(
   let page: {topics: readonly Topic[]; next?: string} | undefined
   do {
     const query = new URLSearchParams({prefix, ...(page?.next === undefined ? {} : {after: page.next})})
-    page = (await send(client, 'GET', `/topics?${query}`, undefined, options)) as {
+    page = (await send(client, 'GET', `/topics?${query}`, 'topics', undefined, options)) as {
       topics: readonly Topic[]
       next?: string
     }
@@ -110,16 +112,17 @@ function settingsOf({
   return {presence, presenceLog, expireAfterSeconds, endAfterSeconds, endPermission}
 }
 
-/** Sends a request with JSON, and returns the body of the response. */
+/** Sends a request with JSON, and returns the body of the response: one with the member `expects`, or none. */
 export async function send(
   client: AnyClient,
   method: string,
   path: string,
+  expects: string,
   body: unknown,
   {signal, patienceMs}: RequestOptions = {},
 ): Promise<unknown> {
   const content = body === undefined ? {} : {headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body)}
-  return (await client.request({method, path, ...content, signal, patienceMs})).body
+  return (await client.request({method, path, expects, ...content, signal, patienceMs})).body
 }
 
 /** For `catch`: swallows the refusal with this code. */

@@ -10,7 +10,7 @@ import {onWakeup} from './wakeup.js'
 export interface Transport {
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
-  /** Resolves when no stream uses an outdated token. */
+  /** Resolves when no stream uses an outdated token. Rejects if one goes on, since the broker refuses the new token. */
   renewed(): Promise<unknown>
   close(): void
 }

@@ -501,7 +501,8 @@ test('a silent response has a heartbeat within the 10 s of Bun, and leaves no ti
   const clock = new FakeClock()
   const client = createClient({url: (await startNode('--auto-create')).url, clock})
   await client.publish('answer', 'first')
-  const reader = (await response(client, 'answer')).body!.pipeThrough(new TextDecoderStream()).getReader()
+  const body = (await response(client, 'answer')).body as NonNullable<Response['body']>
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader()
   while (!(await reader.read()).value?.includes('first'));
   await until('the stream and its heartbeat', () => clock.timers.join() === '5000,30000')
   clock.advance(5_000)

@@ -3,6 +3,7 @@ import {describe, expect, test} from 'vitest'
 import {createClient, createPublisher, createTopic, history, pipe, refreshToken, type Client} from '../src/index.js'
 import {FakeClock} from './support/clock.js'
 import {startNode, startNodes, until} from './support/cluster.js'
+import {problem} from './support/mock-server.js'
 import {sign, startNodeWithAuth} from './support/tokens.js'
 
 const TOO_LARGE = 'x'.repeat(100_000)
@@ -203,7 +204,7 @@ describe('publishes that are not awaited', () => {
     let refusals = 2
     const limited: typeof fetch = async (url, init) =>
       init?.method === 'POST' && refusals-- > 0
-        ? new Response('{"code": "publish-rate"}', {status: 429, headers: {'Retry-After': '1000'}})
+        ? Response.json(problem({code: 'publish-rate'}), {status: 429, headers: {'Retry-After': '1000'}})
         : fetch(url, init)
     const client = createClient({url, fetch: limited, clock, answerMs: 1e9})
     client.onState(() => {})

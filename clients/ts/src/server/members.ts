@@ -26,7 +26,7 @@ export async function getMembers<Data = unknown>(
   const query = new URLSearchParams({limit: `${PAGE_MEMBERS_MAX}`})
   for (;;) {
     const path = `${topicPath(topic)}/presence?${query}`
-    const page = (await send(client, 'GET', path, undefined, options).catch(orNobody)) as Page<Data>
+    const page = (await send(client, 'GET', path, 'members', undefined, options).catch(orNobody)) as Page<Data>
     members.push(...page.members)
     if (!page.next) return members
     query.set('after', page.next)
@@ -41,7 +41,7 @@ export async function getMembers<Data = unknown>(
 export async function isOnline(client: AnyClient, user: Id, options?: RequestOptions): Promise<boolean> {
   if (user === '.' || user === '..') throw new RangeError(`the id "${user}" can't be part of a URL`)
   const path = `/users/${encodeURIComponent(idText(user))}/presence`
-  return ((await send(client, 'GET', path, undefined, options)) as {online: boolean}).online
+  return ((await send(client, 'GET', path, 'online', undefined, options)) as {online: boolean}).online
 }
 
 /** A room that has neither a topic nor readers is not found, but has a count. */

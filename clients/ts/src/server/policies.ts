@@ -25,17 +25,17 @@ export async function setPolicy(
   settings: PolicySettings,
   options?: RequestOptions,
 ): Promise<Policy> {
-  return (await send(client, 'PUT', policyPath(pattern), settings, options)) as Policy
+  return (await send(client, 'PUT', policyPath(pattern), 'pattern', settings, options)) as Policy
 }
 
 /** Returns all policies, sorted by the bytes of their patterns. Needs `admin`. */
 export async function listPolicies(client: AnyClient, options?: RequestOptions): Promise<Policy[]> {
-  return ((await send(client, 'GET', '/policies', undefined, options)) as {policies: Policy[]}).policies
+  return ((await send(client, 'GET', '/policies', 'policies', undefined, options)) as {policies: Policy[]}).policies
 }
 
 /** Deletes the policy of a pattern, if it has one. Needs `admin`. */
 export async function deletePolicy(client: AnyClient, pattern: string, options?: RequestOptions): Promise<void> {
-  await send(client, 'DELETE', policyPath(pattern), undefined, options).catch(ignore('policy-not-found'))
+  await send(client, 'DELETE', policyPath(pattern), '', undefined, options).catch(ignore('policy-not-found'))
 }
 
 function policyPath(pattern: string): string {

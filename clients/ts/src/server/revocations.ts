@@ -13,13 +13,13 @@ export async function revoke(
   target: RevokedTokens | {readonly ticket: string},
   options?: RequestOptions,
 ): Promise<void> {
-  await send(client, 'POST', '/revocations', fieldsOf(target), options)
+  await send(client, 'POST', '/revocations', '', fieldsOf(target), options)
 }
 
 /** Lifts a revocation, if there is one: its tokens are valid again, but not their tickets. Needs `admin` and `lift`. */
 export async function lift(client: AnyClient, target: RevokedTokens, options?: RequestOptions): Promise<void> {
   const path = `/revocations?${new URLSearchParams(fieldsOf(target))}`
-  await send(client, 'DELETE', path, undefined, options).catch(ignore('revocation-not-found'))
+  await send(client, 'DELETE', path, '', undefined, options).catch(ignore('revocation-not-found'))
 }
 
 /** The broker checks that there is exactly one. */

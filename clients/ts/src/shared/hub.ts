@@ -1,5 +1,5 @@
 import {createContext, type Context} from '../context.js'
-import {UnavailableError} from '../error.js'
+import {UnavailableError, type ReplError} from '../error.js'
 import {createTransport, type Transport} from '../transport.js'
 import {randomKey} from '../publish.js'
 import type {Subscriber} from '../subscriber.js'
@@ -68,6 +68,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   /** A tab has connected, or is still open. */
   const onHello = (name: string, options: HubOptions): void => {
     transport ??= open(options)
+    if (context && options.hasMetBroker) context.states.hasMetBroker = true
     post(name, {kind: 'welcome', hub})
     const tab = tabs.get(name) ?? join(name)
     tabs.delete(name)
@@ -137,12 +138,16 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       } else if (message.kind === 'refresh') {
         if (message.token !== undefined) context?.tokens.set(message.token)
         context?.tokens.notify('refresh')
-        void transport?.renewed().then(() => post(name, {kind: 'refreshed', hub}))
+        transport?.renewed().then(
+          () => post(name, {kind: 'refreshed', hub}),
+          (error: ReplError) => post(name, {kind: 'refreshed', hub, error: packError(error)}),
+        )
       } else if (message.kind === 'bye') leave(name)
     },
     close() {
       // Its tabs continue with the next hub, and don't end with this one.
       post = () => {}
+      context?.closing.abort()
       transport?.close()
     },
   }

@@ -34,8 +34,8 @@ export type ToTab =
   | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
-  /** The reply to `refresh`: no stream uses the old token any more. Older hubs don't reply. */
-  | {readonly kind: 'refreshed'; readonly hub: string}
+  /** The reply to `refresh`: no stream uses the old token any more, or why one does. Older hubs don't reply. */
+  | {readonly kind: 'refreshed'; readonly hub: string; readonly error?: Cloneable}
   /** A request that only a tab can answer. */
   | {
       readonly kind: 'ask'
@@ -58,6 +58,8 @@ export type SubscriptionEvent = readonly [
 /** Options that can be cloned. */
 export interface HubOptions {
   readonly hasToken: boolean
+  /** Whether a broker has ever answered the tab, or one of its former hubs. */
+  readonly hasMetBroker?: boolean
   /** The user's id, for brokers that require no token. */
   readonly as?: string | undefined
   readonly compress?: boolean | undefined

@@ -7,7 +7,6 @@ import type {PresenceSnapshot} from '../presence-snapshot.js'
 import {retry} from '../retry.js'
 import {sleep} from '../signal.js'
 import {runCallback, type Subscriber} from '../subscriber.js'
-import type {TokenReason} from '../token.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
@@ -35,7 +34,7 @@ export function createHubTransport(
   /** The subscriptions that the hub doesn't know yet. */
   let unsent = new Map<number, Subscriber>()
   /** Callers of `renewed`. */
-  const renewals: (() => void)[] = []
+  const renewals: ((error: unknown) => void)[] = []
   let post: (message: ToHub) => void = () => {}
   let [hub, count, unanswered] = ['', 0, 0]
   let link: AbortController | undefined
@@ -74,8 +73,8 @@ export function createHubTransport(
     link = undefined
   }
 
-  const settleRenewals = (): void => {
-    for (const resolve of renewals.splice(0)) resolve()
+  const settleRenewals = (error?: unknown): void => {
+    for (const settle of renewals.splice(0)) settle(error)
   }
 
   const drop = (subscriptionId: number): void => {
@@ -115,8 +114,9 @@ export function createHubTransport(
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
-    if (reason !== 'first' && !isNewUser) tokens.discard(reason as TokenReason)
-    return tokens.get()
+    if (reason === 'first' || isNewUser) return tokens.get()
+    if (reason === 'refused') tokens.discard(reason)
+    return tokens.renew()
   }
 
   const ping = (): number => {
@@ -124,7 +124,13 @@ export function createHubTransport(
     const timings = Object.entries({keepAliveMs, answerMs: responseTimeoutMs, backoffMinMs, backoffMaxMs}).filter(
       ([, ms]) => ms !== undefined,
     )
-    const sent: HubOptions = {hasToken: token !== undefined, as: userId, compress, numbers: Object.fromEntries(timings)}
+    const sent: HubOptions = {
+      hasToken: token !== undefined,
+      hasMetBroker: states.hasMetBroker,
+      as: userId,
+      compress,
+      numbers: Object.fromEntries(timings),
+    }
     post({kind: 'hello', options: sent})
     return unanswered++
   }
@@ -155,7 +161,10 @@ export function createHubTransport(
         drop(subscriptionId)
       }
     },
-    renewed: () => new Promise<void>((resolve) => (subscribers.size ? renewals.push(resolve) : resolve())),
+    renewed: () =>
+      new Promise<void>((resolve, reject) =>
+        subscribers.size ? renewals.push((error) => (error ? reject(unpackError(error)) : resolve())) : resolve(),
+      ),
     close() {
       states.set({kind: 'closed'})
       for (const [subscriptionId, subscriber] of subscribers) {
@@ -187,7 +196,7 @@ export function createHubTransport(
         states.aheadMs = message.aheadMs ?? 0
         states.set(unpackState(message.state))
         if (states.state.kind === 'live' || states.state.kind === 'denied') isNewUser = false
-      } else if (message.kind === 'refreshed') settleRenewals()
+      } else if (message.kind === 'refreshed') settleRenewals(message.error)
       else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
       else if (message.kind === 'ask') {
         const {id, what, reason} = message

@@ -63,7 +63,12 @@ export function respond(
   headers: Record<string, string> = {},
 ): void {
   response.writeHead(status, {'Content-Type': 'application/json', ...headers})
-  response.end(status === 204 ? undefined : JSON.stringify(body))
+  response.end(status === 204 ? undefined : JSON.stringify(status < 400 ? body : problem(body as {code?: string})))
+}
+
+/** With a `code`, the broker's problem document. */
+export function problem(members: {code?: string}): object {
+  return members.code ? {type: `urn:repl:problem:${members.code}`, ...members} : members
 }
 
 /** Formats an SSE event as the broker does. `position` is its global offset; `epoch` changes on a cluster restore. */
