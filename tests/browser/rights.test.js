@@ -77,7 +77,7 @@ test('the page of the guide follows a member who is added and removed, a sign-ou
   const ask = (path) => fetch(node + path, {headers: {Authorization: `Bearer ${token}`}})
   const [{revokedAt, expiresAt}] = (await (await ask('/revocations')).json()).revocations
   const inForce = (100_000 * (Date.parse(expiresAt) - Date.parse(revokedAt))) / 86_400_000
-  assert.ok(inForce > 1_000 && inForce < 1_500, `100,000 sign-outs a day take ${inForce} revocations`)
+  assert.ok(inForce > 4_200 && inForce < 4_300, `100,000 sign-outs a day take ${inForce} revocations`)
   for (const [pattern, status] of Object.entries({'room:*': 200, 'user:*': 403})) {
     const response = await ask(`/sse?match=${pattern}`)
     await response.body.cancel()

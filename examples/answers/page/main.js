@@ -62,8 +62,13 @@ byId('ask').addEventListener('submit', async (event) => {
   location.hash = id
 })
 
-// After the form's listener, so that the form works while this loads.
-const client = createClient({url: await (await fetch('/brokers')).json()})
+const client = createClient({
+  async url() {
+    const response = await fetch('/brokers')
+    if (!response.ok) throw new Error(`/brokers: ${response.status}`)
+    return response.json()
+  },
+})
 client.onState(({kind, url}) => {
   byId('connection').textContent = url ? `connected to ${url}` : kind === 'idle' ? '' : 'connecting…'
 })

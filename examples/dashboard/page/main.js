@@ -35,7 +35,9 @@ function showConnection({kind, url}) {
 
 /** Fetches from the shop's own server. */
 async function getJson(path) {
-  return (await fetch(path)).json()
+  const response = await fetch(path)
+  if (!response.ok) throw new Error(`${path}: ${response.status}`)
+  return response.json()
 }
 
 const client = createClient({url: await getJson('/brokers')})
