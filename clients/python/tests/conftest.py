@@ -1,10 +1,12 @@
 import secrets
+import subprocess
 from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 from adapters import Async, Blocking
-from nodes import Node, until
+from nodes import PROGRAM, Node, until
 from providers import Provider
+from repl_broker.testing import start_broker
 
 
 @contextmanager
@@ -36,6 +38,19 @@ def start_shared(tmp_path_factory):
 @pytest.fixture(scope="session")
 def node(start_shared):
     return start_shared()
+
+
+@pytest.fixture(scope="session")
+def tls_node(tmp_path_factory):
+    """A test broker with HTTPS. It has the path of its `certificate`."""
+    certificate, key = (tmp_path_factory.mktemp("tls") / name for name in ["certificate.pem", "key.pem"])
+    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test"
+    command += " -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*command.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
+    settings = ["--auto-create", "--tls-cert", certificate, "--tls-key", key, "--publish-timeout=1m"]
+    with start_broker(program=PROGRAM, args=settings) as broker:
+        broker.certificate = certificate
+        yield broker
 
 
 @pytest.fixture

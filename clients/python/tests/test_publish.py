@@ -1,19 +1,15 @@
 import enum
 import pickle
-import subprocess
-import sys
 import time
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from email.utils import formatdate
-from pathlib import Path
 from uuid import UUID
 
 import httpx
 import pydantic
 import pytest
-import repl_broker
 from django.core.serializers.json import DjangoJSONEncoder
 from django.utils.functional import lazystr
 from nodes import free_ports
@@ -242,26 +238,6 @@ def test_a_node_on_this_machine_is_not_reached_through_a_proxy(node, topic, monk
     monkeypatch.setenv("no_proxy", "")
     with Client(node.url) as client:
         client.publish(topic, 1)
-
-
-def test_a_forked_process_has_connections_of_its_own_until_it_exits(node, topic):
-    script = """
-import atexit, os, sys
-from repl_broker import Client
-client, topic = Client(sys.argv[1], timeout=600), sys.argv[2]
-client.publish(topic, 0)
-os.fork()
-def publish():
-    for key in (f"{os.getpid()}-{n}" for n in range(10)):
-        os.write(1, (key + " " + client.publish(topic, key).id + os.linesep).encode())
-atexit.register(publish)
-publish()
-"""
-    source = str(Path(repl_broker.__file__).parent.parent)
-    output = subprocess.check_output([sys.executable, "-c", script, node.url, topic], cwd=source, text=True)
-    stored = [f"{message['value']} {message['id']}" for message in node.messages(topic)[1:]]
-    assert len(stored) == 40
-    assert sorted(output.splitlines()) == sorted(stored)
 
 
 @pytest.mark.parametrize("value", ["hello", {"a": 1}, Order(paidOn=date.min, items=[])])

@@ -26,10 +26,10 @@ class Client:
     Args:
         url: The address of a node, of several, or of a proxy in front of them.
         token: A bearer token, or a function that returns one. It is called again when the broker refuses the last one.
-        timeout: How long to wait for a node, before the next one is tried.
+        timeout: How long a node may be silent, before the next one is tried.
         keep_alive: The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected.
         http: For settings such as certificates. It is closed with this client. A function that makes one is called
-            again after a fork, or for each event loop.
+            again after a fork or gevent's patch, or for each event loop.
         encoder: Is asked first for each object that JSON lacks: a function such as `default` of `json.dumps`, or a
             `JSONEncoder` class.
     """

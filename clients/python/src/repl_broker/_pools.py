@@ -9,6 +9,7 @@ from weakref import WeakSet
 import httpx
 
 from ._errors import ReplError
+from ._fork import FIRST_ERA, Era, renew_pools
 
 # Each subscription holds a connection. With a limit, enough of them would starve all publishes.
 LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
@@ -21,17 +22,20 @@ class ProcessPools:
     def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
         self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
         self._http = self._source() if callable(self._source) else self._source
-        self._used_by: int | None = None
+        # The application may have made `http` long before this client.
+        self._era = Era.now() if callable(self._source) else FIRST_ERA
+        self._is_used = False
 
     def get(self) -> httpx.Client:
         if self._http.is_closed:
             raise _closed()
-        # Processes that share a connection would read each other's responses.
-        if self._used_by not in (None, os.getpid()):
-            if not callable(self._source):
+        if (era := Era.now()) != self._era:
+            http = self._source() if callable(self._source) else self._source
+            # A transport of the application's own may have connections that only it knows.
+            if not renew_pools(http) and http is self._source and self._is_used and era.process != self._era.process:
                 raise RuntimeError("`http` has the connections of the parent process: pass a function that makes one")
-            self._http = self._source()
-        self._used_by = os.getpid()
+            self._http, self._era = http, era
+        self._is_used = True
         return self._http
 
     def close(self) -> None:
@@ -52,10 +56,14 @@ class LoopPools:
         self._source = http or _default_source()
         self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
         self._is_closed = False
+        self._process = os.getpid()
+        # Closing these, as dropping them does, would disturb the loops of the parent process.
+        self._inherited: list[LoopPool] = []
 
     async def get(self) -> httpx.AsyncClient:
         if self._is_closed:
             raise _closed()
+        self._leave_parent()
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
             http, connections = self._for_new_loop(), WeakSet[Any]()
@@ -73,12 +81,20 @@ class LoopPools:
 
     async def close(self) -> None:
         self._is_closed = True
+        self._leave_parent()
         pool = self._pools.get(asyncio.get_running_loop())
         self._pools.clear()
         if pool:
             await pool.keeper.aclose()
         if not callable(self._source):
             await self._source.aclose()
+
+    def _leave_parent(self) -> None:
+        if self._process != os.getpid():
+            self._process = os.getpid()
+            if callable(self._source) or renew_pools(self._source):
+                self._inherited += self._pools.values()
+                self._pools = {}
 
     def _for_new_loop(self) -> httpx.AsyncClient:
         if not callable(self._source):

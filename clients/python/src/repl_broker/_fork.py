@@ -1,0 +1,56 @@
+"""Makes an httpx client fit for use after a fork, or after gevent has patched the standard library.
+
+Processes that share a connection would read each other's responses. A greenlet that waits for a lock from before the
+patch stops all others, also the one that holds it. httpx has no public way to drop either and keep its settings.
+"""
+
+import copy
+import os
+import ssl
+import threading
+from typing import Any, NamedTuple, Self
+
+import httpcore
+import httpx
+
+# What a pool of httpcore 1 has besides its settings.
+POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
+
+
+class Era(NamedTuple):
+    """Connections and locks are of no use in another one."""
+
+    process: int
+    lock: object
+
+    @classmethod
+    def now(cls) -> Self:
+        return cls(os.getpid(), threading.Lock)
+
+
+FIRST_ERA = Era.now()
+
+
+def renew_pools(owner: object) -> bool:
+    """Gives a client or a transport, and all transports in it, empty pools. Returns whether it has found any."""
+    is_found = False
+    for name, member in list(getattr(owner, "__dict__", {}).items()):
+        if isinstance(member, httpcore.ConnectionPool | httpcore.AsyncConnectionPool):
+            setattr(owner, name, _emptied(member))
+            is_found = True
+        for each in member.values() if isinstance(member, dict) else [member]:
+            if isinstance(each, httpx.BaseTransport | httpx.AsyncBaseTransport):
+                is_found |= renew_pools(each)
+    return is_found
+
+
+def _emptied(pool: httpcore.ConnectionPool | httpcore.AsyncConnectionPool) -> object:
+    """A copy, since requests may be under way in the original."""
+    empty = httpcore.ConnectionPool() if isinstance(pool, httpcore.ConnectionPool) else httpcore.AsyncConnectionPool()
+    pool = copy.copy(pool)
+    vars(pool).update({name: state for name, state in vars(empty).items() if name in POOL_STATE})
+    # A context from before gevent's patch can't wrap the sockets of today.
+    context: Any = vars(pool).get("_ssl_context")
+    if context and type(context) is ssl.SSLContext.__base__:
+        context.__class__ = ssl.SSLContext
+    return pool
