@@ -1,7 +1,10 @@
 import asyncio
 import gc
 import itertools
+import math
+import ssl
 import types
+from contextlib import aclosing
 
 import anyio
 import httpx
@@ -9,7 +12,7 @@ import pytest
 from adapters import PATIENT, Blocking
 from nodes import WAIT, forward, sockets, until
 from providers import CALLS, EVENTS
-from repl_broker import AsyncClient, _pipe
+from repl_broker import AsyncClient, _pipe, sign_token
 
 
 @pytest.fixture(autouse=True)
@@ -122,6 +125,64 @@ def test_a_pipe_that_is_cancelled_at_any_await_ends_its_topic_and_leaks_nothing(
         node.values(topic)
         before = sockets()
         assert runner.run(main()) > 3
+
+
+class Loop(asyncio.SelectorEventLoop):
+    """Calls `strike` after each callback, once `countdown` of them have run."""
+
+    countdown, strike = math.inf, None
+
+    def call_soon(self, callback, *arguments, context=None):
+        def run():
+            callback(*arguments)
+            self.countdown -= 1
+            if self.countdown < 0:
+                self.strike()
+
+        return super().call_soon(run, context=context)
+
+
+@pytest.mark.parametrize("is_repeated", [False, True], ids=["once", "repeatedly"])
+@pytest.mark.parametrize("has_tls", [False, True], ids=["http", "https"])
+@pytest.mark.parametrize("call", ["publish", "subscribe"])
+def test_a_call_that_is_cancelled_at_any_moment_leaves_no_connection(node, tls_node, topic, call, has_tls, is_repeated):
+    async def request(client):
+        if call == "publish":
+            await client.publish(topic, 1, patience=WAIT)
+            return
+        async with aclosing(client.subscribe(topic)) as events:
+            await anext(events)
+
+    async def was_cancelled(client, moment):
+        def strike():
+            task.cancel()
+            loop.countdown = 1 if is_repeated else math.inf
+
+        loop = asyncio.get_running_loop()
+        task = asyncio.create_task(request(client))
+        loop.countdown, loop.strike = moment, strike
+        await asyncio.wait([task])
+        loop.countdown = math.inf
+        assert task.cancelled() or not (task.cancelling() or task.exception())
+        return task.cancelled()
+
+    async def main():
+        before = sockets()
+        # This pool keeps nothing, and a connection that it takes for busy blocks the next call.
+        limits = httpx.Limits(max_connections=1, max_keepalive_connections=0)
+        context = ssl.create_default_context(cafile=tls_node.certificate)
+        http = httpx.AsyncClient(verify=context, trust_env=False, limits=limits)
+        async with AsyncClient(url, token=token, http=http, **PATIENT) as client:
+            for moment in itertools.count():
+                if not await was_cancelled(client, moment):
+                    return moment
+                await asyncio.sleep(0)
+                assert sockets() <= before, moment
+
+    url = tls_node.url if has_tls else node.url
+    token = sign_token(tls_node.secret, service=True, publish="**", subscribe="**") if has_tls else None
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        assert runner.run(main()) > 10
 
 
 def test_a_pipe_that_is_cancelled_while_its_node_hangs_ends_its_topic(node, topic, monkeypatch):

@@ -1,5 +1,6 @@
 """One error for each reason to act, and which of them a response means."""
 
+import json
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,6 +15,12 @@ RETRYABLE_STATUSES = {408, 425, 429}
 
 # Their status suggests a retry, but something has to be deleted first.
 PERMANENT_CODES = {"topics-full", "policies-full", "revocations-full", "storage-full"}
+
+# Only the broker's problem documents have a `type` that begins so.
+PROBLEM_TYPE = "urn:repl:problem:"
+
+# No proxy has a lower limit. Its 413 or 414 for a smaller request is a fault like any other.
+REQUEST_BYTES_SAFE = 1_024
 
 
 @dataclass(eq=False)
@@ -33,7 +40,7 @@ class ReplError(Exception):
 
 
 class RefusedError(ReplError):
-    """The broker refused the request, and would refuse it again unchanged."""
+    """The broker or a gateway refused the request, and would refuse it again unchanged."""
 
 
 @dataclass(eq=False)
@@ -44,20 +51,46 @@ class UnavailableError(ReplError):
     """How many seconds the node wants to be left alone."""
 
 
-def error_of(response: httpx.Response) -> ReplError:
-    """The error for a response that is not a success. Its body must have been read."""
-    status, problem = response.status_code, _problem(response)
-    code, detail = str(problem.get("code", f"status-{status}")), str(problem.get("detail", response.reason_phrase))
-    if status < 400:
-        return UnavailableError("not-a-broker", f"the response has the status {status}", status)
-    if (status >= 500 or status in RETRYABLE_STATUSES) and code not in PERMANENT_CODES:
+def error_of(response: httpx.Response, body: str, *, is_live: bool) -> ReplError:
+    """The error for a response that is not a success. `is_live` says whether a broker has ever answered the client."""
+    status, problem = response.status_code, _problem(body)
+    code = str(problem.get("code", f"status-{status}"))
+    is_temporary = status >= 500 or status in RETRYABLE_STATUSES
+    if is_from_broker(problem):
+        detail = str(problem.get("detail", response.reason_phrase))
+    else:
+        detail = not_a_broker(response).detail
+        if status < 400 or (is_live and not _is_too_large(response)):
+            code = code if is_temporary else "not-a-broker"
+            return UnavailableError(code, detail, status, problem, _retry_after(response))
+    if is_temporary and code not in PERMANENT_CODES:
         return UnavailableError(code, detail, status, problem, _retry_after(response))
     return RefusedError(code, detail, status, problem)
 
 
-def _problem(response: httpx.Response) -> dict[str, Any]:
-    with suppress(ValueError):
-        if isinstance(problem := response.json(), dict):
+def not_a_broker(response: httpx.Response) -> UnavailableError:
+    """It quotes no body, which may echo the request's token."""
+    status = response.status_code
+    return UnavailableError("not-a-broker", f"{host_of(response.url)}: status {status}, not from a broker", status)
+
+
+def is_from_broker(problem: Mapping[str, Any]) -> bool:
+    return str(problem.get("type")).startswith(PROBLEM_TYPE)
+
+
+def host_of(url: httpx.URL | str) -> str:
+    """With the port, and without a password."""
+    return httpx.URL(url).netloc.decode()
+
+
+def _is_too_large(response: httpx.Response) -> bool:
+    size = len(response.url.raw_path) + int(response.request.headers.get("Content-Length", 0))
+    return response.status_code in (413, 414) and size > REQUEST_BYTES_SAFE
+
+
+def _problem(body: str) -> dict[str, Any]:
+    with suppress(ValueError, RecursionError):
+        if isinstance(problem := json.loads(body), dict):
             return problem
     return {}
 
@@ -67,5 +100,5 @@ def _retry_after(response: httpx.Response) -> float:
     value = response.headers.get("Retry-After", "")
     try:
         return float(value) if value.isdecimal() else max(0, parsedate_to_datetime(value).timestamp() - time.time())
-    except ValueError:
+    except (ValueError, OverflowError):
         return 0

@@ -18,6 +18,8 @@ from typing import Any, Protocol, TypeVar, cast
 
 import httpx
 
+from ._body import Body
+from ._cancel import Step, outlast
 from ._pools import LoopPools, ProcessPools
 
 T = TypeVar("T")
@@ -48,10 +50,8 @@ class IO(Protocol):
     @property
     def is_async(self) -> bool: ...
 
-    async def send(self, method: str, url: str, **options: object) -> httpx.Response:
+    async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
         """Returns once the headers are there. Follows no redirect, which could turn a POST into a GET."""
-
-    async def read(self, response: httpx.Response) -> bytes: ...
 
     def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]: ...
 
@@ -76,21 +76,21 @@ class AsyncIO:
     def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
         self.pools = LoopPools(http)
 
-    async def send(self, method: str, url: str, **options: object) -> httpx.Response:
-        http = await self.pools.get()
-        request = http.build_request(method, url, **cast(Any, options))
-        response = await http.send(request, stream=True, follow_redirects=False)
+    async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
+        http, step = await self.pools.get(), Step()
+        request = _request(http, method, url, body, extensions={"trace": step.trace}, **options)
+        response = await step.run(lambda: http.send(request, stream=True, follow_redirects=False), self.close)
         self.pools.track(response)
         return response
 
-    async def read(self, response: httpx.Response) -> bytes:
-        return await response.aread()
-
-    def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
-        return response.aiter_bytes()
+    async def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
+        chunks = response.aiter_bytes()
+        while (chunk := await Step().run(lambda: anext(chunks, None))) is not None:
+            yield chunk
 
     async def close(self, response: httpx.Response) -> None:
-        await response.aclose()
+        if not response.is_closed:
+            await self.finish(response.aclose)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -106,16 +106,10 @@ class AsyncIO:
             return await work
 
     async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
-        task, cancellation = asyncio.create_task(work()), None
-        # AnyIO, and thus Starlette, cancels a task again at each of its awaits.
-        while not task.done():
-            try:
-                await asyncio.wait([task])
-            except asyncio.CancelledError as error:
-                cancellation = error
-            # `asyncio.run` cancels all tasks when it ends, but waits for this one.
-            if task.cancelled():
-                task = asyncio.create_task(work())
+        cancellation = await outlast(task := asyncio.create_task(work()))
+        # `asyncio.run` cancels all tasks when it ends, but waits for this one.
+        while task.cancelled():
+            cancellation = await outlast(task := asyncio.create_task(work())) or cancellation
         task.result()
         if cancellation:
             raise cancellation
@@ -166,12 +160,9 @@ class BlockingIO:
     def http(self) -> httpx.Client:
         return self.pools.get()
 
-    async def send(self, method: str, url: str, **options: object) -> httpx.Response:
-        request = self.http.build_request(method, url, **cast(Any, options))
-        return self.http.send(request, stream=True, follow_redirects=False)
-
-    async def read(self, response: httpx.Response) -> bytes:
-        return response.read()
+    async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
+        http = self.http
+        return http.send(_request(http, method, url, body, **options), stream=True, follow_redirects=False)
 
     def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
         return as_async(response.iter_bytes())
@@ -261,6 +252,15 @@ async def as_async(items: Iterable[T]) -> AsyncGenerator[T, None]:
     finally:
         if close := getattr(items, "close", None):
             close()
+
+
+def _request(
+    http: httpx.Client | httpx.AsyncClient, method: str, url: str, body: Body | None, **options: object
+) -> httpx.Request:
+    request = http.build_request(method, url, content=body.content if body else None, **cast(Any, options))
+    # Only now, so that the request has a `Content-Length`, and hooks can read its `content`.
+    request.stream = body or request.stream
+    return request
 
 
 def _is_in_logging_handler() -> bool:

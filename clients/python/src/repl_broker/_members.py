@@ -26,23 +26,27 @@ class Member:
 
 async def get_members(session: Session, topic: str, patience: float) -> list[Member]:
     members: list[Member] = []
+    path = f"/topics/{segment(topic)}/presence"
     query, for_all_pages = {"limit": str(PAGE_MEMBERS_MAX)}, Patience(patience)
     while True:
         try:
-            page = await request(session, "GET", f"/topics/{segment(topic)}/presence", for_all_pages, query=query)
+            page, after = await request(session, "GET", path, for_all_pages, _page, query=query)
         except RefusedError as error:
             # A room that has neither a topic nor readers is not found, but has a count.
             if error.problem.get("count") == 0:
                 return []
             raise
-        members += [
-            Member(each["id"], datetime.fromisoformat(each["since"]), each.get("data")) for each in page["members"]
-        ]
-        if not page.get("next"):
+        members += page
+        if not after:
             return members
-        query["after"] = page["next"]
+        query["after"] = after
 
 
 async def is_online(session: Session, user: Id, patience: float) -> bool:
-    status = await request(session, "GET", f"/users/{segment(id_text(user))}/presence", Patience(patience))
-    return bool(status["online"])
+    path = f"/users/{segment(id_text(user))}/presence"
+    return await request(session, "GET", path, Patience(patience), lambda body: bool(body["online"]))
+
+
+def _page(body: dict[str, Any]) -> tuple[list[Member], str | None]:
+    members = [Member(each["id"], datetime.fromisoformat(each["since"]), each.get("data")) for each in body["members"]]
+    return members, body.get("next")

@@ -9,13 +9,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
-from ._backlog import Backlog
+from ._backlog import Backlog, Entry
 from ._errors import RefusedError, ReplError
 from ._io import Background
 from ._messages import Acknowledgement
 from ._patience import DefaultPatience, Patience
-from ._publish import BATCH_LINES_MAX, PATIENCE, Batcher, path_of, post
-from ._session import Session, log
+from ._publish import BATCH_LINES_MAX, PATIENCE, Batcher, path_of, post_once
+from ._session import Attempts, Session, log
 from ._source import read_into
 
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
@@ -154,29 +154,38 @@ class Writer:
         return error if len(self._backlog) <= 1 else None
 
     async def _write_batch(self, patience: Patience) -> None:
-        waiting = self._backlog.first()
-        batch = self._batcher.take(
-            (each, [each.line], each.line.end or each.size > LINE_BYTES_SAFE) for each in waiting
-        )
-        lines = [each.line for each in batch]
-        try:
-            acknowledgements = await post(
-                self._session, path_of(self._topic), lines, patience, self._backlog.writer_seq
+        attempts, waiting = Attempts(self._session), self._backlog.first()
+        path, writer_seq = path_of(self._topic), self._backlog.writer_seq
+        while True:
+            await attempts.wait(patience)
+            batch = self._batcher.take(
+                (each, [each.line], each.line.end or each.size > LINE_BYTES_SAFE) for each in waiting
             )
-        except RefusedError as error:
-            limit = error.problem.get("maxBytes")
-            # What readers get must not depend on how pieces fell into batches.
-            if len(batch) > 1:
-                self._batcher.refused(len(batch))
-            elif error.status == 413 and batch[0].piece and (limit is None or limit >= MESSAGE_BYTES_MIN):
-                self._backlog.split_first(batch[0].piece, limit)
-            else:
-                raise
+            try:
+                with attempts:
+                    acknowledgements = await post_once(
+                        attempts, path, [each.line for each in batch], patience, writer_seq
+                    )
+                    break
+            except RefusedError as error:
+                self._make_smaller(batch, error)
+                return
+            self._batcher.failed(attempts.failure)
+        self._batcher.stored(is_quick=attempts.is_quick)
+        self._backlog.remove_first(len(batch))
+        for acknowledgement in acknowledgements:
+            self._note(acknowledgement)
+
+    def _make_smaller(self, batch: list[Entry], refusal: RefusedError) -> None:
+        """Raises the refusal if that can't help."""
+        limit = refusal.problem.get("maxBytes")
+        # What readers get must not depend on how pieces fell into batches.
+        if len(batch) > 1:
+            self._batcher.refused()
+        elif refusal.status == 413 and batch[0].piece and (limit is None or limit >= MESSAGE_BYTES_MIN):
+            self._backlog.split_first(batch[0].piece, limit)
         else:
-            self._batcher.stored()
-            self._backlog.remove_first(len(batch))
-            for acknowledgement in acknowledgements:
-                self._note(acknowledgement)
+            raise refusal
 
     def _note(self, acknowledgement: Acknowledgement) -> None:
         # A publish may create a deleted topic anew. An inbox shows every `seq` as 0.

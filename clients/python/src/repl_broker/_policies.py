@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Literal, Required, TypedDict, cast
 
 from ._patience import Patience
-from ._request import request, segment
+from ._request import no_content, request, segment
 from ._session import Session
 
 
@@ -44,19 +44,23 @@ class Policy(PolicySettings, total=False):
 
 async def set_policy(session: Session, pattern: str, settings: PolicySettings, patience: float) -> Policy:
     body = _renamed(settings, _camel_case)
-    return _policy(await request(session, "PUT", f"/policies/{segment(pattern)}", Patience(patience), body=body))
+    return await request(session, "PUT", f"/policies/{segment(pattern)}", Patience(patience), _policy, body=body)
 
 
 async def list_policies(session: Session, patience: float) -> list[Policy]:
-    response = await request(session, "GET", "/policies", Patience(patience))
-    return [_policy(each) for each in response["policies"]]
+    return await request(
+        session, "GET", "/policies", Patience(patience), lambda body: [*map(_policy, body["policies"])]
+    )
 
 
 async def delete_policy(session: Session, pattern: str, patience: float) -> None:
-    await request(session, "DELETE", f"/policies/{segment(pattern)}", Patience(patience), ignore="policy-not-found")
+    path = f"/policies/{segment(pattern)}"
+    await request(session, "DELETE", path, Patience(patience), no_content, ignore="policy-not-found")
 
 
 def _policy(members: Mapping[str, object]) -> Policy:
+    if "pattern" not in members:
+        raise ValueError("this is no policy")
     return cast(Policy, _renamed(members, _snake_case))
 
 

@@ -1,11 +1,10 @@
 """A request that publishes. Every message has an idempotency key, so it can be repeated at any node."""
 
-import json
 import math
 import secrets
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 from ._errors import RefusedError, ReplError, UnavailableError
@@ -19,6 +18,9 @@ PATIENCE: float = DefaultPatience(30)
 
 # The broker's limits for a batch.
 BATCH_LINES_MAX, BATCH_BYTES_MAX = 1_000, 4 * 1024 * 1024
+
+# What 64 kbit/s carry within the default `timeout`. A batch is no larger after one has timed out.
+SLOW_BATCH_BYTES_MAX = 64 * 1024
 
 MANY_TOPICS = "/messages"
 
@@ -64,10 +66,11 @@ def path_of(topic: str) -> str:
 
 
 class Batcher:
-    """Forms batches of what is independent. Since one is refused as a whole, it finds the cause by halving."""
+    """Forms batches of what is independent, and smaller ones after a failure that their size may have caused."""
 
     def __init__(self) -> None:
-        self._count_max = BATCH_LINES_MAX
+        self._bytes_max = BATCH_BYTES_MAX
+        self._taken_bytes = 0
 
     def take(self, waiting: Iterable[tuple[T, Sequence[Line], bool]]) -> list[T]:
         """The next batch. Each item comes with its lines, and with whether it must be sent alone."""
@@ -75,34 +78,40 @@ class Batcher:
         count = size = 0
         for item, lines, is_alone in waiting:
             count, size = count + len(lines), size + sum(len(line.json) for line in lines)
-            if batch and (is_alone or count > BATCH_LINES_MAX or size > BATCH_BYTES_MAX):
+            if batch and (is_alone or count > BATCH_LINES_MAX or size > self._bytes_max):
                 break
             batch.append(item)
-            if is_alone or len(batch) == self._count_max:
+            self._taken_bytes = size
+            if is_alone:
                 break
         return batch
 
-    def refused(self, count: int) -> None:
-        self._count_max = count // 2
+    def refused(self) -> None:
+        """A batch is refused as a whole, so halving finds the cause."""
+        self._bytes_max = self._taken_bytes // 2
 
-    def stored(self) -> None:
-        self._count_max = min(2 * self._count_max, BATCH_LINES_MAX)
+    def failed(self, failure: UnavailableError) -> None:
+        if failure.code == "timeout" or failure.status in (408, 413):
+            self._bytes_max = min(self._taken_bytes // 4, SLOW_BATCH_BYTES_MAX)
+
+    def stored(self, *, is_quick: bool) -> None:
+        if is_quick:
+            self._bytes_max = min(2 * max(self._bytes_max, self._taken_bytes), BATCH_BYTES_MAX)
 
 
-async def post(
-    session: Session, path: str, lines: Sequence[Line], patience: Patience, writer_seq: int | None = None
-) -> list[Acknowledgement]:
-    """Stores all lines next to each other, or none. `writer_seq` is the number that a pipe gives the first."""
+async def post(session: Session, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
+    """Stores all lines next to each other, or none."""
     attempts = Attempts(session)
     while True:
         await attempts.wait(patience)
         with attempts:
-            return await post_once(attempts, path, lines, patience, writer_seq)
+            return await post_once(attempts, path, lines, patience)
 
 
 async def post_once(
     attempts: Attempts, path: str, lines: Sequence[Line], patience: Patience, writer_seq: int | None = None
 ) -> list[Acknowledgement]:
+    """One attempt. `writer_seq` is the number that a pipe gives the first line."""
     # A node refuses a retry if it may have forgotten the keys by now.
     ages = [sent.age for line in lines if (sent := line.sent)]
     query = {"ageMs": [str(math.ceil(max(ages) * 1000))]} if ages else {}
@@ -111,16 +120,16 @@ async def post_once(
     unsent, now = [line for line in lines if not line.sent], Stopwatch()
     for line in unsent:
         line.sent = now
+
+    def read(body: dict[str, Any]) -> list[Acknowledgement]:
+        pairs = zip(lines, body["messages"], strict=True)
+        return [Acknowledgement(each["id"], each["seq"], each["repeated"]) for _, each in pairs]
+
     try:
-        content = b"".join(line.json_for(path) for line in lines)
-        body = await attempts.request("POST", path, query, {"Content-Type": "application/x-ndjson"}, content, patience)
+        content, headers = b"".join(line.json_for(path) for line in lines), {"Content-Type": "application/x-ndjson"}
+        return await attempts.request("POST", path, query, headers, content, patience, read)
     except ReplError as error:
-        if isinstance(error, RefusedError) or error.code == "publish-rate":
+        if isinstance(error, RefusedError) or error.code in ("publish-rate", "no-way"):
             for line in unsent:
                 line.sent = None
         raise
-    try:
-        pairs = zip(lines, json.loads(body)["messages"], strict=True)
-        return [Acknowledgement(each["id"], each["seq"], each["repeated"]) for _, each in pairs]
-    except (ValueError, LookupError, TypeError) as error:
-        raise UnavailableError("not-a-broker", "the response is no acknowledgement") from error

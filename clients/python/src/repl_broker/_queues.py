@@ -204,18 +204,20 @@ class Queues:
                 lines = [line for call in batch for line in call.lines]
                 acknowledgements = iter(await post_once(queue.attempts, path, lines, first.patience))
                 queue.attempts.made_progress()
-                queue.batcher.stored()
+                queue.batcher.stored(is_quick=queue.attempts.is_quick)
                 with self._lock:
                     for call in batch:
                         self._leave(call, [next(acknowledgements) for _ in call.lines])
+                return
+            queue.batcher.failed(queue.attempts.failure)
         except RefusedError:
             queue.attempts.made_progress()
             if len(batch) == 1:
                 raise
-            queue.batcher.refused(len(batch))
+            queue.batcher.refused()
         if len(batch) > 1 and _is_about_one_topic(queue.attempts.failure):
             queue.attempts = Attempts(self._session)
-            queue.batcher.refused(len(batch))
+            queue.batcher.refused()
 
     def _leave(self, call: Call, outcome: Outcome) -> None:
         """Settles a call. A failure is also that of the ends behind it, whose callers could not know of the hole."""

@@ -1,14 +1,15 @@
 """A request with JSON that is safe to repeat at any node."""
 
-import json
 from collections.abc import Mapping
-from typing import Any
+from typing import TypeVar
 from urllib.parse import quote
 
-from ._errors import RefusedError, UnavailableError
+from ._errors import RefusedError
 from ._json import compact
 from ._patience import Patience
-from ._session import Attempts, Session
+from ._session import Attempts, Reader, Session
+
+T = TypeVar("T")
 
 
 async def request(
@@ -16,12 +17,13 @@ async def request(
     method: str,
     path: str,
     patience: Patience,
+    read: Reader[T],
     *,
     query: Mapping[str, str] | None = None,
     body: object = None,
     ignore: str | None = None,
-) -> dict[str, Any]:
-    """Returns the body of the response. It is empty if there is none, or for a refusal with the code `ignore`."""
+) -> T:
+    """Returns what `read` makes of the response. A refusal with the code `ignore` counts as a 204."""
     content = b"" if body is None else compact(body).encode()
     headers = {"Content-Type": "application/json"} if content else {}
     attempts = Attempts(session)
@@ -29,20 +31,18 @@ async def request(
         while True:
             await attempts.wait(patience)
             with attempts:
-                return _parsed(await attempts.request(method, path, query or {}, headers, content, patience))
+                return await attempts.request(method, path, query or {}, headers, content, patience, read)
     except RefusedError as error:
         if error.code != ignore:
             raise
-        return {}
+        return read(None)
+
+
+def no_content(body: object) -> None:
+    if body is not None:
+        raise ValueError("the broker answers with 204")
 
 
 def segment(text: str) -> str:
     """A text as one segment of a path, even if it is `..`."""
     return quote(text, safe=":").replace(".", "%2E")
-
-
-def _parsed(body: bytes) -> dict[str, Any]:
-    try:
-        return dict(json.loads(body or b"{}"))
-    except (ValueError, TypeError) as error:
-        raise UnavailableError("not-a-broker", "the response is no JSON object") from error

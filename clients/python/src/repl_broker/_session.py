@@ -1,17 +1,19 @@
 """Failover: which node a request goes to, with which token, and when it is tried again."""
 
+import json
 import logging
 import math
 import random
-import re
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 import httpx
 
-from ._errors import RefusedError, UnavailableError, error_of
+from ._bearer import Token, TokenSource
+from ._body import Body
+from ._errors import RefusedError, UnavailableError, error_of, host_of, is_from_broker, not_a_broker
 from ._io import IO
 from ._json import Codec
 from ._patience import Patience
@@ -19,7 +21,22 @@ from ._patience import Patience
 # Bounds of the random wait after the first failure and after many, in seconds. It doubles in between.
 BACKOFF_MIN, BACKOFF_MAX = 0.2, 15.0
 
-TokenSource: TypeAlias = str | Callable[[], str | Awaitable[str]] | None
+# 64 kbit/s.
+SLOWEST_LINK_BYTES_PER_SECOND = 8_000
+
+# After timeouts, a `token` function gets up to this many times the client's `timeout`.
+TOKEN_TIMEOUTS_MAX = 3
+
+# No problem document is larger, and an error page may never end.
+PROBLEM_BYTES_MAX = 256 * 1024
+
+# A shorter token is no secret, and may well be a word of the text.
+SECRET_CHARS_MIN = 16
+
+T = TypeVar("T")
+
+Reader: TypeAlias = Callable[[Any], T]
+"""Takes the JSON of a success. It may fail in any way if that lacks the shape that the broker gives it."""
 
 log = logging.getLogger("repl_broker")
 
@@ -36,6 +53,8 @@ class Session:
         self.timeout = timeout
         self.keep_alive = keep_alive
         self.codec = codec
+        self.is_live = False
+        """Whether a broker has ever answered. From then on, what answers in its place is a passing fault."""
 
 
 class Nodes:
@@ -58,36 +77,6 @@ class Nodes:
         self._failed_at[url] = time.monotonic()
 
 
-class Token:
-    """A token, or the last one that the application's function has returned."""
-
-    def __init__(self, io: IO, source: TokenSource) -> None:
-        self._io = io
-        self._source = source
-        self._fetched: str | None = None
-
-    async def get(self, patience: Patience) -> str | None:
-        if not callable(self._source):
-            return self._source
-        if (token := self._fetched) is None:
-            try:
-                result = self._source()
-                token = await self._io.within(patience.left, result) if isinstance(result, Awaitable) else result
-                self._fetched = token
-            except Exception as error:
-                raise UnavailableError("no-way", f"`token` raised {error!r}") from error
-        return token
-
-    def is_current(self, token: str | None) -> bool:
-        return self._fetched == token
-
-    def discard(self, token: str | None) -> bool:
-        """Forgets a token that the broker no longer takes. Returns whether another one can be fetched."""
-        if self.is_current(token):
-            self._fetched = None
-        return callable(self._source)
-
-
 class Attempts:
     """The attempts at one operation, or at those of one queue, each in a block of its own:
 
@@ -103,6 +92,8 @@ class Attempts:
         self._session = session
         self._failure: UnavailableError | None = None
         self._failures = 0
+        # Doubles with each wait that was in vain, which may have been too short.
+        self._timeout = session.timeout
         self._is_token_renewed = False
         # How many more tokens are tried, once one was invalid.
         self._tokens_left: int | None = None
@@ -110,6 +101,8 @@ class Attempts:
         self._url = self._failed_url = session.nodes.choose()
         self._started_at = self._next_at = -math.inf
         self._token: str | None = None
+        # The next attempt tries to replace it.
+        self._doubted_token: str | None = None
 
     def check(self, patience: Patience) -> float:
         """Returns the seconds until the next attempt. Raises the last failure if that is too late."""
@@ -118,6 +111,10 @@ class Attempts:
             patience.excuse(wait)
         if wait >= patience.left or (self._failure and not patience.allows_retries):
             raise self.failure
+        # A gateway that has never let the client through is believed.
+        is_shut_out = not self._session.is_live and self._url == self._failed_url
+        if self._failure and is_shut_out and self._failure.retry_after > patience.left:
+            raise self._failure
         return wait
 
     async def wait(self, patience: Patience) -> None:
@@ -125,15 +122,25 @@ class Attempts:
         wait = self.check(patience)
         if self._failure:
             # A single failure is routine: a node is restarted, or a token expires.
-            level = logging.WARNING if self._failures > 1 else logging.INFO
-            node = httpx.URL(self._failed_url).netloc.decode()
-            log.log(level, "%s: %s; retrying in %.1f s", node, self._failure, wait)
+            is_routine = self._failures == 1 and self._failure.code != "buffered"
+            by = f"{host_of(self._failed_url)}: " if is_from_broker(self._failure.problem) else ""
+            level = logging.INFO if is_routine else logging.WARNING
+            log.log(level, "%s%s; retrying in %.1f s", by, self._failure, wait)
             await self._session.io.sleep(wait)
 
     @property
     def failure(self) -> UnavailableError:
         """What is raised when patience runs out."""
-        return self._failure or UnavailableError("timeout", "no node has answered in time")
+        return self._failure or self.error("timeout", "no answer in time")
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether this attempt could have taken twice as long."""
+        return time.monotonic() - self._started_at < self._session.timeout / 2
+
+    def error(self, code: str, detail: str, retry_after: float = 0) -> UnavailableError:
+        """Names the node of this attempt."""
+        return UnavailableError(code, f"{host_of(self._url)}: {detail}", retry_after=retry_after)
 
     async def request(
         self,
@@ -143,38 +150,52 @@ class Attempts:
         headers: Mapping[str, str],
         content: bytes,
         patience: Patience,
-    ) -> bytes:
-        """Returns the body of a successful response."""
-        io, url = self._session.io, self._url + path
+        read: Reader[T],
+    ) -> T:
+        """Returns what `read` makes of a successful response. A 204 counts as `None`."""
+        session, url = self._session, self._url + path
         headers = await self._authorized(headers, patience)
+        # Buffers and proxies take a body at once, and hide how slowly it travels on.
+        upload = min(len(content) / SLOWEST_LINK_BYTES_PER_SECOND, self._timeout)
         # With no other node to try, leaving a slow one would only begin the wait anew.
-        share = patience.share if len(self._session.nodes) > 1 else max(patience.share, patience.left)
-        timeout = min(self._session.timeout, share)
+        share = patience.share if len(session.nodes) > 1 else max(patience.share, patience.left)
+        silence = httpx.Timeout(min(session.timeout + upload, share), connect=min(session.timeout, share))
 
-        async def exchange() -> bytes:
-            response = await self._send(method, url, params=query, headers=headers, content=content, timeout=timeout)
-            return await _read_and_close(io, response)
+        async def exchange() -> T:
+            body = Body(content, patience) if content else None
+            response = await self._send(method, url, body, patience, params=query, headers=headers, timeout=silence)
+            text = await self._read_and_close(response, patience)
+            try:
+                return read(None if response.status_code == 204 else {**json.loads(text)})
+            except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+                raise not_a_broker(response) from error
 
         try:
-            return await io.within(patience.left, exchange())
+            result = await session.io.within(patience.left, exchange())
         except TimeoutError:
             raise self.failure from self.failure.__cause__
+        session.is_live = True
+        return result
 
     async def get(
         self, path: str, query: Mapping[str, Sequence[str]], headers: Mapping[str, str], silence: float
     ) -> httpx.Response:
         """Returns a successful response, which the caller reads and closes. It may pause for `silence` seconds."""
-        headers = await self._authorized(headers, Patience())
-        timeout = httpx.Timeout(self._session.timeout, read=silence)
-        return await self._send("GET", self._url + path, params=query, headers=headers, timeout=timeout)
+        url, patience = self._url + path, Patience()
+        headers = await self._authorized(headers, patience)
+        timeout = httpx.Timeout(self._session.timeout, read=min(self._timeout, silence))
+        response = await self._send("GET", url, None, patience, params=query, headers=headers, timeout=timeout)
+        # httpcore looks it up anew for the body.
+        response.request.extensions["timeout"]["read"] = silence
+        return response
 
     def made_progress(self) -> None:
         """The next failure counts as the first."""
-        self._failure, self._failures = None, 0
+        self._failure, self._failures, self._timeout = None, 0, self._session.timeout
         self._forget_refusals()
 
-    def discard_token(self) -> bool:
-        return self._session.token.discard(self._token)
+    def discard_token(self) -> None:
+        self._session.token.discard(self._token)
 
     def __enter__(self) -> None:
         self._started_at = time.monotonic()
@@ -182,13 +203,15 @@ class Attempts:
     def __exit__(self, _type: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
         match error:
             case RefusedError() if self._may_try_another_token(error):
-                self._is_token_renewed = True
-                return self.discard_token()
+                self._is_token_renewed, self._doubted_token = True, self._token
+                if error.code == "invalid-token":
+                    self.discard_token()
+                return self._session.token.is_renewable
             case UnavailableError():
                 self._back_off(error)
             case httpx.RequestError():
                 code = "timeout" if isinstance(error, httpx.TimeoutException) else "unreachable"
-                failure = UnavailableError(code, repr(error))
+                failure = self.error(code, self._without_token(repr(error)))
                 failure.__cause__ = error
                 self._back_off(failure)
             case _:
@@ -209,42 +232,58 @@ class Attempts:
         self._is_token_renewed, self._tokens_left = False, None
 
     async def _authorized(self, headers: Mapping[str, str], patience: Patience) -> Mapping[str, str]:
-        token = self._token = await self._session.token.get(patience)
-        return {**headers, "Authorization": _bearer(token)} if token else headers
+        seconds = min(self._timeout, TOKEN_TIMEOUTS_MAX * self._session.timeout, patience.left)
+        doubted, self._doubted_token = self._doubted_token, None
+        token = self._token = await self._session.token.get(seconds, instead_of=doubted)
+        return {**headers, "Authorization": f"Bearer {token}"} if token else headers
 
-    async def _send(self, method: str, url: str, **options: object) -> httpx.Response:
-        response = await self._session.io.send(method, url, **options)
-        if not response.is_success:
-            await _read_and_close(self._session.io, response)
-            raise error_of(response)
-        return response
+    async def _send(
+        self, method: str, url: str, body: Body | None, patience: Patience, **options: object
+    ) -> httpx.Response:
+        session = self._session
+        response = await session.io.send(method, url, body, **options)
+        if response.is_success:
+            return response
+        text = (await self._read_and_close(response, patience, PROBLEM_BYTES_MAX)).decode(errors="replace")
+        error = error_of(response, self._without_token(text), is_live=session.is_live)
+        session.is_live |= is_from_broker(error.problem)
+        raise error
+
+    async def _read_and_close(self, response: httpx.Response, patience: Patience, bytes_max: float = math.inf) -> bytes:
+        io, body = self._session.io, bytearray()
+        try:
+            async for chunk in io.chunks(response):
+                body += chunk
+                if patience.left <= 0:
+                    raise TimeoutError
+                if len(body) > bytes_max:
+                    break
+        finally:
+            await io.close(response)
+        return bytes(body)
+
+    def _without_token(self, text: str) -> str:
+        """A proxy may echo the request."""
+        return text.replace(self._token, "***") if self._token and len(self._token) >= SECRET_CHARS_MIN else text
 
     def _back_off(self, error: UnavailableError) -> None:
         """Chooses the next node, and when it may be tried."""
         nodes, now = self._session.nodes, time.monotonic()
         self._failed_url = self._url
-        self._not_before[self._url] = now + error.retry_after
-        # "Too many requests" is about the user, not the node.
-        if error.status != 429:
+        # The page of a proxy may name an hour for a fault of seconds. A rate limit knows its time.
+        is_guess = error.status and not is_from_broker(error.problem) and not error.code.endswith("-rate")
+        self._not_before[self._url] = now + min(error.retry_after, BACKOFF_MAX if is_guess else math.inf)
+        # "Too many requests" is about the user, not the node, and so is the lack of a token.
+        if error.status != 429 and error.code != "no-way":
             nodes.failed(self._url)
             self._url = nodes.choose()
+        # A gateway may check tokens too.
+        if error.status in (401, 403):
+            self._doubted_token = self._token
         backoff = random.uniform(0, min(BACKOFF_MIN * 2 ** min(self._failures, 16), BACKOFF_MAX))
-        # Waiting for a silent node counts as backoff.
-        since = self._started_at if error.code == "timeout" else now
-        self._next_at = max(since + backoff, self._not_before.get(self._url, now))
+        # Waiting in vain counts as backoff.
+        is_silence = error.code in ("timeout", "buffered") or isinstance(error.__cause__, TimeoutError)
+        self._timeout *= 2.0 if is_silence else 1
+        self._next_at = max((self._started_at if is_silence else now) + backoff, self._not_before.get(self._url, now))
         self._failure, self._failures = error, self._failures + 1
         self._forget_refusals()
-
-
-async def _read_and_close(io: IO, response: httpx.Response) -> bytes:
-    try:
-        return await io.read(response)
-    finally:
-        await io.close(response)
-
-
-def _bearer(token: str) -> str:
-    # The error of httpx would quote the token.
-    if not re.fullmatch("[!-~]+", token.strip()):
-        raise ValueError("the token contains a space, a line break or another character that no token has")
-    return f"Bearer {token.strip()}"

@@ -1,11 +1,12 @@
 """A subscription: one stream, resumed from its cursor over any number of connections and nodes."""
 
 from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import suppress
 from datetime import datetime
 
 import httpx
 
-from ._errors import UnavailableError
+from ._errors import ReplError, not_a_broker
 from ._json import parse
 from ._messages import Deleted, Ended, Event, Gap, Message, Ready
 from ._parts import Joiner
@@ -18,6 +19,8 @@ HEARTBEATS_MISSED_MAX = 2
 
 # A gap names no more, and none if it could be any.
 GAP_TOPICS_MAX = 100
+
+BUFFERED = "the node answers, but its stream doesn't begin: a proxy seems to buffer it (docs/reverse-proxy.md)"
 
 
 class Subscription:
@@ -45,28 +48,43 @@ class Subscription:
         while True:
             await self._attempts.wait(Patience())
             with self._attempts:
-                response, parser = await self._connect(), Parser()
+                response, parser, has_begun = None, Parser(), False
                 try:
+                    response = await self._connect()
                     if not response.headers.get("Content-Type", "").startswith("text/event-stream"):
-                        raise UnavailableError("not-a-broker", "the response is no event stream")
+                        raise not_a_broker(response)
                     async for chunk in self._session.io.chunks(response):
+                        has_begun = True
                         for event in self._feed(parser, chunk):
                             yield event
                             if isinstance(event, Ended) and self._is_one_topic:
                                 return
+                except httpx.ReadTimeout:
+                    if not has_begun and await self._is_node_alive():
+                        raise self._attempts.error("buffered", BUFFERED) from None
+                    raise
                 finally:
-                    await self._session.io.close(response)
-                raise UnavailableError("ended", "the node ended the stream", retry_after=parser.retry)
+                    if response:
+                        await self._session.io.close(response)
+                raise self._attempts.error("ended", "the stream has ended", parser.retry)
 
     async def _connect(self) -> httpx.Response:
         # The header takes precedence over `after` and `tail`.
         headers = {"Accept": "text/event-stream"} | ({"Last-Event-ID": self._cursor} if self._cursor else {})
         return await self._attempts.get("/sse", self._query, headers, HEARTBEATS_MISSED_MAX * self._session.keep_alive)
 
+    async def _is_node_alive(self) -> bool:
+        """If it takes long to say so, the link is slow."""
+        patience = Patience(self._session.timeout / 4)
+        with suppress(ReplError, httpx.RequestError):
+            return await self._attempts.request("GET", "/livez", {}, {}, b"", patience, _is_alive)
+        return False
+
     def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event]:
         try:
             for event in parser.feed(chunk):
                 for each in self._interpret(event):
+                    self._session.is_live = True
                     self._resumable = each.id
                     yield each
                 self._cursor = event.id or self._cursor
@@ -74,12 +92,12 @@ class Subscription:
                     self._resumable = self._cursor or self._resumable
                 if event.type == "repl.auth":
                     self._attempts.discard_token()
-                    raise UnavailableError("ended", "the token has expired or was revoked")
+                    raise self._attempts.error("ended", "the token has expired or was revoked")
                 if event.type == "repl.move":
-                    raise UnavailableError("ended", "the node sends its streams away", retry_after=parser.retry)
+                    raise self._attempts.error("ended", "the node sends its streams away", parser.retry)
                 self._attempts.made_progress()
         except (ValueError, LookupError, TypeError) as error:
-            raise UnavailableError("not-a-broker", f"an event is unreadable: {error!r}") from error
+            raise self._attempts.error("not-a-broker", f"an event is unreadable: {error!r}") from error
 
     def _interpret(self, event: StreamEvent) -> Iterator[Event]:
         id, data = event.id, parse(event.data)
@@ -135,3 +153,7 @@ class Subscription:
         if topic in self._topics:
             self._ended.add(topic)
         return Ended(id=id, topic=topic)
+
+
+def _is_alive(body: dict[str, object]) -> bool:
+    return body["status"] == "alive"
