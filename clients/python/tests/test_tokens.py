@@ -1,13 +1,16 @@
 import asyncio
+import logging
+import os
 import subprocess
 
+import httpx
 import jwt
 import pytest
 from adapters import PATIENT, take_until
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
-from nodes import PROGRAM
-from repl_broker import AsyncClient, Message, Ready, RefusedError, sign_token
+from nodes import PROGRAM, WAIT
+from repl_broker import AsyncClient, Message, Ready, RefusedError, UnavailableError, sign_token
 
 # As Notepad saves it.
 SECRET = b"\xef\xbb\xbf" + b"0123456789abcdef" * 4 + b"\r\n"
@@ -65,6 +68,15 @@ def test_a_secret_is_read_as_the_broker_reads_it(secret, tmp_path):
     subprocess.run(command, check=True)
 
 
+@pytest.mark.parametrize("text", ['"{}"', "'{}'\r", "\ufeff{}\u00a0", '" {}\'s "', '"{}"\n'], ids=ascii)
+def test_a_secret_as_text_is_read_as_the_broker_reads_its_variable_or_its_file(text, tmp_path):
+    secret = text.format("0123456789abcdef" * 2)
+    (tmp_path / "secret").write_text(secret)
+    is_file = secret.endswith("\n")
+    variables = {"REPL_TOKEN_SECRET_FILE": tmp_path / "secret"} if is_file else {"REPL_TOKEN_SECRET": secret}
+    subprocess.run([PROGRAM, "token", "verify", sign_token(secret)], env=os.environ | variables, check=True)
+
+
 def test_a_private_key_signs_too(connect, guarded, topic):
     pem = PRIVATE_KEY.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     connect(guarded.url, token=sign_token(pem, algorithm="EdDSA", publish=topic, service=True) + "\n").publish(topic, 1)
@@ -107,6 +119,61 @@ def test_a_token_function_may_be_a_coroutine_and_may_fail(guarded, topic):
             await client.publish(topic, 1)
 
     asyncio.run(main())
+
+
+def test_a_token_function_that_hangs_is_asked_again(guarded, topic):
+    async def fetch():
+        calls.append(None)
+        if len(calls) == 1:
+            await asyncio.Event().wait()
+        return sign_token(SECRET, subscribe=topic)
+
+    async def main():
+        async with AsyncClient(guarded.url, token=fetch, timeout=0.2) as client:
+            return await anext(client.subscribe(topic))
+
+    calls = []
+    assert isinstance(asyncio.run(main()), Ready)
+
+
+@pytest.mark.parametrize("answer", ["<h1>502</h1>", '{"error":1}', "Bad Gateway", "a\nb", "é", b"bytes", {"token": 1}])
+def test_what_cannot_be_a_token_is_a_failure_to_get_one(connect, guarded, topic, answer):
+    client = connect(guarded.url, token=[sign_token(SECRET, publish=topic), answer, answer].pop)
+    with pytest.raises(UnavailableError, match="^no-way: `token` returned") as failure:
+        client.publish(topic, 1, patience=0)
+    assert str(answer) not in str(failure.value)
+    assert client.publish(topic, 1).seq == 1
+
+
+@pytest.mark.parametrize("answer", ["Forbidden", "", None])
+def test_a_token_stays_in_use_until_another_one_has_come(connect, guarded, topic, answer):
+    other = f"{topic}:other"
+    answers = [sign_token(SECRET, publish=other), answer, sign_token(SECRET, publish=topic)]
+    client = connect(guarded.url, token=answers.pop)
+    with pytest.raises(UnavailableError, match="no-way"):
+        client.publish(other, 1, patience=0)
+    client.publish(topic, 1, patience=0)
+    client.publish(other, 1, patience=0)
+
+
+def test_a_gateway_that_refuses_a_token_gets_a_new_one_and_is_not_quoted(connect, guarded, topic, caplog):
+    def gateway(response):
+        header = response.request.headers["Authorization"]
+        if header.endswith(refused):
+            response.status_code = 401
+            response.stream = httpx.ByteStream(f'{{"code":"{header}","detail":"{header}"}}'.encode())
+
+    caplog.set_level(logging.INFO)
+    old, new = (sign_token(SECRET, publish=topic) for _ in range(2))
+    refused = old
+    with pytest.raises(RefusedError, match="status 401, not from a broker") as refusal:
+        connect(guarded.url, gateway, token=old).publish(topic, 1)
+
+    client, refused = connect(guarded.url, gateway, token=[new, old].pop), "none"
+    client.publish(topic, 1)
+    refused = old
+    client.publish(topic, 2, patience=WAIT)
+    assert old not in repr(refusal.value) + caplog.text
 
 
 def test_a_revoked_subscription_resumes_with_a_new_token_or_ends(connect, guarded, topic):

@@ -40,8 +40,9 @@ def sign_token(
 ) -> str:
     """Returns a token with these rights, which is valid for `expires_in` seconds.
 
-    `key` is the content of the nodes' `--token-secret-file`. With another `algorithm` it is a private key in PEM, which
-    needs the extra `crypto`. `service` marks a backend, to which the limits for one user don't apply.
+    `key` is the nodes' `REPL_TOKEN_SECRET`, or the bytes of their `--token-secret-file`. With another `algorithm` it is
+    a private key in PEM, which needs the extra `crypto`. `service` marks a backend, to which the limits for one user
+    don't apply.
 
     Raises:
         ValueError: A node would refuse the secret.
@@ -60,7 +61,7 @@ def sign_token(
         "iss": issuer,
         "repl": _present(data=data, **rights, **{name: True for name, is_set in flags.items() if is_set}),
     }
-    key = _without_bom(key.encode() if isinstance(key, str) else key)
+    key = _without_bom(_unquoted(key).encode() if isinstance(key, str) else key)
     return jwt.encode(
         _present(**claims), _secret(key) if algorithm == "HS256" else key, algorithm, _present(kid=key_id)
     )
@@ -68,6 +69,14 @@ def sign_token(
 
 def _present(**members: object) -> dict[str, object]:
     return {name: member for name, member in members.items() if member is not None}
+
+
+def _unquoted(text: str) -> str:
+    """Reads a variable as a node does. Text that ends with a line break is a file's, whose quotes a node keeps."""
+    if text.endswith("\n"):
+        return text
+    text = text.lstrip("\ufeff").strip()
+    return text[1:-1].strip() if text[:1] in ("'", '"') and text.endswith(text[0]) else text
 
 
 def _without_bom(text: bytes) -> bytes:
