@@ -168,6 +168,25 @@ def test_pieces_that_may_be_stored_are_sent_again_before_the_failed_end(connect,
     assert node.outcome(topic) == ([1], str(failure.value))
 
 
+@pytest.mark.parametrize("status", [401, 413])
+def test_a_writer_does_not_lose_against_a_piece_whose_acknowledgement_it_has_missed(node, topic, status):
+    def proxy(request):
+        if (number := next(requests)) == 1:
+            return httpx.Response(status)
+        response = forward(request)
+        if number == 0:
+            raise httpx.ReadError("lost")
+        return response
+
+    requests, piece = itertools.count(), "x" * 30_000
+    client = Client(node.url, http=httpx.Client(transport=httpx.MockTransport(proxy)))
+    with client, pytest.raises(RefusedError, match=f"status-{status}") as failure:
+        client.pipe(topic, [piece])
+    assert node.values(topic)[0] == piece
+    if status == 401:
+        assert node.outcome(topic) == ([piece], str(failure.value))
+
+
 def test_the_refusal_of_a_provider_is_not_quoted(client, node, topic):
     response = client.response([b"data: the key sk-123 is wrong\n\n"], status=401)
     with pytest.raises(ReplError, match="source-failed"):

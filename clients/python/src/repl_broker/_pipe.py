@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 from ._backlog import Backlog, Entry
-from ._errors import RefusedError, ReplError
+from ._errors import RefusedError, ReplError, is_from_broker
 from ._io import Background
 from ._messages import Acknowledgement
 from ._patience import DefaultPatience, Patience
@@ -90,6 +90,8 @@ class Writer:
         self._backlog = backlog
         self._batcher = Batcher()
         self._last_seq = 0
+        # Why the first message was replaced, although it may be stored.
+        self._doubt: RefusedError | None = None
         self.has_stored = False
         self.outcome: Outcome | None = None
 
@@ -120,13 +122,10 @@ class Writer:
             return failure
         # The acknowledgement of the final message may have shown the failure.
         if self._backlog or not self._backlog.is_closed:
-            self._backlog.abandon(error, keeps_sent=not isinstance(error, RefusedError))
+            self._backlog.abandon(error, keeps_sent=not _is_about_message(error))
             # If this fails too, `endAfterSeconds` tells the readers.
             with suppress(Exception):
-                outcome = await self._write_all(lambda: patience)
-                # Without its keys, this writer would lose against its own pieces.
-                if not (isinstance(error, RefusedError) and error.code == "key-forgotten"):
-                    return outcome
+                return await self._write_all(lambda: patience)
         return error
 
     async def _write_all(self, patience: Callable[[], Patience]) -> Outcome:
@@ -141,6 +140,9 @@ class Writer:
                     await self._write_batch(patience())
         except RefusedError as error:
             if error.code in ("key-reused", "writer-seq-reused"):
+                # The other writer may be this one.
+                if self._doubt:
+                    raise self._doubt from None
                 return PipeResult(stopped=True, reason="lost")
             if error.code != "topic-ended":
                 raise
@@ -171,6 +173,7 @@ class Writer:
                 self._make_smaller(batch, error)
                 return
             self._batcher.failed(attempts.failure)
+        self._doubt = None
         self._batcher.stored(is_quick=attempts.is_quick)
         self._backlog.remove_first(len(batch))
         for acknowledgement in acknowledgements:
@@ -178,14 +181,16 @@ class Writer:
 
     def _make_smaller(self, batch: list[Entry], refusal: RefusedError) -> None:
         """Raises the refusal if that can't help."""
-        limit = refusal.problem.get("maxBytes")
         # What readers get must not depend on how pieces fell into batches.
         if len(batch) > 1:
             self._batcher.refused()
-        elif refusal.status == 413 and batch[0].piece and (limit is None or limit >= MESSAGE_BYTES_MIN):
-            self._backlog.split_first(batch[0].piece, limit)
-        else:
+            return
+        [(line, _, piece)], limit = batch, refusal.problem.get("maxBytes")
+        if line.sent and (refusal.code == "key-forgotten" or not is_from_broker(refusal.problem)):
+            self._doubt = refusal
+        if refusal.status != 413 or not piece or (limit is not None and limit < MESSAGE_BYTES_MIN):
             raise refusal
+        self._backlog.split_first(piece, limit)
 
     def _note(self, acknowledgement: Acknowledgement) -> None:
         # A publish may create a deleted topic anew. An inbox shows every `seq` as 0.
@@ -193,6 +198,11 @@ class Writer:
             raise ReplError("topic-deleted", "the first pieces were deleted")
         self._last_seq = max(self._last_seq, acknowledgement.seq)
         self.has_stored |= not acknowledgement.repeated
+
+
+def _is_about_message(error: Exception) -> bool:
+    """Then sending it again is of no use. Another refusal, as of a token, says nothing about earlier attempts."""
+    return isinstance(error, RefusedError) and (error.status in (400, 413, 422) or error.code == "key-forgotten")
 
 
 def _interrupted() -> ReplError:

@@ -173,6 +173,9 @@ class Attempts:
         try:
             result = await session.io.within(patience.left, exchange())
         except TimeoutError:
+            # These say that nothing was stored, which this attempt has made uncertain.
+            if self.failure.code in ("no-way", "publish-rate"):
+                self._failure = None
             raise self.failure from self.failure.__cause__
         session.is_live = True
         return result
