@@ -96,8 +96,11 @@ soak: ## Publish five million messages, and check that resource usage stays boun
 soak-topics: ## Create a million topics that expire, and check that resource usage stays bounded
 	REPL_SOAK_TOPICS=$${REPL_SOAK_TOPICS:-1000000} $(CARGO) test --release --locked --test it soak::resources_stay_bounded_while
 
-client-chaos: ## Kill 100 nodes under a page that uses the TypeScript client, and check that it misses no message
-	CLIENT_KILLS=100 $(MAKE) test-client ARGS=tests/cluster.test.ts
+# Another search: make client-chaos SEED=2. Only some runs: WORLDS="1007 1012" CLIENTS="page cli". Other clients: RELEASE=folder.
+client-chaos: ## Run all clients through random worlds of failing proxies, links and token routes, and kill 100 nodes under a page
+	CLIENT_KILLS=100 CLIENT_SEED=$(or $(SEED),1) CLIENT_WORLDS="$(WORLDS)" CLIENT_NAMES="$(CLIENTS)" CLIENT_RELEASE="$(abspath $(RELEASE))" \
+		$(MAKE) test-client $(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) \
+		ARGS="tests/cluster.test.ts $(if $(WORLDS)$(CLIENTS)$(RELEASE),--testNamePattern=worlds)"
 
 # Modules whose tests compare texts with files.
 GOLDEN := problems scripts log::format:: reference:: cli:: config::

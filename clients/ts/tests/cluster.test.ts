@@ -9,6 +9,7 @@ import {
   type Message,
   type SchemalessOptions,
 } from '../src/index.js'
+import {search} from './chaos/search.js'
 import {noBrowser, openScript} from './support/chromium.js'
 import {Balancer, currentTest, startNode, startNodes, until, type Broker} from './support/cluster.js'
 
@@ -77,6 +78,15 @@ function inOrder(publishers: readonly Publisher[]): unknown[] {
 const summarize = ({id, topic, value}: Message): unknown => ({id, topic, value})
 
 describe('a cluster of three', () => {
+  test('serves every client through worlds of failing proxies, links and token routes', async ({annotate, skip}) => {
+    const lack = process.env['NO_BROWSER'] ?? process.env['NO_PYTHON']
+    skip(Boolean(lack), lack)
+    const {runs, failures} = await search()
+    if (failures[0])
+      throw new Error(`${failures.length} of ${runs} runs have failed\n\n${failures.sort().join('\n\n')}`)
+    await annotate(`${runs} runs`)
+  }, 1_800_000)
+
   test.skipIf(noBrowser)(
     `delivers 20 topics to a Chromium page in order and exactly once, across ${KILLS} kills`,
     async ({annotate}) => {

@@ -1,7 +1,7 @@
-import {build} from 'esbuild'
+import {build, type Plugin} from 'esbuild'
 
 /** Bundles a file and its imports into one script. */
-export async function bundle(file: string): Promise<string> {
+export async function bundle(file: string, plugins: Plugin[] = []): Promise<string> {
   const result = await build({
     entryPoints: [new URL(`../../${file}`, import.meta.url).pathname],
     bundle: true,
@@ -9,6 +9,7 @@ export async function bundle(file: string): Promise<string> {
     target: 'es2022',
     define: {'process.env.NODE_ENV': '"development"'},
     external: ['node:*'],
+    plugins,
     write: false,
   })
   return result.outputFiles[0]?.text ?? ''

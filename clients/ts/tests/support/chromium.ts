@@ -57,6 +57,11 @@ export class Chromium {
     await page.goto(this.url + path)
     return page
   }
+
+  /** Closes all tabs before the end of the test. */
+  close(): Promise<void> {
+    return this.#context.close()
+  }
 }
 
 /** Opens a page that runs a script, and waits until the script has set the global `ready`. */

@@ -1,12 +1,11 @@
 import {createHmac, randomUUID} from 'node:crypto'
-import {mkdtempSync, rmSync, writeFileSync} from 'node:fs'
-import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 
 import {onTestFinished} from 'vitest'
 
 import {createClient, type Client, type SchemalessOptions} from '../../src/index.js'
-import {startNode, type Broker} from './cluster.js'
+import {startNode, startNodes, type Broker} from './cluster.js'
+import {folderWith} from './folder.js'
 
 const SECRET = '0123456789abcdef0123456789abcdef'
 
@@ -27,20 +26,16 @@ export function sign(repl: Rights, {sub = 'ada', seconds = 600, secret = SECRET}
   return `${signed}.${createHmac('sha256', secret).update(signed).digest('base64url')}`
 }
 
-/** A node that requires tokens, except to subscribe to `public:**`. */
-export function startNodeWithAuth(...args: string[]): Promise<Broker> {
-  const directory = mkdtempSync(join(tmpdir(), 'repl-secret-'))
-  onTestFinished(() => rmSync(directory, {recursive: true}))
-  writeFileSync(join(directory, 'secret'), SECRET)
-  return startNode(
-    '--auto-create',
-    '--token-secret-file',
-    join(directory, 'secret'),
-    '--anonymous-subscribe',
-    'public:**',
-    ...args,
-  )
+function authArguments(): string[] {
+  const secret = join(folderWith({secret: SECRET}), 'secret')
+  return ['--auto-create', '--token-secret-file', secret, '--anonymous-subscribe', 'public:**']
 }
+
+/** A node that requires tokens, except to subscribe to `public:**`. */
+export const startNodeWithAuth = (...args: string[]): Promise<Broker> => startNode(...authArguments(), ...args)
+
+/** Three such nodes. */
+export const startNodesWithAuth = (...args: string[]): Promise<Broker[]> => startNodes(...authArguments(), ...args)
 
 export function startClient(node: Broker, token: SchemalessOptions['token'] & {}): Client {
   const client = createClient({url: node.url, token})

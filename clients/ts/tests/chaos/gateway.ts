@@ -1,0 +1,92 @@
+import {Agent, createServer, request, type IncomingMessage, type ServerResponse} from 'node:http'
+
+import {send, SIGN_IN_PATH, type Answer} from './answer.js'
+import type {Faults} from './faults.js'
+import type {Scope} from './scope.js'
+
+/** An HTTP proxy in front of the nodes, which may answer by itself, hold responses, or limit bodies. */
+export class Gateway {
+  url = ''
+  /** The statuses with which nodes have answered. */
+  readonly nodeStatuses = new Set<number | undefined>()
+  /** The requests that have no complete response, and the node's response to each. */
+  readonly open = new Map<ServerResponse, IncomingMessage | undefined>()
+  readonly #agent = new Agent({keepAlive: true})
+  readonly #scope: Scope
+  readonly #faults: Faults
+  readonly #nodes: readonly string[]
+  readonly #held = new Set<ServerResponse>()
+  #requests = 0
+
+  private constructor(scope: Scope, faults: Faults, nodes: readonly string[]) {
+    this.#scope = scope
+    this.#faults = faults
+    this.#nodes = nodes
+  }
+
+  static async start(scope: Scope, faults: Faults, nodes: readonly string[]): Promise<Gateway> {
+    const gateway = new Gateway(scope, faults, nodes)
+    const server = createServer({keepAliveTimeout: 0}, (asked, response) => gateway.#handle(asked, response))
+    gateway.url = await scope.serve(server)
+    scope.defer(() => gateway.#agent.destroy())
+    faults.listen((fault, hasBegun) => {
+      const isCut = fault.kind === 'answers' && fault.cutsRequests && hasBegun
+      const isLost = fault.kind === 'holds responses' && fault.losesThem && !hasBegun
+      for (const response of [...gateway.open.keys()]) {
+        if (isCut || (isLost && gateway.#held.has(response))) response.destroy()
+        else gateway.#regulate(response)
+      }
+    })
+    return gateway
+  }
+
+  #handle(asked: IncomingMessage, response: ServerResponse): void {
+    const {method, url = '', headers} = asked
+    const name = `#${++this.#requests}`
+    this.#scope.note(`${name} ${method} ${url} ${headers['content-length'] ?? ''}`)
+    this.open.set(response, undefined)
+    response.on('close', () => {
+      this.open.delete(response)
+      this.#held.delete(response)
+      this.#scope.note(
+        `${name} ${response.headersSent ? response.statusCode : ''} ${response.writableEnded ? '' : 'closed'}`,
+      )
+    })
+    // A page whose preflight fails sees a broken connection, and no status.
+    const answer = method === 'OPTIONS' ? undefined : this.#ownAnswer(asked)
+    if (answer) return void asked.resume().on('end', () => send(response, answer))
+    const node = this.#nodes[this.#requests % this.#nodes.length]
+    const onward = request(node + url, {method, headers, agent: this.#agent}, (answer) => {
+      this.nodeStatuses.add(answer.statusCode)
+      if (!this.open.has(response)) return
+      this.open.set(response, answer)
+      this.#held.add(response)
+      this.#regulate(response)
+      answer.on('error', () => response.destroy())
+    })
+    // A node may answer before it has read the body, and close.
+    onward.on('error', () => this.open.get(response) ?? response.destroy())
+    response.on('close', () => onward.destroy())
+    asked.pipe(onward)
+  }
+
+  #ownAnswer({url, headers}: IncomingMessage): Answer | undefined {
+    if (url === SIGN_IN_PATH) return {status: 200, form: 'html'}
+    const isTooLarge = Number(headers['content-length']) > (this.#faults.find('limits bodies')?.bytes ?? Infinity)
+    return this.#faults.find('answers')?.answer ?? (isTooLarge ? {status: 413, form: 'html'} : undefined)
+  }
+
+  /** Holds the node's response back, or lets it flow. */
+  #regulate(response: ServerResponse): void {
+    const answer = this.open.get(response)
+    if (!answer) return
+    const hold = this.#faults.find('holds responses')
+    if (hold && (!hold.onlyStreams || answer.headers['content-type']?.startsWith('text/event-stream'))) {
+      this.#held.add(response)
+      answer.unpipe(response)
+    } else if (this.#held.delete(response)) {
+      if (!response.headersSent) response.writeHead(answer.statusCode ?? 0, answer.headers).flushHeaders()
+      answer.pipe(response)
+    }
+  }
+}
