@@ -160,12 +160,13 @@ export function createWriter(
     end: () => (storing = end({value: null}, {})),
     async endAsFailed(cause) {
       const options = {patienceMs: FAILURE_PATIENCE_MS}
-      const wasRefused = await flush().catch((error: unknown) => error instanceof RefusedError)
+      await flush().catch(() => {})
       try {
-        // Messages without a response may be stored. Only sending them again shows which place is next.
-        while (!wasRefused && backlog[0]) await send(options)
+        // Messages may be stored, even if their retry was refused. Only sending them again shows which place is next.
+        while (backlog[0]) await send(options)
       } catch (error) {
-        if (!(error instanceof RefusedError)) throw error
+        // The refusal of a token says nothing about the place.
+        if (!(error instanceof RefusedError) || error.status === 401 || error.status === 403) throw error
       }
       if (!hasEnded) await end({value: cause, headers: {'repl.end': 'failed'}}, options)
     },

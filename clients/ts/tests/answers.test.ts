@@ -511,6 +511,23 @@ test('a silent response has a heartbeat within the 10 s of Bun, and leaves no ti
   await untilEqual('no timer', () => clock.timers, [])
 })
 
+test('a piece whose retry is refused for its token is not taken for that of another writer', async () => {
+  const node = await startNodeWithAuth()
+  let posts = 0
+  const client = createClient({
+    url: node.url,
+    token: sign({publish: ['answer'], subscribe: ['answer']}),
+    async fetch(url, init) {
+      if (init?.method !== 'POST' || ++posts > 2) return fetch(url, init)
+      if (posts === 2) return fetch(url, {...init, headers: {...init.headers, Authorization: 'Bearer wrong'}})
+      await fetch(url, init)
+      throw new TypeError('the response is lost')
+    },
+  })
+  await expect(pipe(client, 'answer', new Response('data: a\n\n'))).rejects.toMatchObject({code: 'invalid-token'})
+  expect(await stored(client)).toMatchObject([{value: 'a'}, {headers: {'repl.end': 'failed'}}])
+})
+
 test('with lingerMs, pieces wait for each other, but not beyond the end of their source', async () => {
   const spy = vi.fn(fetch)
   const client = createClient({url: (await startNode('--auto-create')).url, fetch: spy})
