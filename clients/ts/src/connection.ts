@@ -11,6 +11,9 @@ const KEEP_ALIVES_MISSED_MAX = 2
 /** Average lag of a `Date` header, which omits the milliseconds. */
 const DATE_ERROR_MS = 500
 
+/** If another response takes longer, a stream's silence may be due to a slow link, and not to a buffer. */
+const PROMPT_MS_MAX = 2_000
+
 /** React Native's own `fetch` returns a response only when it is complete. */
 const BUFFERED = 'a proxy buffers the stream, or `fetch` does: in React Native, pass expo/fetch'
 
@@ -124,7 +127,8 @@ export function connect(
   const diagnoseSilence = async (): Promise<UnavailableError> => {
     abort = new AbortController()
     if (hasReceived) return unavailable('stalled', url, 'the stream fell silent')
-    const isReachable = await send(context, url, token, {path: '/livez', signal: abort.signal}).then(
+    const impatient = {...context, timeoutMs: Math.min(timeoutMs, PROMPT_MS_MAX)}
+    const isReachable = await send(impatient, url, token, {path: '/livez', signal: abort.signal}).then(
       () => true,
       (error) => error instanceof RefusedError,
     )

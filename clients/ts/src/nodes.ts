@@ -13,6 +13,8 @@ export interface Node {
   failures: number
   /** Not tried before this time. */
   notBefore: number
+  /** Its last failure, for those who wait without an attempt of their own. */
+  error?: UnavailableError
   /** Last known load, see {@link loadOf}. */
   load: number
   /** Whether the cluster last reported it as up, and it accepts new clients. */

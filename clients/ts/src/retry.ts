@@ -34,7 +34,7 @@ export async function retry<T>(
   let failures = 0
   /** How many more tokens are tried, once one was invalid. */
   let tokensLeft: number | undefined
-  let error = new UnavailableError('unreachable', 'no node can be reached')
+  let error: UnavailableError | undefined
   for (;;) {
     let node: Node | undefined
     let token: string | undefined
@@ -44,7 +44,8 @@ export async function retry<T>(
       const chosen = await nodes.choose(nextNodes?.(), limit)
       throwIfAborted(signal)
       waitMs = chosen.notBefore - clock.now()
-      if (waitMs <= 0) {
+      if (waitMs > 0) error ??= chosen.error
+      else {
         token = await tokens.get()
         throwIfAborted(signal)
         node = chosen
@@ -75,7 +76,10 @@ export async function retry<T>(
           : unavailable(node ? 'unreachable' : 'no-way', node?.url ?? '`token`', caught)
       // "Too many requests" applies to this request, its topic or its user. Other requests may still use the node.
       const isLimited = error.status === 429
-      if (node && !isLimited && error.code !== 'no-way') nodes.failed(node, error.retryMs)
+      if (node && !isLimited && error.code !== 'no-way') {
+        node.error = error
+        nodes.failed(node, error.retryMs)
+      }
       // A gateway may check tokens too. The old one stays meanwhile, since the broker hasn't refused it.
       if (mayLackRight(error)) tokens.renew().catch(() => {})
       isRenewed = false
@@ -83,7 +87,7 @@ export async function retry<T>(
       // Spreads the clients of a dead node over time.
       waitMs = Math.max(backoffMs(failures++), isLimited ? error.retryMs : 0)
     }
-    await pause(waitMs, error)
+    await pause(waitMs, error as UnavailableError)
   }
 }
 

@@ -115,6 +115,12 @@ describe('an answer that is not from the broker', () => {
     expect(token).toHaveBeenCalledTimes(2)
   })
 
+  test('is the error of a call that only waits for the node', async () => {
+    const {router, client} = await startBehindRouter()
+    router.answer = () => new Response(null, {status: 502, headers: {'Retry-After': '15'}})
+    for (const _ of range(2)) await expect(getCursor(client, {patienceMs: 0})).rejects.toMatchObject({status: 502})
+  })
+
   test('fails a message that is too large for a proxy', async () => {
     const {router, client} = await startBehindRouter()
     router.answer = () => new Response('Too large', {status: 413})

@@ -142,6 +142,32 @@ describe.skipIf(noBrowser).each(Object.entries(MODES))('four tabs that share a s
     await publishing
   })
 
+  test("wait out a router's 404, also when the tab that owns the stream goes meanwhile", async () => {
+    const server = await MockServer.start()
+    let isDeploying = false
+    server.onStream = ({response}) => {
+      for (const [name, value] of Object.entries(CORS)) response.setHeader(name, value)
+      if (isDeploying) return respond(response, 404, {})
+      open(response)
+      response.write(ready(0))
+    }
+    const chromium = await Chromium.start({'/page': PAGE, ...distFiles()})
+    const [one, other] = [await chromium.open('/page'), await chromium.open('/page')]
+    for (const page of [one, other]) {
+      await page.waitForFunction('globalThis.isLoaded')
+      await page.evaluate(`start(${JSON.stringify({url: server.url, backoffMaxMs: 200, ...mode})}, ['news'])`)
+      await page.waitForFunction("globalThis.state?.kind === 'live'")
+    }
+    isDeploying = true
+    for (const {response} of server.streams) response.destroy()
+    await other.waitForFunction('globalThis.state.error?.status === 404')
+    await one.close()
+    const before = server.streams.length
+    await until('further attempts', () => server.streams.length > before + 3)
+    isDeploying = false
+    await other.waitForFunction("globalThis.state.kind === 'live'")
+  })
+
   test('share the state and a renewed token, but not errors', async () => {
     const server = await MockServer.start()
     server.onStream = ({request, response, url}) => {
