@@ -8,11 +8,23 @@ import {transformSync} from 'esbuild'
 import {EventSource} from 'eventsource'
 import {expect, onTestFinished, test} from 'vitest'
 
+import {runProxy, skipWithout} from '../../../tests/browser/support/proxy.js'
+import {writeCertificate} from '../../../tests/browser/support/tls.js'
 import {createClient, createTopic, publishAll} from '../src/index.js'
 import {signToken} from '../src/server/index.js'
 import {startBroker} from '../src/testing/index.js'
-import {freePorts, leaderOf, REPL_BINARY, startNodes, until, WAIT_TIMEOUT_MS as timeout} from './support/cluster.js'
+import {
+  currentTest,
+  freePorts,
+  leaderOf,
+  REPL_BINARY,
+  startNodes,
+  until,
+  WAIT_TIMEOUT_MS as timeout,
+  type Broker,
+} from './support/cluster.js'
 import {folderWith} from './support/folder.js'
+import {commandOf, trusting} from './support/runtimes.js'
 
 const root = new URL('..', import.meta.url).pathname
 
@@ -41,13 +53,17 @@ function createProject(): string {
   expect(blocks).toHaveLength(FILES.length)
   const files = blocks.flatMap((block, n) => [
     [`${FILES[n]}.ts`, block],
-    [`${FILES[n]}.js`, transformSync(block, {loader: 'ts'}).code],
+    // On a busy machine, a thousand TLS handshakes at once take longer than the default timeout.
+    [
+      `${FILES[n]}.js`,
+      transformSync(block.replace('streamPerSubscription', 'answerMs: 60_000, $&'), {loader: 'ts'}).code,
+    ],
   ])
   const project = folderWith({
     ...Object.fromEntries(files),
     'server.js': SERVER,
     'late.js': LATE_USER,
-    'package.json': '{"type": "module"}',
+    'package.json': '{"type": "module", "dependencies": {"@repl-broker/client": "*", "@trpc/server": "*", "zod": "*"}}',
   })
   mkdirSync(join(project, 'node_modules/@repl-broker'), {recursive: true})
   symlinkSync(root, join(project, 'node_modules/@repl-broker/client'))
@@ -75,65 +91,104 @@ test('the examples compile and run', async () => {
   expect(run('test.js')).toContain('pass 1')
 })
 
-test('1,000 users of tRPC get every message once, while one does not read, and the leader and the server die', async () => {
-  const secret = 's'.repeat(32)
-  const secretFile = join(folderWith({secret}), 'secret')
-  // With an anonymous right, the helpers may ask who leads.
-  const nodes = await startNodes('--auto-create', '--token-secret-file', secretFile, '--anonymous-subscribe', 'news')
-  const leader = await until('a leader', () => leaderOf(nodes))
-  const url = nodes.find((node) => node !== leader)?.url ?? ''
-  const backend = createClient({url, token: await signToken(secret, {service: true, publish: '**', manage: '**'})})
-  const [project, port] = [createProject(), await freePorts()]
-  // The first server is given the leader, so that it has streams there.
-  const server = await startServer(project, {REPL_URL: leader.url, REPL_TOKEN_SECRET: secret, PORT: `${port}`})
+const HOSTS = [
+  ['Node.js', 'directly'],
+  ['Deno', 'behind nginx'],
+  ['Bun', 'behind nginx'],
+] as const
 
-  const slow = connectUser(port, 'slow')
-  const quiet = connectUser(port, 'quiet')
-  const users = [slow, quiet]
-  while (users.length < 1_000) {
-    users.push(connectUser(port, `${users.length}`))
-    // In waves, since on a busy machine a thousand requests at once time out. They all come back at once.
-    if (users.length % 50 === 0) await until('a wave of users', () => users.every(({hasCursor}) => hasCursor))
-  }
-  const others = users.slice(2)
-  const publish = async (recipients: readonly User[], value: string): Promise<void> => {
-    const stored = await publishAll(
-      backend,
-      recipients.map(({topic}) => ({topic, value})),
-    )
-    stored.forEach(({id}, n) => recipients[n]?.sent.push(id))
-  }
+test.for(HOSTS)(
+  '1,000 users of tRPC in %s, %s, get every message once, while one does not read, and the leader and the server die',
+  {timeout: 600_000},
+  async ([runtime, way], {skip}) => {
+    const command = commandOf(runtime, {skip})
+    const noNginx = way !== 'directly' && skipWithout('nginx')
+    skip(Boolean(noNginx), `${noNginx}`)
+    const secret = 's'.repeat(32)
+    const secretFile = join(folderWith({secret}), 'secret')
+    // With an anonymous right, the helpers may ask who leads.
+    const nodes = await startNodes('--auto-create', '--token-secret-file', secretFile, '--anonymous-subscribe', 'news')
+    const leader = await until('a leader', () => leaderOf(nodes))
+    const url = nodes.find((node) => node !== leader)?.url ?? ''
+    const backend = createClient({url, token: await signToken(secret, {service: true, publish: '**', manage: '**'})})
+    const [project, port] = [createProject(), await freePorts()]
+    const proxy = way === 'directly' ? {} : await startNginx(nodes)
+    const env = {REPL_TOKEN_SECRET: secret, PORT: `${port}`, BUN_CONFIG_MAX_HTTP_REQUESTS: '10000', ...proxy}
+    // The first server is given the leader, so that it has streams there.
+    const server = await startServer(command, project, {REPL_URL: leader.url, ...env})
 
-  const resume = slow.pause()
-  await createTopic(backend, slow.topic, {maxMessages: 10_000})
-  // More than the buffers of loopback and the queue of the loop hold.
-  for (let n = 0; n < 4; n++) await publish(Array(1_000).fill(slow), 'x'.repeat(3_000))
-  await publish(others, 'beside the slow user')
-  await caughtUp(others)
+    const slow = connectUser(port, 'slow')
+    const quiet = connectUser(port, 'quiet')
+    const users = [slow, quiet]
+    while (users.length < 1_000) {
+      users.push(connectUser(port, `${users.length}`))
+      // In waves, since on a busy machine a thousand requests at once time out. They all come back at once.
+      if (users.length % 50 === 0) await until('a wave of users', () => users.every(({hasCursor}) => hasCursor))
+    }
+    const others = users.slice(2)
+    const publish = async (recipients: readonly User[], value: string): Promise<void> => {
+      const stored = await publishAll(
+        backend,
+        recipients.map(({topic}) => ({topic, value})),
+      )
+      stored.forEach(({id}, n) => recipients[n]?.sent.push(id))
+    }
 
-  await Promise.all([publish(others, 'while the leader dies'), leader.kill()])
-  await caughtUp(others)
+    const resume = slow.pause()
+    await createTopic(backend, slow.topic, {maxMessages: 10_000})
+    // More than the buffers of loopback and the queue of the loop hold.
+    for (let n = 0; n < 4; n++) await publish(Array(1_000).fill(slow), 'x'.repeat(3_000))
+    await publish(others, 'beside the slow user')
+    await caughtUp(others)
 
-  await publish(others, 'while the server dies')
-  server.kill('SIGKILL')
-  await once(server, 'exit')
-  await publish(users, 'without a server')
-  await startServer(project, {REPL_URL: url, REPL_TOKEN_SECRET: secret, PORT: `${port}`})
-  await caughtUp([quiet, ...others])
+    await Promise.all([publish(others, 'while the leader dies'), leader.kill()])
+    await caughtUp(others)
 
-  expect(slow.received).toEqual([])
-  resume()
-  await publish(users, 'the last')
-  await caughtUp(users)
-  for (const {topic, sent, received} of users) expect(received, topic).toEqual(sent)
-}, 600_000)
+    await publish(others, 'while the server dies')
+    server.kill('SIGKILL')
+    await once(server, 'exit')
+    await publish(users, 'without a server')
+    await startServer(command, project, {REPL_URL: url, ...env})
+    await caughtUp([quiet, ...others])
+
+    expect(slow.received).toEqual([])
+    resume()
+    await publish(users, 'the last')
+    await caughtUp(users)
+    for (const {topic, sent, received} of users) expect(received, topic).toEqual(sent)
+  },
+)
 
 async function caughtUp(users: readonly User[]): Promise<void> {
   for (const {topic, sent, received} of users) await until(`all of ${topic}`, () => received.at(-1) === sent.at(-1))
 }
 
-async function startServer(cwd: string, env: Record<string, string>): Promise<ChildProcess> {
-  const server = spawn(process.execPath, ['server.js'], {cwd, env, stdio: ['ignore', 'pipe', 'inherit']})
+/** Starts nginx with TLS, HTTP/2 and its default of 128 requests on a connection. Returns a server's variables for it. */
+async function startNginx(nodes: readonly Broker[]): Promise<Record<string, string>> {
+  const [{key, cert}, port] = [writeCertificate(currentTest()), await freePorts()]
+  const url = `https://127.0.0.1:${port}`
+  const configuration = `daemon off; pid pid; error_log stderr crit; worker_rlimit_nofile 8192;
+    events { worker_connections 8192; }
+    http {
+      access_log off;
+      upstream nodes { ${nodes.map(({port}) => `server 127.0.0.1:${port};`).join(' ')} }
+      server {
+        listen 127.0.0.1:${port} ssl http2 backlog=2048;
+        ssl_certificate ${cert};
+        ssl_certificate_key ${key};
+        location / { proxy_pass http://nodes; proxy_http_version 1.1; proxy_set_header Host localhost; }
+      }
+    }`
+  await runProxy(currentTest(), 'nginx', configuration, async () => (await fetch(`${url}/livez`)).ok)
+  return {REPL_URL: url, ...trusting(cert)}
+}
+
+async function startServer(
+  [program, args]: [string, string[]],
+  cwd: string,
+  env: Record<string, string>,
+): Promise<ChildProcess> {
+  const server = spawn(program, [...args, 'server.js'], {cwd, env, stdio: ['ignore', 'pipe', 'inherit']})
   onTestFinished(() => void server.kill('SIGKILL'))
   await once(server.stdout, 'data')
   return server

@@ -12,10 +12,12 @@ process.env.NODE_TLS_REJECT_UNAUTHORIZED = '0'
 export function writeCertificate(t) {
   const directory = mkdtempSync(join(tmpdir(), 'repl-tls-'))
   t.after(() => rmSync(directory, {recursive: true}))
-  const [key, cert] = ['key.pem', 'cert.pem'].map((name) => join(directory, name))
+  const [key, cert] = [join(directory, 'key.pem'), join(directory, 'cert.pem')]
   execFileSync('openssl', [
     'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-days', '2',
     '-subj', '/CN=localhost', '-addext', 'subjectAltName=DNS:localhost,IP:127.0.0.1', '-keyout', key, '-out', cert,
+    // Deno takes no authority's certificate for a server's.
+    '-addext', 'basicConstraints=critical,CA:FALSE',
   ], {stdio: 'ignore'})
   return {directory, key, cert}
 }
