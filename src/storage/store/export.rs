@@ -39,7 +39,7 @@ const ROW_HEADER_BYTES: usize = 8;
 const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + ROW_HEADER_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
 /// How much of a file is read before it is freed, if it is [destroyed](Reader::destroying).
-const FREED_AT_ONCE_BYTES: u64 = 8 * 1024 * 1024;
+const FREED_AT_ONCE_BYTES: u64 = 1024 * 1024;
 
 /// An exported file.
 #[derive(Clone, Debug, PartialEq, Eq)]
