@@ -3,6 +3,7 @@
 pub(super) mod deleted_messages;
 pub(super) mod expiry;
 pub(super) mod forgotten;
+mod id_hints;
 pub(super) mod key_counts;
 pub(super) mod keys;
 pub(super) mod lost_keys;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryCheck};
+use super::id_hints::IdHints;
 use super::key_counts::KeyCounts;
 use super::keys::KeyChanges;
 use super::name_index::NameIndex;
@@ -32,6 +33,7 @@ pub(in crate::state) struct TopicMap {
     by_id: TopicTable,
     pub(in crate::state) settings: SettingsCache,
     names: NameIndex,
+    hints: IdHints,
     keys: KeyCounts,
     pub(in crate::state) digests: TopicDigests,
     next_id: TopicId,
@@ -70,6 +72,7 @@ impl TopicMap {
             by_id: TopicTable::default(),
             settings: SettingsCache::default(),
             names: NameIndex::default(),
+            hints: IdHints::default(),
             keys: KeyCounts::default(),
             digests: TopicDigests::default(),
             next_id,
@@ -94,6 +97,7 @@ impl TopicMap {
             map.keys.change(topic.id, 0, topic.keys.len());
             map.has_ended_and_expiring |= topic.has_ended_and_expires();
         }
+        map.hints.fit(by_id.len());
         Ok(Self { by_id, ..map })
     }
 
@@ -104,11 +108,13 @@ impl TopicMap {
     }
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
-        self.by_id(TopicId::new(self.names.get(name)?))
+        let hint = self.hints.of(name)?;
+        let hinted = self.by_id(hint.get(self.next_id)).filter(|topic| topic.name == *name);
+        hinted.or_else(|| self.by_id(TopicId::new(self.names.get(name)?)).inspect(|topic| hint.set(topic.id)))
     }
 
     pub(in crate::state) fn contains(&self, name: &TopicName) -> bool {
-        self.names.get(name).is_some()
+        self.get(name).is_some()
     }
 
     pub(in crate::state) fn by_id(&self, id: TopicId) -> Option<&Topic> {
@@ -164,6 +170,8 @@ impl TopicMap {
         let topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
         self.names.insert(&topic.name, id.get());
         self.digests.insert(&topic);
+        self.hints.fit(self.by_id.len() + 1);
+        self.hints.of(&topic.name).inspect(|hint| hint.set(id));
         self.by_id.insert(topic);
         self.change(id, |topic| topic.expiry_check = ExpiryCheck::new(topic.ends_at().or(topic.expires_at())));
         self.by_id(id).expect("just inserted")
@@ -171,6 +179,7 @@ impl TopicMap {
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
         let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
+        self.hints.fit(self.by_id.len());
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
         self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::numbered_disk_bytes(row.len()));

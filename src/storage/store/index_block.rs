@@ -1,8 +1,8 @@
 //! Neighbouring entries of the store's [index](super::index), in a fraction of their size.
 
 use std::cmp::Ordering;
+use std::iter;
 use std::sync::Arc;
-use std::{array, iter};
 
 /// A row's key, followed by its place.
 pub(super) type Slot = [u8; 24];
@@ -23,8 +23,10 @@ pub(super) struct IndexBlock {
 impl IndexBlock {
     pub(super) fn of(slots: &[Slot]) -> Self {
         let last = *slots.last().expect("no block is empty");
-        let differences: Slot =
-            slots.iter().fold([0; _], |sum, slot| array::from_fn(|at| sum[at] | (slot[at] ^ last[at])));
+        let mut differences = Slot::default();
+        for slot in slots {
+            differences.iter_mut().zip(slot.iter().zip(&last)).for_each(|(sum, (byte, last))| *sum |= byte ^ last);
+        }
         let varying = differences.iter().rfold(0, |bits: u32, byte| bits << 1 | u32::from(*byte != 0));
         let mut columns = Vec::with_capacity(slots.len() * varying.count_ones() as usize);
         set_bits(varying).for_each(|at| columns.extend(slots.iter().map(|slot| slot[at])));
@@ -96,6 +98,8 @@ impl Eq for IndexBlock {}
 
 #[cfg(test)]
 mod tests {
+    use std::array;
+
     use super::*;
 
     #[test]
