@@ -102,8 +102,8 @@ impl<B: AsRef<[u8]>> Frames<B> {
     }
 
     /// Copies the frames that follow those in `out`, up to and including `until`, as long as it stays within `bytes_max`. A
-    /// larger frame is copied if it is empty. `None` if nothing was copied.
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<()> {
+    /// larger frame is copied if it is empty. Returns the serial number of the next frame, if it has copied some and has more.
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<Serial> {
         let skipped = self.count_until(out.serial);
         let start = self.end_of(skipped);
         let space = bytes_max.saturating_sub(out.buffer.len());
@@ -120,7 +120,7 @@ impl<B: AsRef<[u8]>> Frames<B> {
         out.frames += frames;
         out.oldest = out.oldest.into_iter().chain(self.oldest).min();
         (out.serial, out.position) = (last.serial, last.position);
-        Some(())
+        rest.get(frames).map(|next| next.serial)
     }
 
     fn count_until(&self, serial: Serial) -> usize {

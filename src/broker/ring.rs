@@ -126,7 +126,7 @@ impl Ring {
     }
 
     /// Copies frames from one batch, sealed or not; see [`super::batch::Frames::copy`].
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<()> {
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<Serial> {
         match self.sealed.get(self.batches_until(out.serial())) {
             Some(batch) => batch.copy(until, bytes_max, out),
             None => self.pending.iter().find(|batch| batch.last() > out.serial())?.copy(until, bytes_max, out),

@@ -257,12 +257,12 @@ impl TopicLog {
     /// the next frame. Breaks if `out` is full, or the log has dropped frames that it lacks.
     pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> ControlFlow<(), Option<Serial>> {
         let ring = &self.lock().ring;
-        if ring.evicted() > out.serial() {
+        let after = out.serial();
+        if ring.evicted() > after {
             return ControlFlow::Break(());
         }
-        let has_copied = ring.copy(until, bytes_max, out).is_some();
-        match ring.first_after(out.serial()) {
-            Some(next) if next <= until && !has_copied => ControlFlow::Break(()),
+        match ring.copy(until, bytes_max, out).or_else(|| ring.first_after(out.serial())) {
+            Some(next) if next <= until && out.serial() == after => ControlFlow::Break(()),
             next => ControlFlow::Continue(next),
         }
     }
