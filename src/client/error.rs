@@ -60,9 +60,10 @@ impl ClientError {
         }
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = header(RETRY_AFTER).and_then(|seconds| seconds.parse().ok());
+        let origin = response.url().origin().ascii_serialization();
         let detail = match header(LOCATION).map(SecretUrl::new) {
-            Some(location) => format!("A proxy or another server redirects to {location:?}, and no node responded."),
-            None => "A proxy or another server refused the request, and no node responded.".to_owned(),
+            Some(location) => format!("A proxy or another server at {origin} redirects to {location:?}."),
+            None => format!("A proxy or another server at {origin} responded in place of a node."),
         };
         Some(Self::Problem {
             status,
@@ -90,7 +91,7 @@ impl ClientError {
     }
 
     /// Whether the response is not a node's.
-    pub(super) fn is_foreign(&self) -> bool {
+    pub(crate) fn is_foreign(&self) -> bool {
         matches!(self, Self::Garbled(_))
             || matches!(self, Self::Problem { status, code, .. } if code == status.as_str())
     }

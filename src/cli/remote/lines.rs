@@ -33,27 +33,31 @@ fn chain(error: &ClientError) -> String {
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
-/// Reports once when the connection is lost, and once when it is back.
+/// Reports once when the connection is lost, once if somebody else then responds, and once when it is back.
 #[derive(Debug)]
 pub(super) struct ConnectionNotice {
     command: &'static str,
     is_lost: bool,
+    has_met_stranger: bool,
 }
 
 impl ConnectionNotice {
     pub(super) fn new(command: &'static str) -> Self {
-        Self { command, is_lost: false }
+        Self { command, is_lost: false, has_met_stranger: false }
     }
 
     pub(super) fn lost(&mut self, error: Option<ClientError>) {
-        if !self.is_lost {
+        let is_foreign = error.as_ref().is_some_and(ClientError::is_foreign);
+        if !self.is_lost || is_foreign && !self.has_met_stranger {
             let why = error.map(|error| format!(": {}", chain(&error))).unwrap_or_default();
             notice(self.command, &format!("connection lost{why}; will resume when a server responds"));
         }
         self.is_lost = true;
+        self.has_met_stranger |= is_foreign;
     }
 
     pub(super) fn connected(&mut self) {
+        self.has_met_stranger = false;
         if std::mem::take(&mut self.is_lost) {
             notice(self.command, "connected again");
         }
