@@ -1,5 +1,5 @@
 import type {Client} from './client.js'
-import {ReplError} from './error.js'
+import {RefusedError, ReplError} from './error.js'
 import {internals} from './internals.js'
 import {userChanged} from './request.js'
 import {abortable} from './signal.js'
@@ -105,8 +105,9 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
     if (code === 'user-changed') throw error
     // If this fails, `endAfterSeconds` tells the readers.
     const refusal = await writer.endAsFailed(causeOf(error)).catch(codeOf)
-    // After `key-forgotten`, the pieces that are in its place may be its own.
-    if (isTaken(refusal) && !signal?.aborted && code !== 'key-forgotten') return lost()
+    // After `key-forgotten`, or a proxy's refusal of a retry, the pieces that are in its place may be its own.
+    const isInDoubt = code === 'key-forgotten' || (error instanceof RefusedError && !error.problem['type'])
+    if (isTaken(refusal) && !signal?.aborted && !isInDoubt) return lost()
     // The source publishes to this topic too, and was the first to meet its end.
     if (refusal === 'topic-ended' && codeOf(error) === refusal) return ended()
     throw error

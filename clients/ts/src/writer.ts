@@ -92,7 +92,8 @@ export function createWriter(
       key: n ? `${first.key}.${n + 1}` : first.key,
       isPart: true,
     }))
-    if (!parts[0]) throw error
+    // A single part would be no smaller.
+    if (!parts[1]) throw error
     for (const entry of [...parts, ...backlog.splice(0).slice(1)]) backlog.push(entry)
   }
 

@@ -528,6 +528,24 @@ test('a piece whose retry is refused for its token is not taken for that of anot
   expect(await stored(client)).toMatchObject([{value: 'a'}, {headers: {'repl.end': 'failed'}}])
 })
 
+test.each([1, Infinity])(
+  "a stored piece whose retries get a proxy's 413 (%d) is not another writer's",
+  async (count) => {
+    let posts = 0
+    const client = createClient({
+      url: (await startNode('--auto-create')).url,
+      async fetch(url, init) {
+        if (`${init?.body}`.length < 2_000 || posts++ > count) return fetch(url, init)
+        if (posts > 1) return new Response('', {status: 413})
+        await fetch(url, init)
+        throw new TypeError('the response is lost')
+      },
+    })
+    const source = new Response(`data: ${'a'.repeat(2_000)}\n\n`)
+    await expect(pipe(client, 'answer', source)).rejects.toMatchObject({status: 413})
+  },
+)
+
 test('with lingerMs, pieces wait for each other, but not beyond the end of their source', async () => {
   const spy = vi.fn(fetch)
   const client = createClient({url: (await startNode('--auto-create')).url, fetch: spy})
