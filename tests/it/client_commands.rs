@@ -348,11 +348,15 @@ async fn commands_send_their_token_only_to_trusted_tls_servers() {
         run(command).await.0
     };
 
-    let publish = ["pub", "a", "1", "--ca-file", &trusted];
-    assert_eq!(execute(&publish, &token).await, Some(0));
-    assert_eq!(execute(&["sub", "a", "--tail", "1", "-n", "1", "--ca-file", &trusted], &token).await, Some(0));
-    assert_eq!(execute(&["sub", "b", "-n", "1", "--ca-file", &trusted], &token).await, Some(6), "of another topic");
-    assert_eq!(execute(&publish, "").await, Some(6), "without a token");
+    // Without a retry timeout, a command gives up when its first handshake is slow.
+    let trusting = async |args: &[&str], token: &str| {
+        execute(&[args, &["--ca-file", &trusted, "--retry-timeout", "1m"]].concat(), token).await
+    };
+    let publish = ["pub", "a", "1"];
+    assert_eq!(trusting(&publish, &token).await, Some(0));
+    assert_eq!(trusting(&["sub", "a", "--tail", "1", "-n", "1"], &token).await, Some(0));
+    assert_eq!(trusting(&["sub", "b", "-n", "1"], &token).await, Some(6), "of another topic");
+    assert_eq!(trusting(&publish, "").await, Some(6), "without a token");
     assert_eq!(execute(&["sub", "a"], &token).await, Some(4), "the certificate isn't trusted");
     let error = stderr_of(repl(cluster.nodes[node].url(), &["topic", "list", "--retry-timeout", "5s"])).await;
     assert!(error.contains("name it with --ca-file"), "{error}");
