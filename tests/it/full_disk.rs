@@ -16,11 +16,14 @@ impl Ext4 {
     /// As [`Self::fill_leaving`], but it writes nothing, frees nothing, and never leaves less.
     pub(crate) fn take_all_but(&self, bytes: u64) {
         let filler = File::options().create(true).append(true).open(self.path().join("filler")).expect("a file");
-        let stat = statvfs(self.path()).expect("it is mounted");
-        if let Some(excess @ 1..) = (stat.f_bavail * stat.f_frsize).checked_sub(bytes) {
+        if let Some(excess @ 1..) = self.available().checked_sub(bytes) {
             let end = filler.metadata().expect("it is open").len();
             fallocate(&filler, FallocateFlags::empty(), end, excess).expect("there is room");
         }
+    }
+
+    pub(crate) fn available(&self) -> u64 {
+        statvfs(self.path()).map(|stat| stat.f_bavail * stat.f_frsize).expect("it is mounted")
     }
 
     /// Without what the file system needs for itself.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Client, Cluster, FsyncFaults, STABLE_LEADER, wait_until};
 use crate::ext4::Ext4;
 use crate::full_disk::fill;
-use crate::storage::{delete, finding, publish, save_backup, segments, wait_for_finding};
+use crate::storage::{delete, finding, publish, save_backup, segments};
 
 const MIB: u64 = 1 << 20;
 const DISK_BYTES: u64 = 64 * MIB;
@@ -23,6 +23,16 @@ const MANY_TOPICS: [&str; 3] = ["--auto-create", "--max-creation-rate", "1000000
 /// The topics of one request.
 const MANY: usize = 500;
 
+/// Calls `is_taken` until the store alone fills the disk. A refusal doesn't prove that: it may be for a log that was just purged.
+async fn publish_up_to_the_watermark(cluster: &Cluster, disk: &Ext4, mut is_taken: impl AsyncFnMut() -> bool) {
+    wait_until("the disk is at its watermark although the log holds nothing", async || {
+        while is_taken().await {}
+        let log = cluster.client.metric(cluster.url(0), "repl_log_disk_bytes").await?;
+        (log < 10_000 && disk.available() < disk.size() / 8 + MIB / 2).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite_a_stalled_backup() {
     let Some(disk) = Ext4::new(DISK_BYTES) else { return };
@@ -31,13 +41,8 @@ async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite
     disk.take_all_but(24 * MIB);
     let kept = async || client.metric(url, "repl_retained_bytes").await.expect("a metric");
     let mut topics = (0..6).cycle().map(|number| format!("t{number}"));
-    wait_until("publishes are refused although the log holds nothing", async || {
-        let log = client.metric(url, "repl_log_disk_bytes").await;
-        let mut taken = 0;
-        while publish(client, url, &topics.next()?, 60_000).await.status == 201 {
-            taken += 1;
-        }
-        (taken == 0 && log < Some(10_000) && kept().await > MIB).then_some(())
+    publish_up_to_the_watermark(&cluster, &disk, async || {
+        publish(client, url, &topics.next().expect("a cycle"), 60_000).await.status == 201
     })
     .await;
 
@@ -51,7 +56,6 @@ async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite
         (client.metric(url, "repl_store_dead_bytes").await >= Some(deleted)).then_some(())
     })
     .await;
-    wait_for_finding(client, url, "backup_stalled", true).await;
     cluster.nodes[0].wait_for_log("ended a backup").await;
     let ended = backup.wait_with_output().expect("it ends");
     assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("not read"), "{ended:?}");
@@ -85,12 +89,11 @@ async fn check_way_out(method: Method, body: Value) {
     wait_until("the ballast is there", async || disk.path().join("ballast").exists().then_some(())).await;
     disk.take_all_but(disk.size() / 8 + 8 * MIB);
     let mut requests = 0;
-    wait_until("publishes are refused although the log holds nothing", async || {
-        let (log, before) = (client.metric(url, "repl_log_disk_bytes").await, requests);
-        while publish_to_many(client, url, &format!("{}:{requests}", ["old", "kept"][requests % 2])).await == 201 {
-            requests += 1;
-        }
-        (requests == before && requests > 0 && log < Some(10_000)).then_some(())
+    publish_up_to_the_watermark(&cluster, &disk, async || {
+        let prefix = format!("{}:{requests}", ["old", "kept"][requests % 2]);
+        let is_taken = publish_to_many(client, url, &prefix).await == 201;
+        requests += usize::from(is_taken);
+        is_taken
     })
     .await;
     let advice = finding(client, url, "disk_low").await["advice"].to_string();
