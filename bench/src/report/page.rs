@@ -1,4 +1,4 @@
-//! A hand-written Markdown page with generated results: the text between `<!-- name -->` and `<!-- /name -->` is
+//! Hand-written Markdown pages with generated results: the text between `<!-- name -->` and `<!-- /name -->` is
 //! replaced, the rest stays.
 
 use std::fs;
@@ -9,25 +9,35 @@ use anyhow::{Context, Result};
 use super::plot::Plot;
 use crate::print_progress;
 
-/// Replaces the text between the markers of each name. Plots go to the folder named like the page.
+/// Replaces the text between the markers of a name, in the first of the pages that has them.
 ///
 /// # Errors
-/// The page can't be read or written.
-pub(crate) fn fill(file: &Path, parts: &[(String, String)], plots: &[Plot]) -> Result<()> {
-    let mut page = fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
-    for (name, text) in parts {
-        match replace(&page, name, text) {
-            Some(filled) => page = filled,
-            None => print_progress(format_args!("{} has no markers for {name}:\n{text}", file.display())),
+/// A page can't be read or written.
+pub(crate) fn fill(files: &[&Path], name: &str, text: &str) -> Result<()> {
+    for file in files {
+        let page = fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
+        if let Some(filled) = replace(&page, name, text) {
+            return fs::write(file, filled).with_context(|| format!("can't write {}", file.display()));
         }
     }
+    if let Some(file) = files.first() {
+        print_progress(format_args!("{} has no markers for {name}:\n{text}", file.display()));
+    }
+    Ok(())
+}
+
+/// Writes plots to the folder that is named like the page.
+///
+/// # Errors
+/// A file can't be written.
+pub(crate) fn write_plots(file: &Path, plots: &[Plot]) -> Result<()> {
     let folder = file.with_extension("");
     for plot in plots {
         fs::create_dir_all(&folder).with_context(|| format!("can't create {}", folder.display()))?;
         let file = folder.join(plot.name).with_extension("svg");
         fs::write(&file, plot.svg()).with_context(|| format!("can't write {}", file.display()))?;
     }
-    fs::write(file, page).with_context(|| format!("can't write {}", file.display()))
+    Ok(())
 }
 
 fn replace(page: &str, name: &str, text: &str) -> Option<String> {

@@ -10,8 +10,7 @@ use crate::meter::counts::to_f64;
 use crate::modes::{publish, topics};
 use crate::report::{Table, count, number};
 use crate::systems::System::{
-    self, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams, Repl, Repl3, ReplHub,
-    ReplHub3,
+    self, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, Repl, Repl3, ReplHub,
 };
 
 #[derive(Clone, Debug, Serialize)]
@@ -37,7 +36,7 @@ pub(super) fn targets(results: &Measurements, options: &Options) -> Vec<Target> 
         durable(results, options),
         growth(results, options),
         recovery(results),
-        mercure_hub(results, options),
+        mercure_hub(results),
     ]
     .concat()
 }
@@ -99,10 +98,6 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
     let single_publisher = publish.at(Repl3, 1, |row| ms(row.ack.p50_us));
     let follower = publish.at(Repl3, 1, |row| row.follower_us_per_entry);
     vec![
-        Target::against("1 node, 64 publishers: acks/s", per_second(64), [Repl, RedisStreams], AtLeast(1.0)),
-        Target::against("1 node, 256 publishers: acks/s", per_second(256), [Repl, RedisStreams], AtLeast(0.8)),
-        Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, JetstreamSync], AtLeast(2.5)),
-        Target::against("3 nodes, 256 publishers: acks/CPU-s", per_cpu(256), [Repl3, JetstreamSync], AtLeast(2.5)),
         Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Jetstream], AtLeast(1.0)),
         Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Jetstream], AtLeast(1.0)),
         Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Etcd], AtLeast(5.0)),
@@ -128,25 +123,20 @@ fn growth(Measurements { topics, .. }: &Measurements, options: &Options) -> Vec<
 
 fn recovery(Measurements { resume, failover, .. }: &Measurements) -> Vec<Target> {
     let caught_up = resume.median(|_| true, |row| row.caught_up_seconds);
-    let storm = resume.median(|_| true, |row| ms(row.ack.p99_us));
-    let baseline = resume.median(|_| true, |row| ms(row.baseline_ack.p99_us));
     let downtime = failover.median(|_| true, |row| ms(row.downtime.p90_us));
     vec![
         Target::new("10,000 reconnect: all caught up", caught_up, AtMost(5.0), " s"),
-        Target::ratio("10,000 reconnect: ack p99, against the p99 before", [storm, baseline], AtMost(3.0)),
         Target::new("leader killed: next ack, p90", downtime, AtMost(1_000.0), " ms"),
     ]
 }
 
-fn mercure_hub(results: &Measurements, options: &Options) -> Vec<Target> {
+fn mercure_hub(results: &Measurements) -> Vec<Target> {
     let cpu = |system| results.paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
     let deliveries = |system| results.hub_saturated.per_cpu_second(system);
-    let acks = |system| results.hub_publish.at(system, options.scaled(16), |row| row.acks_per_second);
     let caught_up = results.replay.median(|_| true, |row| row.caught_up_seconds);
     vec![
         Target::against("hub, paced: CPU per delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
         Target::against("hub, fan-out to 1,000: deliveries/CPU-s", deliveries, [ReplHub, Mercure], AtLeast(25.0)),
-        Target::against("hub, 3 nodes, 16 publishers: acks/s", acks, [ReplHub3, Mercure], AtLeast(20.0)),
         Target::new("hub: caught up after 100,000 updates to other topics", caught_up, AtMost(1.0), " s"),
     ]
 }

@@ -40,7 +40,7 @@ pub(crate) struct Options {
     pub(crate) rounds: usize,
     /// Divisor of all other counts, for quick tests. Counts that become equal are measured once.
     pub(crate) scale_divisor: usize,
-    /// The page for the table of targets. Without one, the table goes to the page of the figures.
+    /// The page for the tables of targets, and for figures whose markers the page of the figures lacks.
     pub(crate) targets_page: Option<PathBuf>,
 }
 
@@ -130,12 +130,15 @@ impl<'a> Suite<'a> {
     }
 
     fn write_figures(&self, parts: &[(String, String)], plots: &[Plot]) -> Result<()> {
-        self.output.page.as_ref().map_or(Ok(()), |file| page::fill(file, parts, plots))
+        let Some(file) = self.output.page.as_deref() else { return Ok(()) };
+        let files: Vec<_> = [Some(file), self.options.targets_page.as_deref()].into_iter().flatten().collect();
+        parts.iter().try_for_each(|(marker, text)| page::fill(&files, marker, text))?;
+        page::write_plots(file, plots)
     }
 
     fn write_targets(&mut self, marker: &str, targets: Vec<Target>) -> Result<()> {
         if let Some(file) = self.options.targets_page.as_ref().or(self.output.page.as_ref()) {
-            page::fill(file, &markdown(vec![(marker, Target::table(&targets))]), &[])?;
+            page::fill(&[file.as_path()], marker, &Target::table(&targets).markdown())?;
         }
         self.targets.extend(targets);
         Ok(())

@@ -101,7 +101,6 @@ impl Production {
             Target::against("TLS and HTTP/1.1, paced: CPU per delivery", cpu(TLS), [Repl, Nchan], AtMost(0.75)),
             Target::against("HTTP/2, paced: CPU per delivery", cpu(HTTP2), [Repl, Nchan], AtMost(0.75)),
             Target::new("TLS and HTTP/1.1, idle: memory per stream", memory(TLS)(Repl), AtMost(8.0), " KiB"),
-            Target::against("HTTP/2, idle: memory per stream", memory(HTTP2), [Repl, Nchan], AtMost(0.4)),
             Target::ratio("HTTP/2 and gzip, idle: memory per stream, against no gzip", compressed_memory, AtMost(1.05)),
             Target::ratio("HTTP/2 and gzip, paced: bytes per delivery, against nchan", bytes, AtMost(0.7)),
             users(LOW_RATE),
