@@ -2,7 +2,7 @@
 //!
 //! A seed draws a [world](world): settings, features, clients and faults. It [runs](run) with real processes, and
 //! [rules](breach) of safety, [honesty] and [rest] judge it. A seed fixes the world and nothing else, since the processes, the
-//! kernel and the disks are real. docs/reliability.md describes the rules.
+//! kernel and the disks are real. tests/README.md describes the rules.
 //!
 //! | Variable | Meaning |
 //! |---|---|
@@ -29,6 +29,7 @@ mod injected_bugs;
 mod injector;
 mod journal;
 mod keys;
+mod limits;
 mod load;
 mod logs;
 mod multitude;
