@@ -1,13 +1,21 @@
 //! Signals to the process.
 
+use std::env;
 use std::io;
 use std::process;
 use std::sync::Arc;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
+
+/// Set by the launcher of the npm package. Ctrl-C reaches npm, the launcher and this process, and the first two pass it on.
+const FORWARDED_VARIABLE: &str = "SIGNALS_FORWARDED";
+
+/// For this long after a signal, further ones are taken for its forwarded copies.
+const FORWARDING: Duration = Duration::from_secs(1);
 
 pub(super) struct Signals<S> {
     /// Completes at the first SIGINT or SIGTERM. The second one ends the process at once, with the exit code that shells
@@ -36,13 +44,20 @@ pub(super) fn listen() -> io::Result<Signals<impl Future<Output = ()>>> {
             }
         }
     };
+    let copies_for = env::var_os(FORWARDED_VARIABLE).map_or(Duration::ZERO, |_| FORWARDING);
     let (stop, stopped) = oneshot::channel();
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async move {
             next().await;
             // Fails if the server has already stopped by itself.
             let _ = stop.send(());
-            process::exit(128 + next().await.as_raw_value());
+            let first = Instant::now();
+            loop {
+                let kind = next().await;
+                if first.elapsed() >= copies_for {
+                    process::exit(128 + kind.as_raw_value());
+                }
+            }
         });
     })?;
     let stop = async {
