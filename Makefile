@@ -17,10 +17,10 @@ SEED ?=
 include tests/verify/steps.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run check test verify repeat fix macos newest packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
+.PHONY: help run check test verify repeat fix macos arm64 newest packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
 
 run: ## Start a broker on this machine (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
@@ -66,10 +66,22 @@ newest: ## Follow the guides and docs/install.md with the newest packages, in pl
 
 # Without a build: make packages PROGRAM=path/to/repl. See docs/install.md.
 PACKAGES ?= $(TARGET)/packages
+# The other architecture, if its C compiler is installed. Its program is always static.
+COMPILERS = $(foreach arch,x86_64 aarch64,$(if $(shell command -v $(arch)-linux-gnu-gcc),$(arch)))
+CROSS = $(if $(PROGRAM)$(filter no,$(STATIC)),,$(filter-out $(shell uname -m),$(COMPILERS)))
+CROSS_PROGRAM = $(if $(CROSS),$(TARGET)/$(CROSS)-unknown-linux-gnu/dist/repl)
 
-packages: ## Write a release to target/packages: program, Debian package, clients, image context, checksums
+packages: ## Write a release to target/packages: the program for tar, Debian, Docker, npm and pip; clients; checksums
 	$(if $(PROGRAM),,deploy/packages/compile)
-	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)"
+	$(if $(CROSS),deploy/packages/compile $(CROSS))
+	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)" $(if $(CROSS_PROGRAM),"$(CROSS_PROGRAM)")
+
+# Without the cross build: make arm64 CROSS= CROSS_PROGRAM=path/to/repl.
+arm64: CROSS = aarch64
+arm64: client build ## On x86-64: cross-compile for ARM64, and test that program under qemu
+	tests/arm64/setup
+	$(if $(CROSS),deploy/packages/compile $(CROSS))
+	tests/arm64/run "$(CROSS_PROGRAM)" $(CARGO_TEST)
 
 # Another search: make chaos SEED=2. Only some worlds: make chaos WORLDS="1007 1012". Another build: make chaos PROGRAM=path/to/repl.
 WORLDS_MIN ?= 36
@@ -77,6 +89,13 @@ WORLDS_MIN ?= 36
 chaos: ## Search random worlds of settings, features, clients and faults for a broken promise (needs root; at most 30 minutes)
 	tests/verify/own-network env $(if $(PROGRAM),REPL_CHAOS_PROGRAM=$(abspath $(PROGRAM))) REPL_CHAOS_SEED=$(SEED) \
 		REPL_CHAOS_SEARCH=$(WORLDS_MIN) REPL_CHAOS_WORLDS="$(WORLDS)" $(CARGO_TEST) --test it guarantees_under_faults
+
+# Another size: make scaling NODES=10. Another build: make scaling PROGRAM=path/to/repl.
+NODES ?= 30
+
+scaling: ## Grow a cluster from 3 nodes to 30 and back under load, and show what that took and lost (2 minutes)
+	$(if $(PROGRAM),REPL_SCALING_PROGRAM=$(abspath $(PROGRAM))) REPL_SCALING_NODES=$(NODES) \
+		$(CARGO_TEST) --test it scaling::a_cluster_grows -- --nocapture
 
 upgrade: test-upgrade ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
 
@@ -112,7 +131,7 @@ licences: ## Check what the program is linked to (cargo-deny), and write down th
 	$(CARGO) deny check
 	$(CARGO) about generate --locked --fail --output-file THIRD-PARTY.txt deploy/licences/third-party.hbs --config deploy/licences/about.toml
 
-pictures: ## Take the pictures of docs/console.md again
+pictures: ## Take the pictures of docs/console.md again, with the fonts Inter and JetBrains Mono
 	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS="console.test.js console-proxy.test.js"
 
 # Benchmarks start their own servers on loopback. `bench` takes some 20 minutes, most others less than a minute. See
@@ -145,6 +164,10 @@ bench-costs: ## Measure what requests cost beside unrelated topics and streams, 
 
 bench-outbox: ## Measure how soon and how fast the rows of a PostgreSQL outbox reach a subscriber
 	$(BENCH) outbox $(ARGS)
+
+bench-crowd: ## Check 10,000 and 100,000 users online through a failover and a rolling restart (minutes for each)
+	-bench/peers/install redis centrifugo
+	$(BENCH) crowd $(ARGS)
 
 slowloris: ## Measure publish latency during an attack with 5,000 slow requests and 1,000 unread streams
 	$(BENCH) slowloris $(ARGS)
