@@ -4,8 +4,9 @@ import {spawn} from 'node:child_process'
 import {randomBytes} from 'node:crypto'
 import {once} from 'node:events'
 import {mkdtemp, readFile} from 'node:fs/promises'
+import {createRequire} from 'node:module'
 import {tmpdir} from 'node:os'
-import {join} from 'node:path'
+import {join, resolve} from 'node:path'
 import process from 'node:process'
 import {setTimeout as sleep} from 'node:timers/promises'
 
@@ -16,7 +17,7 @@ export interface BrokerOptions {
   readonly env?: Readonly<Record<string, string | undefined>> | undefined
   /** Flags for the node, such as `--auto-create`. */
   readonly args?: readonly string[] | undefined
-  /** The path of the program. Default: `repl`, from the `PATH`. */
+  /** The path of the program. Default: that of the package `@repl-broker/cli`, or else `repl` from the `PATH`. */
   readonly program?: string | undefined
 }
 
@@ -56,7 +57,8 @@ exit $status`
  *
  * @throws {Error} The program is not installed, or doesn't start. The message says why.
  */
-export async function startBroker({config, env, args = [], program = 'repl'}: BrokerOptions = {}): Promise<Broker> {
+export async function startBroker(options: BrokerOptions = {}): Promise<Broker> {
+  const {config, env, args = [], program = packagedProgram() ?? 'repl'} = options
   const directory = await mkdtemp(join(tmpdir(), 'repl-'))
   const readyFile = join(directory, 'ready')
   const secret = env?.['REPL_TOKEN_SECRET'] || randomBytes(32).toString('hex')
@@ -100,6 +102,18 @@ export async function startBroker({config, env, args = [], program = 'repl'}: Br
   return {url, secret, stop, [Symbol.asyncDispose]: stop}
 }
 
+/** Looks from the working directory, and from the script that runs. Not from `import.meta`, which Jest can't parse. */
+function packagedProgram(): string | undefined {
+  for (const file of ['package.json', ...process.argv.slice(1, 2)]) {
+    try {
+      return (createRequire(resolve(file))('@repl-broker/cli') as {program?: string}).program
+    } catch {
+      // It is not installed there.
+    }
+  }
+  return undefined
+}
+
 /** Counts its attempts, since tests may have stopped the clock. */
 async function waitForUrl(readyFile: string, isRunning: () => boolean): Promise<string | undefined> {
   for (let waitedMs = 0; waitedMs < START_MS_MAX && isRunning(); waitedMs += POLL_MS) {
@@ -114,6 +128,7 @@ function startError(program: string, status: number | null, log: string): Error 
   if (status !== NOT_FOUND) return new Error(`${program} did not start:\n${log}`)
   return new Error(
     `${program} was not found. Install it with \`cargo install --locked --git URL repl\`, where URL is that of repl's ` +
-      'repository, or from a release (docs/install.md). If it is not in the PATH, pass its path as `program`.',
+      'repository, or from a release, which has a package for npm (docs/install.md). ' +
+      'If it is not in the PATH, pass its path as `program`.',
   )
 }
