@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from importlib import metadata
 from pathlib import Path
 from typing import Self
 
@@ -66,7 +67,7 @@ def start_broker(
         config: The path of a settings file.
         env: Variables for the node. Of this process's own, it gets none that start with `REPL_`.
         args: Flags for the node, such as `--auto-create`.
-        program: The path of the program, if it is not in the `PATH`.
+        program: The path of the program, if it is neither in the package `repl-broker-cli` nor in the `PATH`.
 
     Raises:
         RuntimeError: The program is not installed, or doesn't start. The message says why.
@@ -87,7 +88,7 @@ def start_broker(
         "REPL_LOG_FORMAT": "text",
     }
     supervisor = subprocess.Popen(
-        ["/bin/sh", "-c", SUPERVISOR, "sh", directory, program, *flags, *args],
+        ["/bin/sh", "-c", SUPERVISOR, "sh", directory, _packaged(program) or program, *flags, *args],
         env={**inherited, **defaults, **env, "REPL_TOKEN_SECRET": secret},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -99,6 +100,16 @@ def start_broker(
         return Broker(url, secret, supervisor)
     status = supervisor.returncode
     raise RuntimeError(_failure(os.fspath(program), status, _stop(supervisor)))
+
+
+def _packaged(program: str | os.PathLike[str]) -> str | None:
+    """The file of that name in the program's wheel. It is in the `PATH` only while its environment is activated."""
+    try:
+        files = metadata.files("repl-broker-cli") or []
+    except metadata.PackageNotFoundError:
+        return None
+    paths = (str(file.locate()) for file in files if file.name == program)
+    return next(filter(os.path.exists, paths), None)
 
 
 def _wait_for_url(ready_file: Path, supervisor: subprocess.Popen[bytes]) -> str | None:
@@ -125,5 +136,6 @@ def _failure(program: str, status: int | None, log: str) -> str:
         return f"{program} did not start:\n{log}"
     return (
         f"{program} was not found. Install it with `cargo install --locked --git URL repl`, where URL is that of "
-        "repl's repository, or from a release (docs/install.md). If it is not in the PATH, pass its path as `program`."
+        "repl's repository, or from a release, which has a wheel (docs/install.md). "
+        "If it is not in the PATH, pass its path as `program`."
     )
