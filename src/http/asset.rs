@@ -11,14 +11,36 @@ use super::Problem;
 #[derive(Clone, Copy)]
 pub(super) struct Asset(pub(super) &'static str);
 
+/// Like an [`Asset`], for a file that need not be text. Made by [`picture!`].
+#[derive(Clone, Copy)]
+pub(super) struct Picture {
+    /// From the root of the repository.
+    pub(super) file: &'static str,
+    /// Empty in a debug build.
+    pub(super) embedded: &'static [u8],
+}
+
 impl Asset {
     pub(super) fn read(self) -> Result<Cow<'static, str>, Problem> {
         if !cfg!(debug_assertions) {
             return Ok(Cow::Borrowed(self.0));
         }
-        let unreadable = |error| io::Error::other(format!("a debug build needs {}: {error}", self.0));
-        fs::read_to_string(self.0).map(Cow::Owned).map_err(|error| Problem::internal(&unreadable(error)))
+        fs::read_to_string(self.0).map(Cow::Owned).map_err(|error| unreadable(self.0, &error))
     }
+}
+
+impl Picture {
+    pub(super) fn read(self) -> Result<Cow<'static, [u8]>, Problem> {
+        if !cfg!(debug_assertions) {
+            return Ok(Cow::Borrowed(self.embedded));
+        }
+        let path = format!("{}/{}", env!("CARGO_MANIFEST_DIR"), self.file);
+        fs::read(&path).map(Cow::Owned).map_err(|error| unreadable(&path, &error))
+    }
+}
+
+fn unreadable(path: &str, error: &io::Error) -> Problem {
+    Problem::internal(&io::Error::other(format!("a debug build needs {path}: {error}")))
 }
 
 /// The [`Asset`] at a path from the root of the repository. The path may be given in parts.
@@ -32,6 +54,18 @@ macro_rules! asset {
     }};
 }
 pub(super) use asset;
+
+/// The [`Picture`] at a path from the root of the repository.
+macro_rules! picture {
+    ($file:literal) => {{
+        #[cfg(debug_assertions)]
+        let embedded = b"";
+        #[cfg(not(debug_assertions))]
+        let embedded = include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/", $file));
+        $crate::http::asset::Picture { file: $file, embedded }
+    }};
+}
+pub(super) use picture;
 
 #[cfg(all(test, debug_assertions))]
 mod tests {

@@ -27,6 +27,9 @@ test('the manual is accessible: light on a desktop, and dark on a phone', {skip}
       await assertAccessible(page, `${page.url()}, ${colorScheme}`)
       const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
       assert.ok(overflow <= 0, `${page.url()} is ${overflow} too wide`)
+      const boxes = page.locator(viewport === PHONE.viewport ? '.table' : 'pre')
+      const scrolling = await boxes.evaluateAll((all) => all.filter((box) => box.scrollWidth > box.clientWidth).length)
+      assert.equal(scrolling, 0, `${page.url()} has code or tables that scroll sideways`)
     }
     // The next page loads on the device that this one has ended on.
     devices.reverse()
@@ -62,6 +65,15 @@ test('the search has a right section among its first results for most queries', 
     else t.diagnostic(`missed: ${query} → ${first.join(' ') || 'nothing'}`)
   }
   assert.ok(found / queries.length >= FOUND_SHARE_MIN, `only ${found} of ${queries.length} queries find their section`)
+})
+
+test('the search knows other words for a problem or a product', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`)
+  for (const [query, target] of [['message not received', 'operations#a-message-didnt-arrive'], ['postgres', 'outbox']]) {
+    await page.getByRole('searchbox').fill(query)
+    await page.locator(`#search li:nth-child(-n + ${RANK_MAX}) a[href*="/docs/${target}"]`).first().waitFor()
+  }
 })
 
 test('the search names the words that no page has', {skip}, async (t) => {
@@ -134,6 +146,13 @@ test('the menu of a phone works by keyboard, and without scripts', {skip}, async
     await page.keyboard.press('Enter')
   }
   await page.getByRole('heading', {level: 1, name: 'Publish and subscribe'}).waitFor()
+})
+
+test('a link to a section that has moved leads to its new page', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`)
+  await page.goto(`${node.url}/docs/install#the-way-back`, {waitUntil: 'commit'})
+  await page.waitForURL(`${node.url}/docs/upgrading#the-way-back`)
 })
 
 test('an error type URL leads to the manual, and the manual to the console, in the same colours', {skip}, async (t) => {

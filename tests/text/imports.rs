@@ -147,6 +147,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("flate2", &["http"]),
     ("h2", &["http"]),
     ("hickory_resolver", &["node"]),
+    ("hl_lite", &["http"]),
     ("hyper", &["http", "cli"]),
     ("hyper_util", &["http", "cli"]),
     ("jsonwebtoken", &["auth"]),

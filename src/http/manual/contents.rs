@@ -1,6 +1,6 @@
 //! The pages of the manual, in the order in which a reader needs them.
 
-use crate::http::asset::{Asset, asset};
+use crate::http::asset::{Asset, Picture, asset, picture};
 
 /// A group of pages in the menu.
 pub(super) struct Chapter {
@@ -39,8 +39,11 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         pages: &[
             HOME,
             page!("readme", "Quick start", "README.md"),
+            page!("concepts", "Concepts", "docs/concepts.md"),
+            page!("first-application", "Your first application", "docs/first-application.md"),
             page!("messages", "Publish and subscribe", "docs/messages.md"),
             page!("faq", "Questions", "docs/faq.md"),
+            page!("debugging", "It doesn't work", "docs/debugging.md"),
         ],
     },
     Chapter {
@@ -89,7 +92,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         title: "Deploy",
         pages: &[
             page!("install", "Installation", "docs/install.md"),
-            page!("configuration", "One settings file", "docs/configuration.md"),
+            page!("configuration", "Configuration", "docs/configuration.md"),
             page!("production", "Production", "docs/production.md"),
             page!("cluster", "Cluster", "docs/cluster.md"),
             page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),
@@ -100,7 +103,8 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         title: "Operate",
         pages: &[
             page!("console", "The console", "docs/console.md"),
-            page!("operations", "Troubleshooting", "docs/operations.md"),
+            page!("operations", "Troubleshooting a cluster", "docs/operations.md"),
+            page!("upgrading", "Upgrading", "docs/upgrading.md"),
         ],
     },
     Chapter {
@@ -125,6 +129,31 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         ],
     },
 ];
+
+/// What the pages show. Each is served under the name of its file.
+static PICTURES: &[Picture] = &[
+    picture!("docs/console/cluster-node-down.png"),
+    picture!("docs/console/cluster-outage.png"),
+    picture!("docs/console/cluster-phone.png"),
+    picture!("docs/console/cluster.png"),
+    picture!("docs/console/load.png"),
+    picture!("docs/console/streams.png"),
+    picture!("docs/console/topic.png"),
+    picture!("docs/console/user.png"),
+    picture!("docs/images/answers.png"),
+    picture!("docs/images/chat.png"),
+    picture!("docs/images/concepts.svg"),
+    picture!("docs/images/dashboard.png"),
+    picture!("docs/images/sharding.png"),
+    picture!("docs/performance/acks-per-cpu.svg"),
+    picture!("docs/performance/deliveries.svg"),
+    picture!("docs/performance/idle.svg"),
+    picture!("docs/performance/paced-cpu.svg"),
+];
+
+pub(super) fn picture_named(name: &str) -> Option<&'static Picture> {
+    PICTURES.iter().find(|picture| picture.file.rsplit('/').next() == Some(name))
+}
 
 pub(super) fn pages() -> impl Iterator<Item = &'static Page> {
     CHAPTERS.iter().flat_map(|chapter| chapter.pages)

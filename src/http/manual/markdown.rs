@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd};
 
-use super::contents::{Page, pages};
+use super::contents::{Page, pages, picture_named};
 
 /// The level, the text, and the anchor for links.
 pub(super) type Heading = (HeadingLevel, String, String);
@@ -27,7 +27,8 @@ pub(super) fn relative(link: String, root: &str) -> String {
     }
 }
 
-/// Adapts links to the manual. Links to other files of the repository become plain text.
+/// Adapts links to the manual. Links to other files of the repository, and pictures that aren't served, become plain
+/// text.
 fn with_links<'a>(file: &str, root: &str, events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
     let mut is_removed = false;
     events.filter_map(move |event| match event {
@@ -39,9 +40,13 @@ fn with_links<'a>(file: &str, root: &str, events: impl Iterator<Item = Event<'a>
                 Event::Start(Tag::Link { link_type, dest_url, title, id })
             })
         }
-        Event::End(TagEnd::Link) if is_removed => None,
-        // Leaves the alternative text.
-        Event::Start(Tag::Image { .. }) | Event::End(TagEnd::Image) => None,
+        Event::Start(Tag::Image { link_type, dest_url, title, id }) => {
+            let name = dest_url.rsplit('/').next().unwrap_or_default();
+            is_removed = picture_named(name).is_none();
+            let dest_url = format!("{root}docs/{name}").into();
+            (!is_removed).then_some(Event::Start(Tag::Image { link_type, dest_url, title, id }))
+        }
+        Event::End(TagEnd::Link | TagEnd::Image) if is_removed => None,
         // Comments mark generated sections.
         Event::Html(text) if text.trim_start().starts_with("<!--") => None,
         // Anything else that looks like HTML is text.

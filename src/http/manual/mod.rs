@@ -1,15 +1,17 @@
 //! The manual: the README and pages of `docs/`, for this version, and for machines without internet access.
 //!
-//! The pages are Markdown, and are converted to HTML at the first request. They share the console's theme,
+//! The pages are Markdown, and each is converted to HTML at its first request. They share the console's theme,
 //! can be read without scripts, and load nothing from other servers. The search runs in the browser, on [`index`].
 
+mod colours;
 mod contents;
 mod index;
 mod markdown;
+mod moved;
 mod page;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use axum::body::Bytes;
 use axum::extract::Path;
@@ -18,7 +20,7 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
-use self::contents::{HOME, Page, pages};
+use self::contents::{HOME, Page, pages, picture_named};
 use self::page::{ROOT_URL_FROM_INDEX_PAGE, ROOT_URL_FROM_SUBPAGE};
 use super::asset::{Asset, asset};
 use super::console::HEADERS;
@@ -31,9 +33,6 @@ const ASSETS: [(&str, &str, Asset); 4] = [
     ("ranking.js", "text/javascript; charset=utf-8", asset!("src/http/manual/ranking.js")),
     ("words.js", "text/javascript; charset=utf-8", asset!("src/http/manual/words.js")),
 ];
-
-/// The name of a page that a released version has, and where its text is now.
-const MOVED: [(&str, &str); 1] = [("clients", "comparison#clients")];
 
 const SEARCH_INDEX: &str = "search.json";
 
@@ -59,8 +58,9 @@ fn home() -> Result<Response, Problem> {
 }
 
 fn show(name: &str) -> Result<Response, Problem> {
-    static HTML: LazyLock<BTreeMap<&str, Result<Bytes, Problem>>> =
-        LazyLock::new(|| pages().map(|page| (page.name, render(page, ROOT_URL_FROM_SUBPAGE))).collect());
+    type Html = OnceLock<Result<Bytes, Problem>>;
+    static PAGES: LazyLock<BTreeMap<&str, (&Page, Html)>> =
+        LazyLock::new(|| pages().map(|page| (page.name, (page, Html::new()))).collect());
     static INDEX_JSON: LazyLock<Result<Bytes, Problem>> =
         LazyLock::new(|| Ok(serde_json::json!(index::sections()?).to_string().into()));
     if let Some((_, media_type, text)) = ASSETS.iter().find(|(asset, ..)| *asset == name) {
@@ -69,15 +69,19 @@ fn show(name: &str) -> Result<Response, Problem> {
     if name == SEARCH_INDEX {
         return Ok((HEADERS, [(CONTENT_TYPE, "application/json")], INDEX_JSON.clone()?).into_response());
     }
-    if let Some((_, target)) = MOVED.iter().find(|(page, _)| *page == name) {
-        return Ok(Redirect::to(target).into_response());
+    if let Some(picture) = picture_named(name) {
+        let media_type = if name.ends_with(".svg") { "image/svg+xml" } else { "image/png" };
+        return Ok((HEADERS, [(CONTENT_TYPE, media_type)], picture.read()?).into_response());
     }
-    let html = HTML.get(name).ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs for all pages."))?;
-    html.clone().map(document)
+    if let Some((page, html)) = PAGES.get(name) {
+        return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(document);
+    }
+    let target = moved::page(name)?.ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs for all pages."))?;
+    Ok(Redirect::to(&target).into_response())
 }
 
 fn render(page: &Page, root: &str) -> Result<Bytes, Problem> {
-    Ok(page::html(page, &page.text.read()?, root).into())
+    Ok(page::html(page, &page.text.read()?, &moved::sections(page.name)?, root).into())
 }
 
 fn document(html: Bytes) -> Response {

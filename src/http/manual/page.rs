@@ -1,7 +1,9 @@
 //! A page of the manual as HTML: its text, and the menus around it.
 
-use pulldown_cmark::{Event, HeadingLevel, html::push_html};
+use hl_lite::{Kind, Span};
+use pulldown_cmark::{Alignment, CodeBlockKind, Event, HeadingLevel, Tag, TagEnd, html::push_html};
 
+use super::colours::spans;
 use super::contents::{CHAPTERS, Chapter, Page, pages};
 use super::markdown::{Heading, parsed, relative};
 
@@ -10,14 +12,12 @@ use super::markdown::{Heading, parsed, relative};
 pub(super) const ROOT_URL_FROM_INDEX_PAGE: &str = "./";
 pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 
-/// The whole page. `root` is the prefix of its links.
-pub(super) fn html(page: &Page, markdown: &str, root: &str) -> String {
+/// The whole page. `moved`: its former anchors, and their targets. `root` is the prefix of its links.
+pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root: &str) -> String {
     let (events, headings) = parsed(page, markdown, root);
     let mut text = String::new();
-    push_html(&mut text, events.into_iter());
+    push_html(&mut text, with_labelled_cells(with_colours(events.into_iter())));
     let text = text
-        // The content security policy forbids `style` attributes.
-        .replace(" style=\"text-align: right\"", " class=\"numeric\"")
         // Makes wide content scrollable by keyboard too.
         .replace("<pre>", "<pre tabindex=\"0\">")
         .replace("<table>", "<div class=\"table\" tabindex=\"0\"><table>")
@@ -28,10 +28,66 @@ pub(super) fn html(page: &Page, markdown: &str, root: &str) -> String {
         title = escaped(page.label),
         version = env!("CARGO_PKG_VERSION"),
         menu = CHAPTERS.iter().map(|chapter| menu(chapter, page, root)).collect::<String>(),
+        moved = moved.iter().map(|(anchor, target)| signpost(anchor, target, root)).collect::<String>(),
         text = text,
         neighbours = neighbours(page, root),
         outline = outline(&headings),
     )
+}
+
+fn with_colours<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
+    let html = |span: Span<'_>| match span.kind {
+        Kind::Plain | Kind::Punctuation | Kind::Operator => escaped(span.text),
+        kind => format!("<span class=\"{}\">{}</span>", kind.class(), escaped(span.text)),
+    };
+    // The language and the text of the open block. Within a list, its text comes line by line.
+    let mut block: Option<(String, String)> = None;
+    events.flat_map(move |event| match (event, &mut block) {
+        (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))), block) => {
+            *block = Some((language.to_string(), String::new()));
+            vec![Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language)))]
+        }
+        (Event::Text(text), Some((_, code))) => {
+            code.push_str(&text);
+            Vec::new()
+        }
+        (event, block) => {
+            let coloured = |(language, code): (String, String)| spans(&language, &code).into_iter().map(html).collect();
+            let code: Option<String> = block.take().map(coloured);
+            code.map(|code| Event::Html(code.into())).into_iter().chain([event]).collect()
+        }
+    })
+}
+
+/// Gives each cell the heading of its column, which a phone shows beside it, and a class for its alignment: the content
+/// security policy forbids `style` attributes.
+fn with_labelled_cells<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
+    let mut columns: Vec<(Alignment, String)> = Vec::new();
+    let (mut column, mut is_head) = (0, false);
+    events.map(move |event| {
+        match (&event, columns.get_mut(column)) {
+            (Event::Start(Tag::Table(alignments)), _) => {
+                columns = alignments.iter().map(|alignment| (*alignment, String::new())).collect();
+            }
+            (Event::Start(Tag::TableHead), _) => (column, is_head) = (0, true),
+            (Event::End(TagEnd::TableHead | TagEnd::TableRow), _) => (column, is_head) = (0, false),
+            (Event::End(TagEnd::TableCell), _) => column += 1,
+            (Event::Text(text) | Event::Code(text), Some((_, heading))) if is_head => heading.push_str(text),
+            (Event::Start(Tag::TableCell), Some((alignment, heading))) => {
+                let class = if *alignment == Alignment::Right { " class=\"numeric\"" } else { "" };
+                let label = escaped(heading).replace('"', "&quot;");
+                let tag = if is_head { format!("<th{class}>") } else { format!("<td{class} data-label=\"{label}\">") };
+                return Event::Html(tag.into());
+            }
+            _ => {}
+        }
+        event
+    })
+}
+
+/// Shown only to who comes with the anchor. The script follows it.
+fn signpost(anchor: &str, target: &str, root: &str) -> String {
+    format!("<a class=\"moved\" id=\"{anchor}\" href=\"{root}docs/{target}\">This section has moved.</a>\n")
 }
 
 fn menu(chapter: &Chapter, current: &Page, root: &str) -> String {
@@ -76,9 +132,9 @@ mod tests {
 
     #[test]
     fn a_page_is_html_with_anchors_at_its_headings() {
-        let text = "# A & B\n\n<!-- filled in -->\n## `Is` it, <b>?\n\n[here](presence.md) and [there](../src)\n\n|a|b|\n|---|--:|\n|c|1|\n## C\n## C";
+        let text = "# A & B\n\n<!-- filled in -->\n## `Is` it, <b>?\n\n[here](presence.md) and [there](../src)\n\n|a|b|\n|---|--:|\n|c|1|\n## C\n## C\n```js\nif a < b\n```";
         let faq = pages().find(|page| page.name == "faq").expect("a page");
-        let page = html(&Page { label: "A & B", ..*faq }, text, ROOT_URL_FROM_SUBPAGE);
+        let page = html(&Page { label: "A & B", ..*faq }, text, &[], ROOT_URL_FROM_SUBPAGE);
         for part in [
             "<title>A &amp; B · repl</title>",
             "<li class=\"h2\"><a href=\"#is-it-b\">Is it, &lt;b&gt;?</a></li>",
@@ -86,8 +142,9 @@ mod tests {
             "<p><a href=\"../docs/presence\">here</a> and there</p>",
             "<a href=\"../docs/faq\" aria-current=\"page\">",
             "<h2 id=\"c\">C</h2>\n<h2 id=\"c-1\">",
-            "<a href=\"../docs/messages\" rel=\"prev\">",
-            "<td>c</td><td class=\"numeric\">1</td>",
+            "\" rel=\"prev\">",
+            "<td data-label=\"a\">c</td><td class=\"numeric\" data-label=\"b\">1</td>",
+            "<span class=\"keyword\">if</span> a &lt; b\n</code>",
         ] {
             assert!(page.contains(part), "{part} in {page}");
         }

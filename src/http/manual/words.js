@@ -46,6 +46,8 @@ const SYNONYMS = [
   'move migrate',
   'disconnect drop',
   'database postgres mysql sql',
+  'postgres postgresql',
+  'receive arrive deliver',
   'llm ai openai chatgpt',
   'console ui gui',
   'command cli',

@@ -55,18 +55,40 @@ async fn the_search_index_links_to_every_section() {
         let (to, anchor) = section["url"].split_once('#').expect("an anchor");
         assert!(page(&api, to).await.contains(&format!(" id=\"{anchor}\"")), "{section:?}");
     }
-    let why = sections.iter().find(|section| section["url"] == "/docs/faq#why-does-my-stream-reconnect");
-    let why = why.expect("a section of the questions");
-    assert_eq!((&*why["page"], &*why["heading"]), ("Questions", "Why does my stream reconnect?"));
-    assert!(why["text"].contains("raise the proxy's timeout beyond that."), "{why:?}");
+    let nginx = sections.iter().find(|section| section["url"] == "/docs/reverse-proxy#nginx").expect("a section");
+    assert_eq!((&*nginx["page"], &*nginx["heading"]), ("Reverse proxy", "nginx"));
+    assert!(nginx["code"].contains("proxy_pass"), "{nginx:?}");
     assert!(sections.iter().any(|section| section["url"] == "/docs/settings#--cors-origin"));
 }
 
 #[tokio::test]
-async fn the_url_of_a_merged_page_leads_to_its_section() {
+async fn every_page_and_anchor_of_a_release_leads_somewhere() {
     let api = Api::start().await;
-    assert_eq!(api.get_raw("/docs/clients", None).await.headers()["location"], "comparison#clients");
-    assert!(page(&api, "/docs/comparison").await.contains("<h2 id=\"clients\">"));
+    let released = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/released/manual.txt"));
+    let mut broken = Vec::new();
+    for line in released.expect("the list").lines().filter(|line| !line.starts_with("//")) {
+        let (path, anchors) = line.split_once(' ').expect("a page and its anchors");
+        // A browser keeps its anchor, unless the redirection has one.
+        let location = api.get_raw(path, None).await.headers().get("location").cloned();
+        let target = location.map_or(path.to_owned(), |to| format!("/docs/{}", to.to_str().expect("ASCII")));
+        let (target, anchors) = target.split_once('#').unwrap_or((target.as_str(), anchors));
+        let html = page(&api, target).await;
+        let missing = anchors.split(' ').filter(|anchor| html.matches(&format!(" id=\"{anchor}\"")).count() != 1);
+        broken.extend(missing.map(|anchor| format!("{target}#{anchor}")));
+    }
+    assert!(broken.is_empty(), "missing or twice there; see src/http/manual/moved.txt: {broken:#?}");
+}
+
+#[tokio::test]
+async fn the_pictures_of_the_pages_are_served() {
+    let api = Api::start().await;
+    for (path, media_type) in [("/docs/console", "image/png"), ("/docs/performance", "image/svg+xml")] {
+        let html = page(&api, path).await;
+        let (_, rest) = html.split_once("<img src=\"..").expect("a picture");
+        let response = api.get_raw(rest.split('"').next().expect("its URL"), None).await;
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(response.headers()["content-type"], media_type);
+    }
 }
 
 #[tokio::test]

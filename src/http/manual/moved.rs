@@ -1,0 +1,22 @@
+//! Pages and sections that a released version had elsewhere. `moved.txt` lists them.
+
+use crate::http::Problem;
+use crate::http::asset::{Asset, asset};
+
+const LIST: Asset = asset!("src/http/manual/moved.txt");
+
+/// Where a whole page is now, relative to `/docs/`.
+pub(super) fn page(name: &str) -> Result<Option<String>, Problem> {
+    Ok(entries(&LIST.read()?).find(|(old, _)| *old == name).map(|(_, new)| new.to_owned()))
+}
+
+/// The anchors that a page had, each with where its section is now.
+pub(super) fn sections(page: &str) -> Result<Vec<(String, String)>, Problem> {
+    let list = LIST.read()?;
+    let moved = entries(&list).filter_map(|(old, new)| Some((old.strip_prefix(page)?.strip_prefix('#')?, new)));
+    Ok(moved.map(|(anchor, new)| (anchor.to_owned(), new.to_owned())).collect())
+}
+
+fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
+    list.lines().filter(|line| !line.starts_with("//")).filter_map(|line| line.split_once(' '))
+}
