@@ -12,6 +12,25 @@ const USAGE: &str = "repl [OPTIONS]                      start a stand-alone nod
        repl --join <HOST[:PORT]> [OPTIONS] add a node to a cluster
        repl <COMMAND>                      run a command: see 'repl help'";
 
+/// The first screen is enough to start. All commands and settings follow.
+const HELP_TEMPLATE: &str = "\
+{about-with-newline}
+{usage-heading} {usage}
+
+Examples:
+  repl --auto-create                 start a node on 127.0.0.1:7375; a publish creates its topic
+  repl sub news                      in a second terminal: print the messages of a topic
+  repl pub news --text hello         in a third: publish one
+  repl dev                           try a cluster of three nodes, with temporary data
+  repl config defaults >repl.toml    write a file with all settings, to edit
+  repl --config repl.toml            start a node with it
+
+A node keeps its data in ./repl-data. It serves the manual and a console: http://127.0.0.1:7375
+Until you give it a key for tokens (--token-secret-file), everyone may do everything.
+All commands and settings follow. Each command has its own help: repl pub --help
+
+{all-args}{after-help}";
+
 const AFTER_HELP: &str = "\
 Settings:
   Each option can also be set by a variable (REPL_DATA_DIR), or in the --config file (data-dir = \"…\").
@@ -55,8 +74,11 @@ pub(super) fn command() -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .about("Message broker for web applications: replicated by Raft, delivered as Server-Sent Events.")
         .override_usage(USAGE)
+        .help_template(HELP_TEMPLATE)
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::REMOVED])))
         .max_term_width(120)
+        .subcommand(super::dev::command())
+        .subcommands(super::remote::commands())
         .subcommand(super::cluster::command())
         .subcommand(super::backup::command())
         .subcommand(super::recover::command())
@@ -67,8 +89,6 @@ pub(super) fn command() -> Command {
         .subcommand(super::context::command())
         .subcommand(super::completion::command())
         .subcommand(super::version::command())
-        .subcommand(super::dev::command())
-        .subcommands(super::remote::commands())
         .args(SETTINGS.iter().chain([&CONFIG]).map(argument));
     WITHOUT_GLOBAL.iter().fold(command, |command, (path, _)| {
         let hide = |command: Command| command.args(unused_by(path).map(|setting| argument(setting).hide(true)));
