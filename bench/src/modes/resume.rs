@@ -1,5 +1,5 @@
 //! `resume`: a reconnect storm. All subscribers reconnect at once, each some messages behind, while others publish.
-//! With TLS, each has been connected before, and offers its session.
+//! With TLS, each offers the session of another server, as after a failover.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::load::subscribers::{self, ensure_descriptors, source_address};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{RunningSystem, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, Setup, System, SystemsUnderTest};
 use crate::wire::{Event, PublishRequest, Stream, SubscribeEndpoint};
 
 /// Timeout for all subscribers to catch up.
@@ -93,7 +93,11 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 
 async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Result<Measurement> {
     let codec = PayloadCodec::new(options.value_bytes);
-    let (subscribe_endpoint, cursor) = fall_behind(running, count, options.behind, &codec).await?;
+    let (mut subscribe_endpoint, cursor) = fall_behind(running, options.behind, &codec).await?;
+    if running.clients.transport.has_tls() {
+        let visited = visit_another(running.system, &options.under_test.setup, count).await?;
+        subscribe_endpoint = subscribe_endpoint.with_sessions_of(&visited);
+    }
 
     let baseline = publish(options, running).await?;
     let acknowledged = baseline.acknowledged();
@@ -149,19 +153,24 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
     })
 }
 
+/// Starts another server of the system, lets each subscriber get a TLS session there, and kills it.
+async fn visit_another(system: System, setup: &Setup, count: usize) -> Result<SubscribeEndpoint> {
+    let another = Box::pin(system.start(setup, count)).await?;
+    let subscribe_endpoint = another.subscribe_endpoint()?.clone().keeping_sessions(count);
+    subscribers::open(&subscribe_endpoint, count).await?;
+    Ok(subscribe_endpoint)
+}
+
 /// Publishes the messages that subscribers miss. Returns where they reconnect, and the id of the last event that they
 /// have seen, if events have ids.
 async fn fall_behind(
     running: &RunningSystem,
-    count: usize,
     behind: usize,
     codec: &PayloadCodec,
 ) -> Result<(SubscribeEndpoint, Option<String>)> {
     let (publish_endpoint, subscribe_endpoint) = running.topic_with_history(behind + 1).await?;
-    let subscribe_endpoint = subscribe_endpoint.keeping_sessions(count);
-    // Without sessions, one subscriber can stand for all.
-    let visitors = if running.clients.transport.has_tls() { count } else { 1 };
-    let mut stream = subscribers::open(&subscribe_endpoint, visitors).await?.pop().context("no subscriber")?;
+    // One subscriber stands for all.
+    let mut stream = subscribers::open(&subscribe_endpoint, 1).await?.pop().context("no subscriber")?;
     let mut publisher = publish_endpoint.open(0).await?;
     let seen = PublishRequest { values: vec!["0".to_owned()], ..PublishRequest::default() };
     publisher.publish(&seen).await.into_result()?;

@@ -115,6 +115,14 @@ impl SubscribeEndpoint {
         self
     }
 
+    /// The same, for the subscribers of another endpoint, with their TLS sessions.
+    pub(crate) fn with_sessions_of(mut self, other: &Self) -> Self {
+        if let (Self::Sse { client, .. }, Self::Sse { client: other, .. }) = (&mut self, other) {
+            client.tls.clone_from(&other.tls);
+        }
+        self
+    }
+
     /// The same, for a subscriber that reconnects as an `EventSource` does.
     pub(crate) fn after(&self, last_event_id: Option<&str>) -> Self {
         let mut subscribe_endpoint = self.clone();
