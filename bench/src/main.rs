@@ -34,8 +34,8 @@ use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
 use self::modes::{
-    costs, delivery, failover, fanout, idle, latency, many_topics, outbox, publish, replay, resume, scale, slowloris,
-    storage, targets, topics, users,
+    costs, crowd, delivery, failover, fanout, idle, latency, many_topics, outbox, publish, replay, resume, scale,
+    slowloris, storage, targets, topics, users,
 };
 
 fn main() -> ExitCode {
@@ -66,6 +66,7 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Replay(options) => replay::run(options).await?.finish(output),
         Mode::Costs(options) => costs::run(options).await?.finish(output),
         Mode::Failover(options) => failover::run(options).await?.finish(output),
+        Mode::Crowd(options) => crowd::run(options).await?.finish(output),
         Mode::Outbox(options) => outbox::run(options).await?.finish(output),
         // Runs the other modes, and compares the results with the performance targets.
         Mode::Targets(options) => Box::pin(targets::run(options, output)).await,

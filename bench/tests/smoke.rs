@@ -156,12 +156,12 @@ fn each_user_gets_only_their_own_messages() {
 }
 
 #[test]
-fn browsers_resume_their_streams_and_their_tls_sessions() {
+fn browsers_resume_their_streams_at_a_server_that_does_not_know_their_tls_sessions() {
     let systems = and_if_installed("repl,nchan", "centrifugo");
     let load = "--subscribers 10 --behind 20 --seconds 0.1";
     for row in &rows(&format!("resume --systems {systems} --transport h2 --tokens {load}")) {
         assert_eq!(row["faults"], json!({"missing": 0, "repeated": 0, "out_of_order": 0, "damaged": 0}), "{row}");
-        assert_positive(row, &["resumed_percent"]);
+        assert_eq!(row["resumed_percent"], 0.0, "{row}");
     }
 }
 
@@ -270,6 +270,35 @@ fn a_cluster_recovers_each_time_its_leader_is_killed() {
 }
 
 #[test]
+fn a_crowd_stays_online_and_loses_nothing_while_nodes_are_killed_and_restarted() {
+    let systems = and_if_installed("repl-3", "centrifugo");
+    let load = "--users 250 --rate 30 --group-rate 3 --seconds 0.3 --settle 0.3 --flag --drain-window=2s";
+    let Output { status, stdout, stderr } = bench(&format!("crowd --systems {systems} {load} --json"));
+    let stderr = String::from_utf8_lossy(&stderr);
+    let report: Value = serde_json::from_slice(&stdout).expect("JSON");
+    assert_eq!((&report["failures"], &report["skipped"]), (&json!([]), &json!({})), "{stderr}");
+    for row in report["rows"].as_array().expect("rows") {
+        assert_eq!((count(row, "online"), &row["unfinished"]), (250, &json!([])), "{row}");
+        assert_positive(row, &["acknowledged", "delivered", "peak_gb"]);
+    }
+    let row = &report["rows"][0];
+    assert_eq!(row["faults"], json!({"missing": 0, "repeated": 0, "out_of_order": 0, "damaged": 0}), "{row}");
+    // Here each group has one member.
+    assert_eq!((count(row, "delivered"), count(row, "left")), (count(row, "acknowledged"), 0), "{row}");
+    let phases = row["phases"].as_array().expect("phases");
+    assert!(phases.iter().any(|phase| phase["elections_caused"].as_f64() > Some(0.0)), "{row}");
+    // A busy machine may cause an election, and refusals with it. Then the run must fail.
+    assert_eq!(status.success(), row["elections_without_fault"] == 0.0 && row["refused"] == 0, "{stderr}");
+}
+
+#[test]
+fn a_crowd_that_is_not_all_online_fails_the_run() {
+    let Output { status, stderr, .. } = bench("crowd --users 20 --patience 1 --flag --max-members=5");
+    let stderr = String::from_utf8_lossy(&stderr);
+    assert!(status.code() == Some(1) && stderr.contains("users arrive: of 20 users, "), "{stderr}");
+}
+
+#[test]
 fn rows_of_the_outbox_reach_a_subscriber() {
     for row in rows("outbox --systems repl --rows 1500 --seconds 0.2") {
         assert_positive(&row, &["rows_per_second"]);
@@ -368,6 +397,7 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
     assert!(page.contains("| TLS, HTTP/2, gzip | repl | "), "{page}");
     assert!(page.contains("| repl | 8,000 | ") && page.contains("| listing | 50 | "), "{page}");
     assert!(targets_page.contains("against nchan | – |"), "{targets_page}");
+    assert!(targets_page.contains("| repl-hub | ") && !targets_page.contains("| nchan | "), "{targets_page}");
     let plot = fs::read_to_string(dir.path().join("performance/deliveries.svg")).expect("a plot");
     // On a busy machine, a tenth of a second may be too short for any CPU time to be counted.
     assert!(plot.contains("Deliveries per second of server CPU"), "{plot}");

@@ -146,6 +146,22 @@ pub(super) fn command() -> Command {
         Command::new("failover")
             .about("Time from killing the leader to the next acknowledgement")
             .args([count("rounds", "20", "Number of leaders to kill"), value_bytes("150")]),
+        Command::new("crowd").about("Users stay online while the leader is killed and every node restarts").args([
+            systems_argument("repl-3"),
+            list("users", "10000,100000", "Users, each with a stream of their own topic and that of a group"),
+            rate("rate", "1000", "Messages per second to single users, regardless of responses"),
+            rate("group-rate", "10", "Messages per second to groups"),
+            count("keep-alive", "15", "Seconds between the heartbeats of a stream"),
+            seconds("seconds", "30", "Seconds to measure the load on three nodes, and on two"),
+            seconds("settle", "75", "Seconds to go on after the last restart, so that users can be seen to leave"),
+            seconds("patience", "600", "Seconds to wait for all users to arrive, or to return"),
+            Arg::new("flag")
+                .long("flag")
+                .value_name("FLAG")
+                .action(ArgAction::Append)
+                .allow_hyphen_values(true)
+                .help("A further flag for the nodes of repl, such as --drain-window=60s; may be repeated"),
+        ]),
         Command::new("outbox").about("Rows of PostgreSQL: latency when few wait, and throughput when many do").args([
             systems_argument("repl,repl-3"),
             rate("rate", "100", "Transactions per second, each with one row"),
@@ -170,7 +186,7 @@ pub(super) fn command() -> Command {
             count("rounds", "10", "Number of leaders to kill"),
             count("scale-down", "1", "Divide the numbers of clients, topics and messages by N, for a quick test")
                 .alias("divide"),
-            file("targets-report", "Update the table of targets in this Markdown page, not in that of --report"),
+            file("targets-report", "Update the targets, and the tables that --report lacks, in this Markdown page"),
         ]),
     ];
     Command::new("repl-bench")

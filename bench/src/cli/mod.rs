@@ -11,10 +11,12 @@ use self::arguments::{ALL, SERVE_AXUM, SERVE_BASELINE, command};
 use crate::load::audience::Audience;
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{
-    costs, failover, idle, many_topics, outbox, publish, replay, resume, scale, slowloris, storage, targets, topics,
+    costs, crowd, failover, idle, many_topics, outbox, publish, replay, resume, scale, slowloris, storage, targets,
+    topics,
 };
 use crate::report::Output;
 use crate::systems::{Clients, Setup, System, SystemsUnderTest};
+use crate::wire::Transport;
 
 /// The parsed command line.
 #[derive(Debug)]
@@ -39,6 +41,7 @@ pub(crate) enum Mode {
     Replay(replay::Options),
     Costs(costs::Options),
     Failover(failover::Options),
+    Crowd(crowd::Options),
     Outbox(outbox::Options),
     Targets(targets::Options),
     /// Serves as the axum system under test.
@@ -156,6 +159,19 @@ pub(crate) fn parse() -> Invocation {
             rounds: one(matches, "rounds"),
             value_bytes: one(matches, "value-bytes"),
         }),
+        "crowd" => Mode::Crowd(crowd::Options {
+            under_test: {
+                let flags = matches.get_many("flag").into_iter().flatten().cloned().collect();
+                under_test(matches, Setup { flags, ..setup }, |system| crowd::SYSTEMS.contains(&system))
+            },
+            users: many(matches, "users"),
+            rate: one(matches, "rate"),
+            group_rate: one(matches, "group-rate"),
+            keep_alive_seconds: one(matches, "keep-alive"),
+            seconds: one(matches, "seconds"),
+            settle_seconds: one(matches, "settle"),
+            patience_seconds: one(matches, "patience"),
+        }),
         "outbox" => Mode::Outbox(outbox::Options {
             under_test: under_test(matches, setup, System::uses_repl_api),
             rows: one(matches, "rows"),
@@ -183,6 +199,9 @@ pub(crate) fn parse() -> Invocation {
 
 /// The clients of a mode. Those without arguments for them have the default.
 fn clients(mode: &str, matches: &ArgMatches) -> Clients {
+    if mode == "crowd" {
+        return Clients { transport: Transport::Http2, tokens: true, compress: false, audience: Audience::OneUser };
+    }
     if !matches.ids().any(|id| id == "transport") {
         return Clients::default();
     }

@@ -11,6 +11,10 @@ use anyhow::{Context, Result, ensure};
 /// Unit of CPU times in `/proc` on Linux.
 const TICKS_PER_SECOND: u64 = 100;
 
+/// Where the user and system times are in `/proc/PID/stat`, counted from the field after the name.
+const OWN_TIMES_FIELD: usize = 11;
+const CHILDREN_TIMES_FIELD: usize = 13;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {
     /// Resident memory, including shared pages.
@@ -38,15 +42,24 @@ pub(crate) fn tree(pid: u32) -> Vec<u32> {
 
 /// User and system time of all threads, including ended ones. Accurate to 10 ms.
 pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
-    let path = format!("/proc/{pid}/stat");
-    let text = fs::read_to_string(&path).with_context(|| format!("can't read {path}"))?;
-    parse_cpu_time(&text).with_context(|| format!("can't parse {path}"))
+    read_cpu_time(pid, OWN_TIMES_FIELD)
 }
 
-fn parse_cpu_time(stat: &str) -> Option<Duration> {
+/// The same for all children of this process that have exited, and were waited for.
+pub(crate) fn ended_children_cpu_time() -> Result<Duration> {
+    read_cpu_time(std::process::id(), CHILDREN_TIMES_FIELD)
+}
+
+fn read_cpu_time(pid: u32, field: usize) -> Result<Duration> {
+    let path = format!("/proc/{pid}/stat");
+    let text = fs::read_to_string(&path).with_context(|| format!("can't read {path}"))?;
+    parse_cpu_time(&text, field).with_context(|| format!("can't parse {path}"))
+}
+
+fn parse_cpu_time(stat: &str, field: usize) -> Option<Duration> {
     // The name, in parentheses, may contain anything, so fields count from the last parenthesis. See proc_pid_stat(5).
     let (_, fields) = stat.rsplit_once(')')?;
-    let mut ticks = fields.split_ascii_whitespace().skip(11).map(|field| field.parse::<u64>().ok());
+    let mut ticks = fields.split_ascii_whitespace().skip(field).map(|field| field.parse::<u64>().ok());
     let (user, system) = (ticks.next()??, ticks.next()??);
     Some(Duration::from_millis((user + system) * 1_000 / TICKS_PER_SECOND))
 }
@@ -88,10 +101,23 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
 
 /// The most resident memory since the process began, or since [`reset_peak`].
 pub(crate) fn peak_kib(pid: u32) -> Result<u64> {
-    let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).with_context(|| format!("can't read {path}"))?;
-    let kib = text.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
-    kib.with_context(|| format!("{path} has no field VmHWM"))
+    read_kib(&format!("/proc/{pid}/status"), "VmHWM:")
+}
+
+/// Unlike [`memory`], this doesn't walk through the pages of the process.
+pub(crate) fn resident_kib(pid: u32) -> Result<u64> {
+    read_kib(&format!("/proc/{pid}/status"), "VmRSS:")
+}
+
+/// The memory that the machine has left for processes.
+pub(crate) fn available_kib() -> Result<u64> {
+    read_kib("/proc/meminfo", "MemAvailable:")
+}
+
+fn read_kib(path: &str, field: &str) -> Result<u64> {
+    let text = fs::read_to_string(path).with_context(|| format!("can't read {path}"))?;
+    let kib = text.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB")?.parse().ok());
+    kib.with_context(|| format!("{path} has no line {field}"))
 }
 
 /// Lowers the peak to the resident memory of this moment, and returns that. See proc_pid_clear_refs(5).
@@ -123,9 +149,10 @@ mod tests {
 
     #[test]
     fn cpu_time_is_parsed_after_a_name_with_spaces_and_parentheses() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 150 50 0 0 20 0 9 0 100 1000 10";
-        assert_eq!(parse_cpu_time(stat), Some(Duration::from_secs(2)));
-        assert_eq!(parse_cpu_time("7 (a"), None);
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 150 50 200 100 20 0 9 0 100 1000 10";
+        assert_eq!(parse_cpu_time(stat, OWN_TIMES_FIELD), Some(Duration::from_secs(2)));
+        assert_eq!(parse_cpu_time(stat, CHILDREN_TIMES_FIELD), Some(Duration::from_secs(3)));
+        assert_eq!(parse_cpu_time("7 (a", OWN_TIMES_FIELD), None);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One file per mode: its measurement, and its row in the report.
 
 pub(crate) mod costs;
+pub(crate) mod crowd;
 pub(crate) mod delivery;
 pub(crate) mod failover;
 pub(crate) mod fanout;

@@ -202,7 +202,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    pub(crate) fn new(headers: &[&'static str], lines: Vec<Vec<String>>) -> Self {
+    pub(crate) fn new(headers: &[&str], lines: Vec<Vec<String>>) -> Self {
         Self { headers: headers.iter().map(|header| (*header).to_owned()).collect(), lines }
     }
 

@@ -28,10 +28,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
         ("secret", TOKEN_SECRET),
     ];
     configure(&file, include_str!("../../peers/centrifugo/config.toml"), &values)?;
-    let mut command = setup.program("centrifugo")?;
-    command.arg("--config").arg(&file);
-    let mut server = Server::start(command, &dir.join("log"))?;
-    server.wait_for_port(address).await?;
+    let server = run(setup, &file, address).await?;
     let (publish_endpoint, subscribe_endpoint) = endpoints(setup.clients, address, "bench_", &json!({}));
     Ok(StartedSystem {
         version: setup.version("centrifugo", "version")?,
@@ -40,6 +37,36 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
         cluster: None,
         servers: vec![server],
     })
+}
+
+/// Starts a node of a [`Fleet`](super::Fleet), with TLS and tokens.
+pub(super) async fn start_with_redis(
+    setup: &Setup,
+    dir: &Path,
+    number: usize,
+    redis: SocketAddr,
+    keep_alive: &str,
+) -> Result<(Server, SocketAddr)> {
+    let (address, file) = (free_address()?, dir.join(format!("{number}.toml")));
+    let [certificate, key] = write_identity(dir)?;
+    let values = [
+        ("port", &*address.port().to_string()),
+        ("certificate", &certificate),
+        ("key", &key),
+        ("secret", TOKEN_SECRET),
+        ("redis", &redis.to_string()),
+        ("keep_alive", keep_alive),
+    ];
+    configure(&file, include_str!("../../peers/centrifugo/crowd.toml"), &values)?;
+    Ok((run(setup, &file, address).await?, address))
+}
+
+async fn run(setup: &Setup, file: &Path, address: SocketAddr) -> Result<Server> {
+    let mut command = setup.program("centrifugo")?;
+    command.arg("--config").arg(file);
+    let mut server = Server::start(command, &file.with_extension("log"))?;
+    server.wait_for_port(address).await?;
+    Ok(server)
 }
 
 /// For a channel with history. Its events have no id, so streams always recover what followed the first message.

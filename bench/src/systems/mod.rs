@@ -10,6 +10,7 @@ mod baseline;
 mod centrifugo;
 mod clients;
 mod etcd;
+mod fleet;
 mod mercure;
 mod nats;
 mod nchan;
@@ -31,6 +32,7 @@ use serde::{Serialize, Serializer};
 pub(crate) use self::axum::serve as serve_axum;
 pub(crate) use self::baseline::serve as serve_baseline;
 pub(crate) use self::clients::Clients;
+pub(crate) use self::fleet::Fleet;
 pub(crate) use self::mercure::{PATH as HUB_PATH, TOKEN as HUB_TOKEN};
 pub(crate) use self::postgres::Postgres;
 pub(crate) use self::repl::Cluster;
@@ -211,8 +213,7 @@ impl System {
     /// # Errors
     /// It doesn't start.
     pub(crate) async fn start(self, setup: &Setup, connections: usize) -> Result<RunningSystem> {
-        let context = || format!("can't create a directory in {}", setup.dir.display());
-        let dir = tempfile::Builder::new().prefix("repl-bench-").tempdir_in(&setup.dir).with_context(context)?;
+        let dir = setup.temporary_dir()?;
         let flags = ["--max-connections", &(connections + 100).to_string()];
         let nodes = self.repl_nodes().unwrap_or(1);
         let started = match self {

@@ -48,7 +48,7 @@ async fn count(server: SocketAddr, command: &[&str]) -> Result<u64> {
     response.trim().trim_start_matches(':').parse().with_context(|| format!("not a count: {response}"))
 }
 
-async fn version(server: SocketAddr) -> Result<String> {
+pub(super) async fn version(server: SocketAddr) -> Result<String> {
     let info = redis_command(server, &["INFO", "server"]).await?;
     let version = info.lines().find_map(|line| line.strip_prefix("redis_version:"));
     Ok(version.unwrap_or("unknown").trim().to_owned())

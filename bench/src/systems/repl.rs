@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -25,6 +26,9 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Concurrent requests when creating or counting topics.
 const CONCURRENCY: usize = 64;
+
+/// For the modes with many topics.
+const MAX_TOPICS: &str = "--max-topics=100000000";
 
 /// A running cluster.
 #[derive(Debug)]
@@ -146,6 +150,28 @@ impl Cluster {
         }
     }
 
+    /// Sends a node a signal, and waits for its exit.
+    pub(super) async fn stop(&mut self, number: usize, signal: Signal) -> Result<()> {
+        let server = self.nodes.get_mut(number).and_then(|node| node.server.take());
+        server.context("the node is not running")?.end(signal).await
+    }
+
+    /// Waits until a node says that the next one may be stopped.
+    pub(super) async fn wait_until_ready(&self, number: usize) -> Result<()> {
+        let (node, deadline) = (self.nodes.get(number).context("no such node")?, Instant::now() + START_TIMEOUT);
+        while node.connect().await?.get("/readyz").await?.status != 200 {
+            ensure!(Instant::now() < deadline, "the node doesn't get ready");
+            sleep(POLL_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// The flags that all nodes have, except those that name files.
+    pub(super) fn settings(&self) -> Vec<&str> {
+        let flags = self.nodes.iter().take(1).flat_map(|node| &node.setup.flags).map(String::as_str);
+        flags.filter(|flag| !flag.contains('/')).chain([MAX_TOPICS]).collect()
+    }
+
     /// Restarts a killed node with its data.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<()> {
         let node = self.nodes.get_mut(number).context("no such node")?;
@@ -166,10 +192,18 @@ impl Cluster {
     /// The metrics of all running nodes, summed.
     pub(crate) async fn counters(&self) -> Result<Counters> {
         let mut sum = Counters::default();
-        for node in self.nodes.iter().filter(|node| node.server.is_some()) {
-            sum.add(&node.counters().await?);
+        for counters in self.counters_of_each().await? {
+            sum.add(&counters);
         }
         Ok(sum)
+    }
+
+    pub(super) async fn counters_of_each(&self) -> Result<Vec<Counters>> {
+        let mut each = Vec::new();
+        for node in self.nodes.iter().filter(|node| node.server.is_some()) {
+            each.push(node.counters().await?);
+        }
+        Ok(each)
     }
 
     pub(crate) async fn counters_of(&self, number: usize) -> Result<Counters> {
@@ -370,8 +404,7 @@ async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Rea
     }
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(&ready_file);
     command.env("REPL_LOG_LEVEL", "warn").args(["--log-format", "text"]).args(flags).args(&setup.flags);
-    // For the `topics` and `scale` modes.
-    command.args(["--max-topics", "100000000"]);
+    command.arg(MAX_TOPICS);
     let mut server = Server::start(command, &dir.join("log"))?;
     let ready = server.wait_for("ready file", async || fs::read(&ready_file).ok()).await?;
     Ok((server, serde_json::from_slice(&ready).context("can't parse the ready file")?))

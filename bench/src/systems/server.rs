@@ -74,6 +74,18 @@ impl Server {
         }
     }
 
+    /// Sends a signal, and waits for the exit without blocking.
+    pub(super) async fn end(&mut self, signal: Signal) -> Result<()> {
+        ensure!(self.child.try_wait()?.is_none(), "{} has exited by itself: {}", self.name, log_tail(&self.log));
+        kill_process(Pid::from_child(&self.child), signal)?;
+        let deadline = Instant::now() + READY_TIMEOUT;
+        while self.child.try_wait()?.is_none() {
+            ensure!(Instant::now() < deadline, "{} doesn't exit: {}", self.name, log_tail(&self.log));
+            sleep(POLL_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// Polls until `probe` returns something.
     ///
     /// # Errors

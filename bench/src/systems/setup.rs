@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use tempfile::TempDir;
 
 use super::Clients;
 
@@ -47,6 +48,12 @@ impl Setup {
             authorization: String::new(),
             timeout: Duration::MAX,
         }
+    }
+
+    /// A directory for one system, which is deleted when dropped.
+    pub(super) fn temporary_dir(&self) -> Result<TempDir> {
+        let dir = tempfile::Builder::new().prefix("repl-bench-").tempdir_in(&self.dir);
+        dir.with_context(|| format!("can't create a directory in {}", self.dir.display()))
     }
 
     /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.

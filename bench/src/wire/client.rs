@@ -93,10 +93,13 @@ impl Client {
         match transport {
             Transport::Http1 => Self::default(),
             Transport::Tls => Self::backend(transport).with_headers(BROWSER_HEADERS),
-            Transport::Http2 => {
-                Self { tls: Some(HTTP2_TLS.clone()), http2: true, ..Self::default() }.with_headers(BROWSER_HEADERS)
-            }
+            Transport::Http2 => Self::http2().with_headers(BROWSER_HEADERS),
         }
+    }
+
+    /// A client for HTTP/2 over TLS that is no browser.
+    pub(crate) fn http2() -> Self {
+        Self { tls: Some(HTTP2_TLS.clone()), http2: true, ..Self::default() }
     }
 
     /// `headers` are complete lines, including line breaks.

@@ -34,16 +34,21 @@ enum Response {
     Body(RecvStream, Events),
 }
 
+pub(super) fn like_chrome() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .header_table_size(HEADER_TABLE_BYTES)
+        .enable_push(false)
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        .max_header_list_size(HEADER_LIST_BYTES_MAX)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    builder
+}
+
 impl Stream {
     /// Queues the request, which the first read sends. `headers` are lines as in HTTP/1.1.
     pub(super) async fn open(socket: Socket, server: SocketAddr, path: &str, headers: &str) -> Result<Self> {
-        let handshake = Builder::new()
-            .header_table_size(HEADER_TABLE_BYTES)
-            .enable_push(false)
-            .initial_window_size(STREAM_WINDOW_BYTES)
-            .max_header_list_size(HEADER_LIST_BYTES_MAX)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .handshake(socket);
+        let handshake = like_chrome().handshake(socket);
         let (mut requests, connection) = handshake.await.context("can't start HTTP/2")?;
         let headers = headers.lines().filter_map(|line| line.split_once(": "));
         let request = Request::get(format!("https://{server}{path}"));

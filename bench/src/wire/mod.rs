@@ -5,6 +5,7 @@ mod client;
 pub(crate) mod http;
 mod http2;
 pub(crate) mod jetstream;
+mod multiplex;
 mod nats;
 pub(crate) mod redis;
 mod socket;
@@ -16,6 +17,7 @@ use std::net::SocketAddr;
 use anyhow::{Error, Result};
 
 pub(crate) use self::client::{Client, TOKEN_SECRET, Transport, token};
+pub(crate) use self::multiplex::{Call, Multiplexer, next_chunk};
 pub(crate) use self::nats::{Ack, SUBJECT, request as nats_request};
 pub(crate) use self::redis::command as redis_command;
 pub(crate) use self::socket::{ByteCount, IDENTITY};

@@ -1,0 +1,182 @@
+//! The backend of a crowd. It publishes at fixed rates, whatever the responses, and repeats each request until a node
+//! acknowledges it.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use http::Response;
+use http::header::RETRY_AFTER;
+use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
+
+use super::nodes::{Nodes, RESPONSE_TIMEOUT, backoff};
+use super::topics::{Payload, Topics};
+use super::{Links, NODES, Protocol, links, lock};
+use crate::wire::{Call, Client};
+
+/// Connections to each node: room for the messages of some seconds.
+const CONNECTIONS: usize = 8;
+
+/// A prime. Messages go through the topics in steps of this size, so that two in a row use different connections.
+const STRIDE: usize = 7_919;
+
+/// Timeout for a request that is no part of the load, with all its attempts.
+const ASK_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug)]
+pub(crate) struct Backend {
+    pub(super) topics: Topics,
+    pub(super) protocol: Protocol,
+    links: Vec<Links>,
+    nodes: Mutex<Nodes>,
+    /// By topic: how many messages were acknowledged. Locked during a publish, so that their numbers have the topic's order.
+    published: Vec<tokio::sync::Mutex<u64>>,
+    unacknowledged: AtomicU64,
+    is_stopped: AtomicBool,
+    acks: Mutex<Vec<Ack>>,
+    refusals: Mutex<Vec<Refusal>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ack {
+    /// When the message should have been sent.
+    pub(crate) due: Instant,
+    pub(crate) at: Instant,
+}
+
+/// An attempt that failed, for whatever reason.
+#[derive(Clone, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) node: usize,
+    pub(crate) sent: Instant,
+    pub(crate) at: Instant,
+    pub(crate) reason: String,
+}
+
+impl Backend {
+    pub(crate) fn new(topics: Topics, protocol: Protocol, addresses: [SocketAddr; NODES]) -> Result<Self> {
+        let (name, value) = protocol.backend_header();
+        let client = Client::http2().with_headers(&format!("{name}: {value}\r\n"));
+        Ok(Self {
+            topics,
+            protocol,
+            links: (0..CONNECTIONS).map(|_| links(&client, addresses)).collect::<Result<_>>()?,
+            nodes: Mutex::default(),
+            published: (0..topics.count()).map(|_| tokio::sync::Mutex::new(0)).collect(),
+            unacknowledged: AtomicU64::new(0),
+            is_stopped: AtomicBool::new(false),
+            acks: Mutex::default(),
+            refusals: Mutex::default(),
+        })
+    }
+
+    /// Publishes so many messages a second to single users, and to groups.
+    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, user_rate: f64, group_rate: f64) {
+        let Topics { users, groups } = self.topics;
+        for (first, count, rate) in [(0, users, user_rate), (users, groups, group_rate)] {
+            let backend = Arc::clone(self);
+            runtime.spawn(async move {
+                let mut times = interval(Duration::from_secs_f64(1.0 / rate));
+                for step in (0_usize..).step_by(STRIDE) {
+                    let due = times.tick().await;
+                    // Counted first: whoever has stopped the backend and sees none knows that none follows.
+                    backend.unacknowledged.fetch_add(1, Ordering::SeqCst);
+                    if backend.is_stopped.load(Ordering::SeqCst) {
+                        backend.unacknowledged.fetch_sub(1, Ordering::SeqCst);
+                        return;
+                    }
+                    tokio::spawn(Arc::clone(&backend).publish(first + step % count, due));
+                }
+            });
+        }
+    }
+
+    /// Begins no further message.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn unacknowledged(&self) -> u64 {
+        self.unacknowledged.load(Ordering::SeqCst)
+    }
+
+    /// The messages of each topic. One with a publish under way counts as having none.
+    pub(crate) fn published(&self) -> Vec<u64> {
+        self.published.iter().map(|count| count.try_lock().map_or(0, |count| *count)).collect()
+    }
+
+    pub(crate) fn acks(&self) -> Vec<Ack> {
+        lock(&self.acks).clone()
+    }
+
+    /// Whether a message that was due after this time is acknowledged.
+    pub(crate) fn has_ack_since(&self, time: Instant) -> bool {
+        lock(&self.acks).iter().rev().take_while(|ack| ack.at >= time).any(|ack| ack.due >= time)
+    }
+
+    pub(crate) fn refusals(&self) -> Vec<Refusal> {
+        lock(&self.refusals).clone()
+    }
+
+    /// Sends a request that is no part of the load, and parses the response.
+    pub(super) async fn ask<T: DeserializeOwned>(&self, call: &Call) -> Result<T> {
+        let mut reason = String::new();
+        let body = timeout(ASK_TIMEOUT, self.send(call, |refusal| reason = refusal.reason)).await;
+        let body = body.with_context(|| format!("{}: {reason}", call.path))?;
+        serde_json::from_slice(&body).with_context(|| format!("unexpected response to {}", call.path))
+    }
+
+    async fn publish(self: Arc<Self>, topic: usize, due: Instant) {
+        let mut published = self.published.get(topic).expect("each topic has a count").lock().await;
+        let call = self.protocol.publish(self.topics, &Payload::new(topic, *published + 1));
+        self.send(&call, |refusal| lock(&self.refusals).push(refusal)).await;
+        *published += 1;
+        drop(published);
+        lock(&self.acks).push(Ack { due, at: Instant::now() });
+        self.unacknowledged.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    /// Tries one node after another, and returns the body of the first success.
+    async fn send(&self, call: &Call, mut refused: impl FnMut(Refusal)) -> Vec<u8> {
+        let links = self.links.get(fastrand::usize(..CONNECTIONS)).expect("there are that many");
+        let mut failures = 0;
+        loop {
+            let sent = Instant::now();
+            let chosen = lock(&self.nodes).choose(sent);
+            let node = match chosen {
+                Ok(node) => node,
+                Err(available) => {
+                    sleep_until(available).await;
+                    continue;
+                }
+            };
+            let link = links.get(node).expect("each node has a link");
+            let (reason, retry) = match timeout(RESPONSE_TIMEOUT, link.fetch(call)).await {
+                // Centrifugo reports errors with the status 200.
+                Ok(Ok(response)) if response.status().is_success() && !response.body().starts_with(br#"{"error""#) => {
+                    lock(&self.nodes).succeeded(node);
+                    return response.into_body();
+                }
+                Ok(Ok(response)) => {
+                    let reason = format!("{}: {}", response.status(), String::from_utf8_lossy(response.body()));
+                    (reason, retry_after(&response).unwrap_or_default())
+                }
+                Ok(Err(error)) => (format!("{error:#}"), Duration::ZERO),
+                Err(_) => ("no response".to_owned(), Duration::ZERO),
+            };
+            let at = Instant::now();
+            refused(Refusal { node, sent, at, reason });
+            lock(&self.nodes).failed(node, retry, at);
+            sleep(backoff(failures)).await;
+            failures += 1;
+        }
+    }
+}
+
+fn retry_after<T>(response: &Response<T>) -> Option<Duration> {
+    response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+}

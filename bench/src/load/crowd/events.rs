@@ -1,0 +1,62 @@
+//! Server-Sent Events with all their fields, for clients that resume. Keeps no buffer between events.
+
+use std::mem;
+use std::time::Duration;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Event {
+    pub(super) name: String,
+    pub(super) id: String,
+    /// One line: the servers send no more.
+    pub(super) data: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Parser {
+    /// An incomplete line.
+    line: Vec<u8>,
+    event: Event,
+    /// The last `retry:`.
+    pub(super) retry: Duration,
+}
+
+impl Parser {
+    /// Passes the events that these bytes complete to `each`.
+    pub(super) fn feed(&mut self, bytes: &[u8], mut each: impl FnMut(Event)) {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.line.extend_from_slice(piece);
+            if !piece.ends_with(b"\n") {
+                return;
+            }
+            let line = mem::take(&mut self.line);
+            let line = String::from_utf8_lossy(line.trim_ascii_end());
+            match line.split_once(": ") {
+                Some(("event", name)) => name.clone_into(&mut self.event.name),
+                Some(("id", id)) => id.clone_into(&mut self.event.id),
+                Some(("data", data)) => data.clone_into(&mut self.event.data),
+                Some(("retry", ms)) => self.retry = ms.parse().map_or(self.retry, Duration::from_millis),
+                None if line.is_empty() && !self.event.data.is_empty() => each(mem::take(&mut self.event)),
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_and_the_time_to_return_do_not_depend_on_how_the_stream_is_split() {
+        let stream = "\r\n:\nretry: 1476\nevent: repl.ready\nid: k-1\ndata: {}\n\n: a: b\n\nid: k-2\ndata: {\"a\": 1}\n\nid: k-3\n";
+        let event = |name: &str, id: &str, data: &str| Event { name: name.into(), id: id.into(), data: data.into() };
+        for size in 1..=stream.len() {
+            let (mut parser, mut events) = (Parser::default(), Vec::new());
+            for chunk in stream.as_bytes().chunks(size) {
+                parser.feed(chunk, |event| events.push(event));
+            }
+            assert_eq!(events, [event("repl.ready", "k-1", "{}"), event("", "k-2", "{\"a\": 1}")], "pieces of {size}");
+            assert_eq!(parser.retry, Duration::from_millis(1476));
+        }
+    }
+}

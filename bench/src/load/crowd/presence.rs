@@ -1,0 +1,150 @@
+//! Topics with presence, and whom the servers show as online.
+
+use anyhow::{Context, Result, ensure};
+use http::Method;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::protocol::JSON;
+use super::{Backend, Protocol};
+use crate::wire::Call;
+
+const LOG: &str = "comings";
+
+/// The lines of a publish to many topics, and the commands of a batch for Centrifugo.
+const BATCH: usize = 1_000;
+
+/// The presence log of `repl`, replayed.
+#[derive(Debug)]
+pub(crate) struct PresenceLog {
+    is_online: Vec<bool>,
+    /// Users who were logged as having left. No user of a crowd ever does.
+    pub(crate) left: u64,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    messages: Vec<Logged>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Logged {
+    value: Changes,
+}
+
+#[derive(Deserialize)]
+struct Changes {
+    changes: Vec<Change>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Change {
+    topic: String,
+    user: String,
+    event: String,
+}
+
+impl Backend {
+    /// Creates all topics, each with a message that no user reads. Centrifugo has its channels by its configuration.
+    pub(crate) async fn create_topics(&self) -> Result<()> {
+        if self.protocol == Protocol::Centrifugo {
+            return Ok(());
+        }
+        let log = json!({ "name": LOG, "retention": { "maxMessages": 100_000_000, "maxBytes": 1_u64 << 40 } });
+        self.ask::<IgnoredAny>(&Call::post("/topics", JSON, log.to_string())).await?;
+        for (path, policy) in [
+            ("/policies/user:*", json!({ "autoCreate": true, "presence": true, "presenceLog": LOG })),
+            ("/policies/group:*", json!({ "autoCreate": true })),
+        ] {
+            let call = Call { method: Method::PUT, ..Call::post(path, JSON, policy.to_string()) };
+            self.ask::<IgnoredAny>(&call).await?;
+        }
+        for first in (0..self.topics.count()).step_by(BATCH) {
+            let line = |topic| json!({ "topic": self.topics.name(topic), "value": "welcome" }).to_string() + "\n";
+            let lines = (first..self.topics.count()).take(BATCH).map(line).collect();
+            self.ask::<IgnoredAny>(&Call::post("/messages", "application/x-ndjson", lines)).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the whole presence log of `repl`.
+    pub(crate) async fn presence_log(&self) -> Result<PresenceLog> {
+        let (mut log, mut after) = (PresenceLog::new(self.topics.users), String::new());
+        loop {
+            let page: Page = self.ask(&Call::get(format!("/topics/{LOG}/messages?limit=1000{after}"))).await?;
+            page.messages.iter().flat_map(|logged| &logged.value.changes).try_for_each(|change| log.apply(change))?;
+            let Some(next) = page.next else { return Ok(log) };
+            after = format!("&after={next}");
+        }
+    }
+
+    /// The users whom Centrifugo shows in their channels.
+    pub(crate) async fn present_in_channels(&self) -> Result<usize> {
+        let mut present = 0;
+        for first in (0..self.topics.users).step_by(BATCH) {
+            let command = |user| json!({ "presence_stats": { "channel": self.topics.name(user) } });
+            let commands: Vec<_> = (first..self.topics.users).take(BATCH).map(command).collect();
+            let batch = json!({ "commands": commands, "parallel": true });
+            let response: Value = self.ask(&Call::post("/api/batch", JSON, batch.to_string())).await?;
+            let replies = response.get("replies").and_then(Value::as_array).context("a batch has no replies")?;
+            present +=
+                replies.iter().filter(|reply| reply.pointer("/presence_stats/num_users") == Some(&json!(1))).count();
+        }
+        Ok(present)
+    }
+}
+
+impl PresenceLog {
+    fn new(users: usize) -> Self {
+        Self { is_online: vec![false; users], left: 0 }
+    }
+
+    pub(crate) fn online(&self) -> usize {
+        self.is_online.iter().filter(|is_online| **is_online).count()
+    }
+
+    /// # Errors
+    /// The change is not that of a user in their own topic, or repeats their last one.
+    fn apply(&mut self, change: &Change) -> Result<()> {
+        let number = change.user.strip_prefix("user-").filter(|user| change.topic.strip_prefix("user:") == Some(*user));
+        let is_online = number.and_then(|number| self.is_online.get_mut(number.parse::<usize>().ok()?));
+        let is_online = is_online.with_context(|| format!("the presence log has a stranger: {change:?}"))?;
+        let expected = if *is_online { "left" } else { "joined" };
+        ensure!(change.event == expected, "joins and leaves don't alternate in the presence log: {change:?}");
+        self.left += u64::from(*is_online);
+        *is_online = !*is_online;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Who is online and who has left, of two users. A change is a topic, a user and an event.
+    fn replay(changes: &[(usize, usize, &str)]) -> Option<(usize, u64)> {
+        let mut log = PresenceLog::new(2);
+        for (topic, user, event) in changes {
+            let (topic, user) = (format!("user:{topic}"), format!("user-{user}"));
+            log.apply(&Change { topic, user, event: (*event).to_owned() }).ok()?;
+        }
+        Some((log.online(), log.left))
+    }
+
+    #[test]
+    fn a_user_who_has_left_counts_even_if_they_came_back() {
+        assert_eq!(replay(&[(0, 0, "joined"), (1, 1, "joined")]), Some((2, 0)));
+        assert_eq!(replay(&[(0, 0, "joined"), (1, 1, "joined"), (0, 0, "left")]), Some((1, 1)));
+        assert_eq!(replay(&[(0, 0, "joined"), (0, 0, "left"), (0, 0, "joined")]), Some((1, 1)));
+    }
+
+    #[test]
+    fn a_log_that_cannot_be_true_is_an_error() {
+        assert_eq!(replay(&[(0, 0, "joined"), (0, 0, "joined")]), None);
+        assert_eq!(replay(&[(0, 0, "left")]), None);
+        assert_eq!(replay(&[(1, 0, "joined")]), None);
+        assert_eq!(replay(&[(2, 2, "joined")]), None);
+    }
+}

@@ -1,0 +1,191 @@
+//! What users and the backend send to `repl` or to Centrifugo, and what the events of a stream mean.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use super::events::Event;
+use super::topics::{Payload, Topics};
+use crate::wire::{Call, TOKEN_SECRET, token};
+
+pub(super) const JSON: &str = "application/json";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Repl,
+    /// Its unidirectional SSE, with recovery.
+    Centrifugo,
+}
+
+/// Where a user's next stream resumes. Empty before the first.
+#[derive(Debug)]
+pub(super) enum Position {
+    Cursor(String),
+    /// The epoch and offset of each channel.
+    Offsets(BTreeMap<String, (String, u64)>),
+}
+
+/// What an event tells a user.
+#[derive(Debug, PartialEq)]
+pub(super) enum Notice {
+    Message(Payload),
+    Unreadable,
+    /// A message is not after the cursor.
+    BehindCursor,
+    /// The stream has caught up.
+    Live,
+    /// The stream should move to one of these URLs.
+    Move {
+        nodes: Vec<String>,
+        within: Duration,
+    },
+}
+
+#[derive(Deserialize)]
+struct Message {
+    value: Payload,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Move {
+    nodes: Vec<String>,
+    within_ms: u64,
+}
+
+/// An event of Centrifugo. Its pings and its last words have none of these members.
+#[derive(Deserialize)]
+struct Push {
+    connect: Option<Connect>,
+    #[serde(default)]
+    channel: String,
+    #[serde(rename = "pub")]
+    publication: Option<Publication>,
+}
+
+#[derive(Deserialize)]
+struct Connect {
+    subs: BTreeMap<String, Subscription>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Subscription {
+    epoch: String,
+    offset: u64,
+    publications: Vec<Publication>,
+}
+
+#[derive(Deserialize)]
+struct Publication {
+    data: Payload,
+    offset: u64,
+}
+
+impl Protocol {
+    pub(super) fn start(self) -> Position {
+        match self {
+            Self::Repl => Position::Cursor(String::new()),
+            Self::Centrifugo => Position::Offsets(BTreeMap::new()),
+        }
+    }
+
+    /// The header with which the backend may do everything.
+    pub(super) fn backend_header(self) -> (&'static str, String) {
+        let all = ["**"];
+        let rights = json!({ "publish": all, "subscribe": all, "manage": all, "admin": true, "service": true });
+        match self {
+            Self::Repl => ("authorization", format!("Bearer {}", token("backend", json!({ "repl": rights })))),
+            Self::Centrifugo => ("x-api-key", TOKEN_SECRET.to_owned()),
+        }
+    }
+
+    /// A publish that is safe to repeat.
+    pub(super) fn publish(self, topics: Topics, payload: &Payload) -> Call {
+        let (topic, key) = (topics.name(payload.topic), payload.number.to_string());
+        let (path, body) = match self {
+            Self::Repl => (format!("/topics/{topic}"), json!({ "value": payload, "key": key })),
+            Self::Centrifugo => {
+                ("/api/publish".to_owned(), json!({ "channel": topic, "data": payload, "idempotency_key": key }))
+            }
+        };
+        Call::post(&path, JSON, body.to_string())
+    }
+}
+
+impl Position {
+    /// The request for a user's stream from here.
+    pub(super) fn request(&self, topics: Topics, user: usize) -> Call {
+        let (names, subject) = (topics.of(user).map(|topic| topics.name(topic)), format!("user-{user}"));
+        let mut call = match self {
+            Self::Cursor(cursor) => {
+                let after = if cursor.is_empty() { "" } else { "&after=" };
+                let mut call = Call::get(format!("/sse?topic={}{after}{cursor}", names.join("&topic=")));
+                let token = token(&subject, json!({ "repl": { "subscribe": names } }));
+                call.headers.push(("authorization", format!("Bearer {token}")));
+                call
+            }
+            Self::Offsets(offsets) => {
+                let subs = offsets.iter().map(|(channel, (epoch, offset))| {
+                    (channel.clone(), json!({ "recover": true, "epoch": epoch, "offset": offset }))
+                });
+                let subs: Map<String, Value> = subs.collect();
+                let connect = json!({ "token": token(&subject, json!({ "channels": names })), "subs": subs });
+                let connect = connect.to_string().replace('"', "%22").replace('{', "%7B").replace('}', "%7D");
+                Call::get(format!("/connection/uni_sse?cf_connect={connect}"))
+            }
+        };
+        call.headers.push(("accept", "text/event-stream".to_owned()));
+        call
+    }
+
+    /// Moves past an event.
+    pub(super) fn read(&mut self, event: Event) -> Vec<Notice> {
+        match self {
+            Self::Cursor(cursor) => read_repl(cursor, event),
+            Self::Offsets(offsets) => match parse(&event.data) {
+                Some(push) => read_centrifugo(offsets, push),
+                None => vec![Notice::Unreadable],
+            },
+        }
+    }
+}
+
+fn read_repl(cursor: &mut String, Event { name, id, data }: Event) -> Vec<Notice> {
+    // Cursors of one epoch end in a number without leading zeros.
+    let is_behind = name.is_empty() && (id.len(), &id) <= (cursor.len(), &*cursor);
+    if !id.is_empty() {
+        *cursor = id;
+    }
+    let notice = match name.as_str() {
+        "" => parse(&data).map(|Message { value }| Notice::Message(value)),
+        "repl.ready" => Some(Notice::Live),
+        "repl.move" => parse(&data)
+            .map(|Move { nodes, within_ms }| Notice::Move { nodes, within: Duration::from_millis(within_ms) }),
+        _ => return Vec::new(),
+    };
+    [notice.unwrap_or(Notice::Unreadable)].into_iter().chain(is_behind.then_some(Notice::BehindCursor)).collect()
+}
+
+fn read_centrifugo(offsets: &mut BTreeMap<String, (String, u64)>, push: Push) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    if let Some(Connect { subs }) = push.connect {
+        for (channel, Subscription { epoch, offset, publications }) in subs {
+            offsets.insert(channel, (epoch, publications.last().map_or(offset, |last| last.offset)));
+            notices.extend(publications.into_iter().map(|publication| Notice::Message(publication.data)));
+        }
+        notices.push(Notice::Live);
+    }
+    if let Some(Publication { data, offset }) = push.publication {
+        offsets.entry(push.channel).or_default().1 = offset;
+        notices.push(Notice::Message(data));
+    }
+    notices
+}
+
+fn parse<T: DeserializeOwned>(data: &str) -> Option<T> {
+    serde_json::from_str(data).ok()
+}

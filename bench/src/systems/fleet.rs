@@ -1,0 +1,94 @@
+//! Three nodes that are killed, stopped and started one by one: of `repl`, or of Centrifugo with Redis.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::server::Server;
+use super::{Cluster, Setup, System, centrifugo, redis};
+use crate::load::crowd::NODES;
+use crate::meter::counts::Counters;
+
+#[derive(Debug)]
+pub(crate) struct Fleet {
+    nodes: Nodes,
+    pub(crate) addresses: [SocketAddr; NODES],
+    /// The versions, and the settings that differ from the defaults.
+    pub(crate) configuration: String,
+    _dir: TempDir,
+}
+
+#[derive(Debug)]
+enum Nodes {
+    Repl(Cluster),
+    Centrifugo { nodes: Vec<(Server, SocketAddr)>, _redis: Server },
+}
+
+impl Fleet {
+    /// Only Centrifugo gets `keep_alive` from here: `repl` has it among the flags of `setup`.
+    pub(crate) async fn start(system: System, setup: &Setup, keep_alive: &str) -> Result<Self> {
+        let dir = setup.temporary_dir()?;
+        let (addresses, configuration, nodes) = if system == System::Centrifugo {
+            let (server, address) =
+                redis::run(setup, dir.path(), include_str!("../../peers/redis/pubsub.conf")).await?;
+            let mut nodes = Vec::new();
+            for number in 0..NODES {
+                nodes.push(centrifugo::start_with_redis(setup, dir.path(), number, address, keep_alive).await?);
+            }
+            let configuration = format!(
+                "Centrifugo {} with peers/centrifugo/crowd.toml, pings every {keep_alive}; Redis {}, which stores nothing \
+                 on disk and never fails",
+                setup.version("centrifugo", "version")?,
+                redis::version(address).await?
+            );
+            let addresses: Vec<_> = nodes.iter().map(|(_, address)| *address).collect();
+            (addresses, configuration, Nodes::Centrifugo { nodes, _redis: server })
+        } else {
+            let cluster = Cluster::start(setup, dir.path(), NODES, &[]).await?;
+            let configuration = format!("repl {} {}", cluster.version(), cluster.settings().join(" "));
+            (cluster.addresses(), configuration, Nodes::Repl(cluster))
+        };
+        Ok(Self { nodes, addresses: addresses.as_slice().try_into()?, configuration, _dir: dir })
+    }
+
+    /// `None` for Centrifugo, whose nodes are all alike.
+    pub(crate) async fn leader(&self) -> Result<Option<usize>> {
+        match &self.nodes {
+            Nodes::Repl(cluster) => cluster.leader().await.map(Some),
+            Nodes::Centrifugo { .. } => Ok(None),
+        }
+    }
+
+    /// The metrics of each running node of `repl`.
+    pub(crate) async fn counters(&self) -> Result<Vec<Counters>> {
+        match &self.nodes {
+            Nodes::Repl(cluster) => cluster.counters_of_each().await,
+            Nodes::Centrifugo { .. } => Ok(Vec::new()),
+        }
+    }
+
+    /// Sends a signal, and waits for the exit.
+    pub(crate) async fn stop(&mut self, number: usize, signal: Signal) -> Result<()> {
+        match &mut self.nodes {
+            Nodes::Repl(cluster) => cluster.stop(number, signal).await,
+            Nodes::Centrifugo { nodes, .. } => nodes.get_mut(number).context("no such node")?.0.end(signal).await,
+        }
+    }
+
+    /// Starts a stopped node, and waits until the next one may be stopped.
+    pub(crate) async fn restart(&mut self, number: usize) -> Result<()> {
+        match &mut self.nodes {
+            Nodes::Repl(cluster) => {
+                cluster.restart(number).await?;
+                cluster.wait_until_ready(number).await
+            }
+            Nodes::Centrifugo { nodes, .. } => {
+                let (server, address) = nodes.get_mut(number).context("no such node")?;
+                server.start_again()?;
+                server.wait_for_port(*address).await
+            }
+        }
+    }
+}
