@@ -35,6 +35,8 @@ pub(in crate::consensus) struct SnapshotExports {
     catch_up_until: Arc<Mutex<Option<Instant>>>,
     /// Held during an export.
     exporting: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a chunk is read. However many nodes join at once, they leave the other cores and the disk to publishes.
+    reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
@@ -66,6 +68,16 @@ impl Transfer {
         self.exports.record_activity();
         let mut until = self.exports.catch_up_until.lock().expect(LOCK);
         *until = (*until).max(Some(Instant::now() + self.begun.elapsed()));
+    }
+
+    /// The follower may have no room for long, and while there is an export, the store can neither free space nor erase. So the
+    /// export goes, unless other followers share it.
+    pub(in crate::consensus) fn abandon(self) {
+        let exports = self.exports.clone();
+        drop(self);
+        if !exports.has_transfers() {
+            exports.remove_older_than(Duration::ZERO);
+        }
     }
 }
 
@@ -166,6 +178,7 @@ impl SnapshotExports {
             });
         let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
         self.record_activity();
+        let _turn = self.reading.lock().await;
         let (offset, exports) = (request.offset, self.clone());
         let read = task::spawn_blocking(move || {
             // A repair doesn't change the segments that it reads.
@@ -264,5 +277,21 @@ mod tests {
         assert!(exports.is_follower_catching_up());
         pass(2).await;
         assert!(!exports.is_follower_catching_up());
+    }
+
+    #[tokio::test]
+    async fn followers_share_an_export_until_the_last_one_has_given_up() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(dir.path()).expect("an empty store");
+        let applied = Some(LogId { leader_id: 1.into(), index: 7 });
+        let replica = Replica::new(Machine::new(), StoreMetadata { applied, ..StoreMetadata::default() }, store);
+        let exports = SnapshotExports::default();
+        let [first, second] = [(); 2].map(|()| exports.begin_transfer());
+        let (one, other) = tokio::join!(exports.offer(&replica, applied), exports.offer(&replica, applied));
+        assert_eq!(one.expect("exported"), other.expect("exported"));
+        first.abandon();
+        assert_eq!(exports.lock().len(), 1);
+        second.abandon();
+        assert!(exports.current().is_none());
     }
 }
