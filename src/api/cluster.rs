@@ -54,6 +54,9 @@ pub(crate) struct NodeBody {
     pub(crate) id: u64,
     #[schema(value_type = RoleBody)]
     pub(crate) role: Open<RoleBody>,
+    /// True for a learner that comes and goes by itself (`--ephemeral`). Absent for all others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ephemeral: bool,
     /// Where clients reach the node.
     pub(crate) client_url: String,
     /// Where other nodes reach it. Only for admins.
@@ -120,9 +123,9 @@ impl ClusterBody {
         self.voters().filter(|node| node.responds()).count()
     }
 
-    /// The nodes that don't respond.
+    /// The nodes that don't respond, and are missed: ephemeral ones aren't.
     pub(crate) fn down(&self) -> impl Iterator<Item = &NodeBody> {
-        self.nodes.iter().filter(|node| !node.responds())
+        self.nodes.iter().filter(|node| !node.responds() && !node.ephemeral)
     }
 }
 

@@ -26,10 +26,14 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         if config.join.is_empty() {
             return requires("bootstrap_expect", "join");
         }
-        if config.learner {
+        if config.learner || config.ephemeral {
             // The nodes that bootstrap a cluster are all voters.
-            return Err(ConfigError::ExpectedLearner { expect: name("bootstrap_expect"), learner: name("learner") });
+            let learner = name(if config.learner { "learner" } else { "ephemeral" });
+            return Err(ConfigError::ExpectedLearner { expect: name("bootstrap_expect"), learner });
         }
+    }
+    if config.ephemeral && config.join.is_empty() {
+        return requires("ephemeral", "join");
     }
 
     let Config { tls_cert, tls_key, peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = config;

@@ -111,6 +111,8 @@ settings! {
         mercure_cookie: Option<String> = Unset("those of Mercure 0.x and 1.x");
         /// List active subscriptions, and publish an update when one begins or ends.
         mercure_subscriptions: bool = Unset("off");
+        /// Maximum number of active subscriptions that the cluster lists. The leader's setting applies.
+        mercure_max_subscriptions: u64 = Value("100000"), from "1";
         /// Number of updates that the hub keeps. The leader's setting applies.
         mercure_history: u64 = Value("100000"), from "1";
         /// Bytes of updates that the hub keeps. The leader's setting applies.
@@ -160,6 +162,11 @@ settings! {
         join: Vec<JoinTarget> = Unset("a stand-alone node");
         /// Join without a vote, as a copy of the data close to its readers. `repl cluster promote` gives the node a vote later.
         learner: bool = Unset("off");
+        /// Join as a node that comes and goes, as under an autoscaler. It never votes, and leaves the cluster when it is stopped.
+        /// Once it was removed, it deletes its data and joins anew. The first one begins data format 11.
+        ephemeral: bool = Unset("off");
+        /// How long an --ephemeral node may be silent before it is removed. The leader's setting applies.
+        ephemeral_timeout: Duration = Value("5m"), from "1s";
         /// File with the secret that nodes authenticate each other with: at least 16 bytes, the same on every node.
         /// The variable REPL_CLUSTER_SECRET can hold the secret itself.
         cluster_secret_file: Option<Input> = Unset("none: peers on loopback only");
@@ -249,6 +256,12 @@ settings! {
         max_creation_rate: u64 = Value("1000"), from "1", to "1000000";
         /// Maximum number of topics in the cluster. The leader's setting applies.
         max_topics: u64 = Value("100000"), from "1";
+        /// Maximum number of members (users who are present) of all topics together. The leader's setting applies.
+        max_members: u64 = Value("200000"), from "1";
+        /// Maximum number of revocations that are in force in the cluster. The leader's setting applies.
+        max_revocations: u64 = Value("10000"), from "1";
+        /// Maximum number of stream tickets in the cluster. The leader's setting applies.
+        max_tickets: u64 = Value("50000"), from "1";
         /// Maximum number of stream tickets (credentials for a stream's URL) per user (the token's subject).
         /// The leader's setting applies.
         max_tickets_per_subject: u64 = Value("1000"), from "1";
@@ -263,6 +276,9 @@ settings! {
         /// How long a node takes to move streams to other nodes, when it stops or balances the load. A node without streams or
         /// without other nodes skips this window when it stops; open connections still get up to 5 s to finish.
         drain_window: Duration = Value("10s");
+        /// How long a node with more than 10,000 streams may take instead. It sends them away as fast as the other nodes take them,
+        /// and faster if this time would run out. Keep it 30 s below the time after which the process is killed.
+        drain_window_max: Duration = Value("25s");
         /// File to write once the node is ready: JSON with its addresses and ids.
         ready_file: Option<PathBuf> = Unset("none");
         /// Run for development or a test, as `repl dev` does: ignore the addresses, the data directory and the cluster in the

@@ -308,6 +308,15 @@ fn a_node_either_creates_a_cluster_or_joins_one() {
 }
 
 #[test]
+fn an_ephemeral_node_creates_no_cluster() {
+    check_refused("--ephemeral=true", "--ephemeral also needs --join");
+    check_refused(
+        "--bootstrap-expect=3 --join=localhost REPL_EPHEMERAL=1",
+        "--bootstrap-expect creates a cluster of voters, but REPL_EPHEMERAL makes this node a learner: leave out one of them",
+    );
+}
+
+#[test]
 fn bootstrap_expect_requires_join_and_conflicts_with_learner() {
     check_refused("--bootstrap-expect=3", "--bootstrap-expect also needs --join");
     check_refused(

@@ -13,9 +13,9 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::membership::{CAUGHT_UP_ENTRIES, Change, VOTERS_MAX};
+use super::membership::{CAUGHT_UP_ENTRIES, Change, VOTERS_MAX, promotion};
 use super::timing::runtime::RaftInstant;
-use super::types::{Metrics, TypeConfig};
+use super::types::{Metrics, NodeKind, RaftNode, TypeConfig};
 use super::{Consensus, Role};
 use crate::domain::NodeId;
 
@@ -57,7 +57,7 @@ pub enum AdminCommandRefused {
     /// It lacks entries, or doesn't respond.
     #[error("node {node} has not caught up with the leader")]
     NotCaughtUp { node: NodeId },
-    /// Only a voter can be the leader.
+    /// Only a voter can be the leader, and an ephemeral node can't become one.
     #[error("node {node} is a learner")]
     NotVoter { node: NodeId },
     #[error("no other voter is reachable")]
@@ -90,20 +90,21 @@ impl Consensus {
     }
 
     async fn promote(&self, node: NodeId) -> Result<(), AdminCommandRefused> {
-        let (role, voters) = (self.role(node)?, self.members().voter_ids().count());
-        if role != Role::Learner {
+        if self.role(node)? != Role::Learner {
             return Ok(());
         }
-        if voters >= VOTERS_MAX {
-            return Err(AdminCommandRefused::VotersFull);
+        if self.is_ephemeral(node) {
+            return Err(AdminCommandRefused::NotVoter { node });
         }
+        let changes = || promotion(node, &self.members(), Some(self.inner.node)).ok_or(AdminCommandRefused::VotersFull);
+        changes()?;
         self.wait_for(|metrics| self.has_caught_up(metrics, node))
             .await
             .map_err(|()| AdminCommandRefused::NotCaughtUp { node })?;
         let mut member = self.members().get_node(&node).cloned().ok_or(AdminCommandRefused::UnknownNode { node })?;
-        member.set_permanent_learner(false);
-        let changes = [ChangeMembers::SetNodes([(node, member)].into()), ChangeMembers::AddVoterIds([node].into())];
-        self.change(ChangeMembers::Batch(changes.into())).await?;
+        member.kind = NodeKind::Voter;
+        let changes = [vec![ChangeMembers::SetNodes([(node, member)].into())], changes()?].concat();
+        self.change(ChangeMembers::Batch(changes)).await?;
         info!(node = node.get(), "promoted to voter by an operator");
         Ok(())
     }
@@ -189,7 +190,7 @@ impl Consensus {
         TypeConfig::timeout(self.contact_timeout(), held).await.ok().flatten().ok_or(())
     }
 
-    async fn change(&self, change: ChangeMembers<NodeId, super::ClusterNode>) -> Result<(), AdminCommandRefused> {
+    async fn change(&self, change: ChangeMembers<NodeId, RaftNode>) -> Result<(), AdminCommandRefused> {
         match timeout(CHANGE_TIMEOUT, self.change_members(change)).await {
             Ok(Change::Done) => Ok(()),
             Ok(Change::NotLeader) => Err(AdminCommandRefused::NotLeader),

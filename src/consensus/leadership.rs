@@ -63,7 +63,7 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         let member = metrics.membership_config.membership().get_node(&leader)?;
-        Some((leader, member.clone()))
+        Some((leader, member.into()))
     }
 
     /// Whether this node is the leader, as far as it knows.

@@ -3,6 +3,9 @@
 //! A node joins in three idempotent steps: it gets an id, which it saves before anything else; it announces its addresses,
 //! and becomes a learner; once it has caught up, the leader makes it a voter, as long as there are fewer than
 //! [`VOTERS_MAX`]. A node that has left the membership can never rejoin under its id.
+//!
+//! A node that has caught up replaces its *former selves*: the older members at its address, whose disks were lost. It replaces a
+//! voter only by taking over the vote. An ephemeral node replaces only its like, since containers get the addresses of any others.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +20,7 @@ use uuid::Uuid;
 
 use super::leadership::MAJORITY_TIMEOUT;
 use super::transport::wire::{Announce, AnnounceReply, Expelled, Identify, JoinReply};
-use super::types::{ClusterNode, Membership, Metrics, Raft, TypeConfig};
+use super::types::{Membership, Metrics, NodeKind, Raft, RaftNode, TypeConfig};
 use super::{Consensus, Peers, ProposeError};
 use crate::domain::NodeId;
 use crate::rpc::Channel;
@@ -30,7 +33,7 @@ pub const VOTERS_MAX: usize = 5;
 pub(super) const CAUGHT_UP_ENTRIES: u64 = 64;
 
 /// How often the leader checks whether a learner has caught up.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout for a node to respond at its former address. Connecting takes several round trips.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,7 +75,7 @@ impl Consensus {
     }
 
     /// The peer address of the leader, if it is another node.
-    fn other_leader(&self) -> Option<String> {
+    pub(super) fn other_leader(&self) -> Option<String> {
         let (node, member) = self.leader()?;
         (node != self.inner.node).then(|| self.inner.peers.address(node).unwrap_or(member.peer))
     }
@@ -103,16 +106,14 @@ impl Consensus {
         if !is_leader {
             return AnnounceReply::NotLeader { leader: None };
         }
+        // An operator may have promoted it since it joined, or changed its settings.
+        member.kind = known.map_or(member.kind, |known| known.kind);
         let change = match known {
-            Some(known) if known.has_same_addresses(&member) => return AnnounceReply::Done,
+            Some(known) if *known == member => return AnnounceReply::Done,
             Some(_) if learner_address_conflicts(&members, node, &member) => {
                 return AnnounceReply::NotLeader { leader: None };
             }
-            Some(known) => {
-                // An operator may have promoted it since it joined.
-                member.set_permanent_learner(known.is_permanent_learner());
-                ChangeMembers::SetNodes([(node, member.clone())].into())
-            }
+            Some(_) => ChangeMembers::SetNodes([(node, member.clone())].into()),
             None => ChangeMembers::AddNodes([(node, member.clone())].into()),
         };
         match self.change_members(change).await {
@@ -147,7 +148,7 @@ impl Consensus {
         }
     }
 
-    pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, ClusterNode>) -> Change {
+    pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, RaftNode>) -> Change {
         // openraft would refuse a second change and log an error, but it is normal that several nodes join at once.
         let Ok(_guard) = self.inner.changing.try_lock() else { return Change::Retry };
         // It does the same until a new leader has committed an entry.
@@ -216,6 +217,12 @@ impl Consensus {
         self.inner.peers.address(node).or_else(listed)
     }
 
+    /// `None` if it is no member, as far as this node knows.
+    pub(crate) fn kind_of(&self, node: NodeId) -> Option<NodeKind> {
+        let metrics = self.inner.raft.metrics();
+        metrics.borrow_watched().membership_config.membership().get_node(&node).map(|member| member.kind)
+    }
+
     pub(super) fn members(&self) -> Membership {
         members(&self.inner.raft)
     }
@@ -238,14 +245,17 @@ pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, no
 }
 
 /// Whether a learner has moved to an address at which another member is still listed. It waits until that one has announced its
-/// own: two members at one address mean that the learner [replaces](promotion) the other.
-fn learner_address_conflicts(members: &Membership, node: NodeId, now: &ClusterNode) -> bool {
+/// own: two members at one address mean that the learner [replaces](former_selves) the other. An ephemeral node would only join
+/// anew, and replaces no other.
+fn learner_address_conflicts(members: &Membership, node: NodeId, now: &RaftNode) -> bool {
+    let lasts = |member: &RaftNode| member.kind != NodeKind::Ephemeral;
     members.non_write_voter_ids().any(|learner| learner == node)
-        && members.nodes().any(|(other, member)| *other != node && member.peer == now.peer)
+        && lasts(now)
+        && members.nodes().any(|(other, member)| *other != node && lasts(member) && member.peer == now.peer)
 }
 
 /// The next change to make, if this node is the leader and no other change is in progress.
-pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<NodeId, ClusterNode>)> {
+pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<NodeId, RaftNode>)> {
     let replication = metrics.replication.as_ref()?;
     let last = metrics.last_log_index?;
     if metrics.membership_config != metrics.committed_membership_config {
@@ -263,8 +273,14 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
     };
     membership.non_write_voter_ids().filter(caught_up).find_map(|learner| {
-        let change = promotion(learner, membership, Some(metrics.id))?;
-        Some((format!("learner {learner} became a voter"), change))
+        let leader = Some(metrics.id);
+        if is_due(learner, membership, leader) {
+            let changes = promotion(learner, membership, leader)?;
+            return Some((format!("learner {learner} became a voter"), ChangeMembers::Batch(changes)));
+        }
+        let (_, replaced) = former_selves(learner, membership, leader);
+        let description = || format!("learner {learner} has replaced its former self");
+        (!replaced.is_empty()).then(|| (description(), ChangeMembers::RemoveNodes(replaced)))
     })
 }
 
@@ -274,24 +290,19 @@ fn is_joint(membership: &Membership) -> bool {
 
 /// Whether a node is a learner that the leader will promote once it has caught up.
 fn is_due(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> bool {
-    membership.non_write_voter_ids().any(|learner| learner == node) && promotion(node, membership, leader).is_some()
+    membership.non_write_voter_ids().any(|learner| learner == node)
+        && membership.get_node(&node).is_some_and(|member| member.kind == NodeKind::Voter)
+        && promotion(node, membership, leader).is_some()
 }
 
-/// Makes a learner a voter, unless it is a permanent one or there are [`VOTERS_MAX`]. Another member with the same address is
-/// a node whose disk was lost: the learner replaces it, in the same change.
-fn promotion(
+/// The changes that make a learner a voter in place of its former selves. `None` if there would be more than [`VOTERS_MAX`].
+pub(super) fn promotion(
     learner: NodeId,
     membership: &Membership,
     leader: Option<NodeId>,
-) -> Option<ChangeMembers<NodeId, ClusterNode>> {
-    let address = &membership.get_node(&learner).filter(|member| !member.is_permanent_learner())?.peer;
-    let is_voter = |node: &NodeId| membership.voter_ids().any(|voter| voter == *node);
-    let replaced = membership
-        .nodes()
-        .filter(|(node, member)| **node != learner && Some(**node) != leader && member.peer == *address)
-        .map(|(node, _)| *node);
+) -> Option<Vec<ChangeMembers<NodeId, RaftNode>>> {
     // A removed voter leaves the membership when the change is complete; a learner can leave at once.
-    let (old_voters, old_learners): (BTreeSet<_>, BTreeSet<_>) = replaced.partition(is_voter);
+    let (old_voters, old_learners) = former_selves(learner, membership, leader);
     if membership.voter_ids().count() - old_voters.len() >= VOTERS_MAX {
         return None;
     }
@@ -302,7 +313,22 @@ fn promotion(
     if !old_learners.is_empty() {
         changes.push(ChangeMembers::RemoveNodes(old_learners));
     }
-    Some(ChangeMembers::Batch(changes))
+    Some(changes)
+}
+
+/// The voters and the learners that a node may replace. Only older ones: a dead node still seems to have caught up for a while.
+fn former_selves(
+    node: NodeId,
+    membership: &Membership,
+    leader: Option<NodeId>,
+) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+    let Some(own) = membership.get_node(&node) else { return Default::default() };
+    let may_replace = |other: &RaftNode| own.kind != NodeKind::Ephemeral || other.kind == NodeKind::Ephemeral;
+    membership
+        .nodes()
+        .filter(|(id, other)| **id < node && Some(**id) != leader && other.peer == own.peer && may_replace(other))
+        .map(|(id, _)| *id)
+        .partition(|id| membership.voter_ids().any(|voter| voter == *id))
 }
 
 #[cfg(test)]
@@ -321,13 +347,21 @@ mod tests {
         ids.map(NodeId::new).into()
     }
 
+    /// From an address, which the node's flag may follow.
+    fn member(text: &str) -> RaftNode {
+        let (peer, kind) = match text.split_once(" --") {
+            None => (text, NodeKind::Voter),
+            Some((peer, "learner")) => (peer, NodeKind::Learner),
+            Some((peer, _)) => (peer, NodeKind::Ephemeral),
+        };
+        RaftNode { peer: peer.to_owned(), client: String::new(), kind }
+    }
+
     /// The next change of the leader, node 1. Each node has an id, an address, and how many of 1,000 entries it has.
     fn next<const C: usize, const N: usize>(
         voters: [BTreeSet<NodeId>; C],
         nodes: [(u64, &str, u64); N],
-    ) -> Option<ChangeMembers<NodeId, ClusterNode>> {
-        // The address "permanent" stands for a permanent learner, which only an operator promotes.
-        let member = |peer: &str| ClusterNode::new(peer.to_owned(), String::new(), peer == "permanent");
+    ) -> Option<ChangeMembers<NodeId, RaftNode>> {
         let members = nodes.map(|(node, peer, _)| (NodeId::new(node), member(peer)));
         let membership = Membership::new(voters.into(), BTreeMap::from(members)).expect("valid");
         let stored = Arc::new(StoredMembership::new(Some(log_id(1)), membership));
@@ -350,7 +384,20 @@ mod tests {
 
     #[test]
     fn a_node_that_joined_as_a_learner_waits_for_an_operator() {
-        assert_eq!(next([ids([1])], [(1, "a", 1_000), (2, "permanent", 1_000)]), None);
+        assert_eq!(next([ids([1])], [(1, "a", 1_000), (2, "b --learner", 1_000)]), None);
+    }
+
+    #[test]
+    fn a_node_without_a_vote_replaces_older_learners_and_an_ephemeral_one_only_its_like() {
+        let with =
+            |old, new, matched| next([ids([1, 2])], [(1, "a", 1_000), (2, "b", 0), (3, old, 1_000), (4, new, matched)]);
+        let [learner, ephemeral] = ["c --learner", "c --ephemeral"];
+        for (old, new) in [(learner, learner), (ephemeral, learner), (ephemeral, ephemeral)] {
+            assert_eq!(with(old, new, 1_000), Some(ChangeMembers::RemoveNodes(ids([3]))), "{old}, {new}");
+            assert_eq!(with(old, new, 0), None, "the new one has not caught up");
+        }
+        assert_eq!(with(learner, ephemeral, 1_000), None);
+        assert_eq!(with("b --learner", "b --ephemeral", 1_000), None, "the voter stays");
     }
 
     #[test]
@@ -367,14 +414,15 @@ mod tests {
 
     #[test]
     fn a_learner_does_not_take_the_place_of_a_node_that_has_only_moved() {
-        let member = |peer: &str| ClusterNode { peer: peer.to_owned(), ..ClusterNode::default() };
-        let nodes = [(1, "a"), (2, "b"), (3, "c")].map(|(node, peer)| (NodeId::new(node), member(peer)));
+        let nodes =
+            [(1, "a"), (2, "b"), (3, "c"), (4, "e --ephemeral")].map(|(node, peer)| (NodeId::new(node), member(peer)));
         let members = Membership::new(vec![ids([1, 2])], BTreeMap::from(nodes)).expect("valid");
         let learner_address_conflicts =
             |node, peer| learner_address_conflicts(&members, NodeId::new(node), &member(peer));
         assert!(learner_address_conflicts(3, "a"));
         assert!(!learner_address_conflicts(3, "d") && !learner_address_conflicts(3, "c"));
         assert!(!learner_address_conflicts(2, "a"), "voters may swap their addresses");
+        assert!(!learner_address_conflicts(3, "e") && !learner_address_conflicts(4, "a --ephemeral"));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod admin_command;
 pub(crate) mod batcher;
 mod codec;
 mod disk;
+mod ephemeral;
 mod leadership;
 mod membership;
 mod options;
@@ -82,7 +83,7 @@ use self::transport::piggyback::Piggyback;
 use self::transport::round_trips::RoundTrips;
 pub(crate) use self::transport::{call, wire};
 pub use self::types::{ClusterNode, ProposeError};
-use self::types::{LogId, Raft};
+use self::types::{LogId, Raft, RaftNode};
 // Why the cluster rejects a node.
 pub use self::transport::wire::Expelled;
 use self::transport::wire::SnapshotOffer;
@@ -265,7 +266,8 @@ impl Consensus {
         let consensus = Self { inner: Arc::new(inner) };
         if let Some(initial_members) = initial_members {
             // Each of them may do this, as long as all use the same list. It does nothing if the log has entries.
-            let _ = raft.initialize(initial_members).await;
+            let members = initial_members.into_iter().map(|(node, member)| (node, RaftNode::from(member)));
+            let _ = raft.initialize(members.collect::<BTreeMap<_, _>>()).await;
         }
         task::spawn_until(tasks, &stop, consensus.clone().manage_membership());
         task::spawn_until(tasks, &stop, consensus.clone().watch_elections(backoff));
@@ -358,7 +360,7 @@ impl Consensus {
             () if membership.voter_ids().any(|voter| voter == node) => Role::Follower,
             () => Role::Learner,
         };
-        membership.nodes().map(|(node, member)| (*node, member.clone(), role(*node))).collect()
+        membership.nodes().map(|(node, member)| (*node, member.into(), role(*node))).collect()
     }
 
     /// Waits until the entries that were on disk at the start are known to be committed, and applied.

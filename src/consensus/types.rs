@@ -15,7 +15,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Proposed,
         NodeId = NodeId,
-        Node = ClusterNode,
+        Node = RaftNode,
         AsyncRuntime = super::timing::runtime::RaftRuntime,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
 );
@@ -24,7 +24,7 @@ pub(super) type Raft = openraft::Raft<TypeConfig, super::disk::state_machine::St
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
-pub(crate) type Membership = openraft::Membership<NodeId, ClusterNode>;
+pub(crate) type Membership = openraft::Membership<NodeId, RaftNode>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
@@ -65,6 +65,46 @@ pub enum ProposeError {
 
 /// A member of the cluster, as stored in the membership entries of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RaftNode {
+    /// `host:port` of its peer listener.
+    pub(crate) peer: String,
+    /// The URL of its client listener.
+    pub(crate) client: String,
+    pub(crate) kind: NodeKind,
+}
+
+/// What a node has joined as. Releases read the first two as `false` and `true`: don't reorder the variants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum NodeKind {
+    /// It has a vote, or gets one when it has caught up and there is room.
+    #[default]
+    Voter,
+    /// Only an operator makes it a voter.
+    Learner,
+    /// It never votes, and [leaves by itself](super::ephemeral).
+    Ephemeral,
+}
+
+impl NodeKind {
+    pub(crate) fn of(node: &ClusterNode) -> Self {
+        if node.is_permanent_learner() { Self::Learner } else { Self::Voter }
+    }
+}
+
+impl From<ClusterNode> for RaftNode {
+    fn from(node: ClusterNode) -> Self {
+        Self { kind: NodeKind::of(&node), peer: node.peer, client: node.client }
+    }
+}
+
+impl From<&RaftNode> for ClusterNode {
+    fn from(RaftNode { peer, client, kind }: &RaftNode) -> Self {
+        Self::new(peer.clone(), client.clone(), *kind != NodeKind::Voter)
+    }
+}
+
+/// The addresses of a member of the cluster, and whether it is to vote.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterNode {
     /// `host:port` of its peer listener.
     pub peer: String,
@@ -84,10 +124,6 @@ impl ClusterNode {
     #[must_use]
     pub fn is_permanent_learner(&self) -> bool {
         self.reads_along
-    }
-
-    pub(super) fn set_permanent_learner(&mut self, is_permanent_learner: bool) {
-        self.reads_along = is_permanent_learner;
     }
 
     #[must_use]

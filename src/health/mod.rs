@@ -104,7 +104,7 @@ fn outage(observations: &Observations) -> Finding {
 
 fn findings_of(node: &ObservedNode, writable: bool) -> Vec<Finding> {
     if let Some(down_reason) = &node.down_reason {
-        return vec![Finding::node_down(node, down_reason, writable)];
+        return if node.is_ephemeral { Vec::new() } else { vec![Finding::node_down(node, down_reason, writable)] };
     }
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && !node.has(FindingCode::DiskFull);

@@ -34,6 +34,8 @@ pub(crate) struct ObservedNode {
     /// Its client URL.
     pub(crate) url: String,
     pub(crate) is_voter: bool,
+    /// Its absence is no problem.
+    pub(crate) is_ephemeral: bool,
     pub(crate) is_draining: bool,
     /// Why it doesn't respond. `None` if it does.
     pub(crate) down_reason: Option<DownReason>,
@@ -52,6 +54,7 @@ impl ObservedNode {
             id,
             url,
             is_voter: true,
+            is_ephemeral: false,
             is_draining: false,
             down_reason: None,
             has_leader_contact: true,

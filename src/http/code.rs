@@ -150,7 +150,7 @@ catalogue! {
     /// Wait until its `lag` in `/cluster` is 0, and try again.
     NotCaughtUp: CONFLICT, "not-caught-up", "The node has not caught up";
     /// The node is a learner.
-    /// Promote it first (`repl cluster promote`), or choose a voter.
+    /// Promote it first (`repl cluster promote`), or choose a voter. An ephemeral node can't be promoted.
     NotVoter: CONFLICT, "not-voter", "The node is not a voter";
     /// The cursor is from before the cluster was restored or recovered.
     /// Read without a cursor, or from `earliest`.
@@ -207,10 +207,10 @@ catalogue! {
     /// Retry later, or use another node. `detail` says why; `missing` lists the voters to start again, out of `voters`.
     NotReady: SERVICE_UNAVAILABLE, "not-ready", "The node is not ready";
     /// The cluster has reached its limit of tickets.
-    /// Retry later: tickets expire.
+    /// Retry later: tickets expire. Or raise `--max-tickets`.
     TicketsFull: SERVICE_UNAVAILABLE, "tickets-full", "There are too many tickets";
     /// The cluster has reached its limit of revocations.
-    /// Each lasts for `--token-life-max` and a minute, so lower that setting. If it can't wait, lift one whose tokens have expired, or replace the key that the tokens are signed with.
+    /// Each lasts for `--token-life-max` and a minute, so lower that setting, or raise `--max-revocations`. If it can't wait, lift one whose tokens have expired, or replace the key that the tokens are signed with.
     RevocationsFull: SERVICE_UNAVAILABLE, "revocations-full", "There are too many revocations";
     /// The node is stopping.
     /// Nothing was written. Use another node.

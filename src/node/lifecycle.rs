@@ -21,7 +21,7 @@ const TICK_PAUSE: Duration = Duration::from_millis(10);
 impl Node {
     /// Starts all that a node does by itself.
     pub(super) fn spawn_tasks(&self) {
-        let Inner { tasks, stop, .. } = &*self.inner;
+        let Inner { tasks, stop, consensus, settings, .. } = &*self.inner;
         task::spawn(tasks, self.clone().poll_peers());
         task::spawn(tasks, self.clone().catch_up());
         task::spawn(tasks, self.clone().announce());
@@ -30,12 +30,16 @@ impl Node {
         task::spawn(tasks, self.clone().expire_members());
         task::spawn(tasks, self.clone().move_members_when_isolated());
         task::spawn(tasks, self.clone().watch_leadership());
+        task::spawn_until(tasks, stop, self.clone().refill_stream_tokens());
+        task::spawn_until(tasks, stop, self.clone().pace_migrations());
         task::spawn_until(tasks, stop, self.clone().watch_space());
+        task::spawn_until(tasks, stop, self.clone().give_to_new_nodes());
         task::spawn_until(tasks, stop, self.clone().scrub());
         task::spawn_until(tasks, stop, self.clone().keep_house());
         task::spawn_until(tasks, stop, self.clone().keep_policies());
         task::spawn_until(tasks, stop, self.clone().log_format());
         task::spawn_until(tasks, stop, self.clone().repair());
+        task::spawn_until(tasks, stop, consensus.clone().remove_absent_nodes(settings.ephemeral_timeout));
     }
 
     pub(super) fn has_started_serving(&self) -> bool {

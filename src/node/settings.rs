@@ -15,7 +15,7 @@ use crate::consensus::{CheckpointOptions, ClusterNode, Erasure, Timing};
 use crate::domain::topic_settings::{DeclaredPolicies, DefaultSettings};
 use crate::domain::{Pattern, Retention, TopicName};
 use crate::rpc::{Endpoint, Secret};
-use crate::state::{DedupWindow, Machine, Quotas};
+use crate::state::{DedupWindow, Limits, Machine, Quotas};
 use crate::tls::MutualTls;
 use crate::trace::Tracer;
 
@@ -31,6 +31,10 @@ pub(crate) struct NodeSettings {
     pub(crate) expected: Option<usize>,
     /// Whether a cluster that this node creates by itself is one for development or a test.
     pub(crate) is_temporary: bool,
+    /// Whether it joins as an ephemeral node, and does so anew once it was removed. `member` is then a permanent learner.
+    pub(crate) is_ephemeral: bool,
+    /// How long an ephemeral node may be silent before it is removed. The leader's setting applies.
+    pub(crate) ephemeral_timeout: Duration,
     /// The shared secret with which nodes authenticate each other.
     pub(crate) secret: Option<Secret>,
     /// For mutual TLS between nodes.
@@ -41,6 +45,8 @@ pub(crate) struct NodeSettings {
     pub(crate) key_window: DedupWindow,
     /// Limits to the size of the state. The leader's setting applies.
     pub(crate) quotas: Quotas,
+    /// Those that the leader writes into the state.
+    pub(crate) limits: Limits,
     /// The limit for the idempotency keys of all topics together. The leader's setting applies.
     pub(crate) keys_max: u64,
     /// The limit for the messages of all topics together.
@@ -65,6 +71,8 @@ pub(crate) struct NodeSettings {
     pub(crate) keep_alive: Duration,
     /// The drain window: how long streams have to move to another node.
     pub(crate) move_window: Duration,
+    /// By when all streams have moved, if there are too many for one window.
+    pub(crate) move_window_max: Duration,
     /// Counts client connections, for load balancing between nodes.
     pub(crate) connections: Connections,
     /// The runtime on which subscribers are woken, and should run.

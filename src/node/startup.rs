@@ -23,6 +23,7 @@ use super::cluster::status::PeerHealth;
 use super::cluster::upgrade::UpgradeTimes;
 use super::declared::Declarations;
 use super::migration::StreamMigrations;
+use super::overload::Overload;
 use super::presence::LocalPresence;
 use super::stream::FrameCache;
 use super::write::forward::Forwarder;
@@ -99,8 +100,9 @@ impl Node {
         let unidentified = Peers::new(endpoint.clone());
         let startup = Startup { settings, dir, tasks, stop };
 
+        let joins_anew = startup.settings.is_ephemeral && startup.dir.discard_if_removed()?;
         startup.unless_stopped(startup.wait_for_space()).await?;
-        let stored_identity = startup.dir.identity()?;
+        let stored_identity = startup.dir.identity()?.filter(|_| !joins_anew);
         let identity @ Identity { cluster, node } = match stored_identity {
             Some(identity) => startup.confirm_identity(identity, &bootstrap, &unidentified).await?,
             None => startup.obtain_identity(&bootstrap, &unidentified).await?,
@@ -137,6 +139,7 @@ impl Node {
         startup.retire_plan(planned, node)?;
 
         let node = startup.into_node(epoch, consensus, broker, has_joined);
+        node.warn_if_not_ephemeral();
         node.spawn_tasks();
         Ok(node)
     }
@@ -208,7 +211,7 @@ impl Startup {
         let plan = bootstrap.run(seeds, peers, self.dir.plan_file()).await?;
         match plan.and_then(|plan| bootstrap::identity(&plan, member)) {
             Some(identity) => Ok(identity),
-            None => Ok(join(peers, seeds, member).await),
+            None => Ok(join(peers, &self.settings).await),
         }
     }
 
@@ -271,6 +274,8 @@ impl Startup {
             refused_publishes: RefusedPublishes::new(settings.user_history_bytes > 0, Timestamp::now()).into(),
             frame_cache: FrameCache::default(),
             windows: Default::default(),
+            overload: Overload::new(settings.fan_out.metrics().num_workers()),
+            commit_for_streams: Default::default(),
             declarations: Declarations::new(&settings.policies),
             settings,
             epoch,

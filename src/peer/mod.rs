@@ -20,9 +20,11 @@ use self::metrics::Rejection;
 use self::unauthenticated::UnauthenticatedPeers;
 pub use crate::compat::peer::*;
 use crate::consensus::call::{Body, Call};
+use crate::consensus::types::NodeKind;
 use crate::consensus::wire::{Announce, AnnounceReply, Append, Expelled, JoinReply};
 use crate::consensus::{Consensus, ProposeError};
-use crate::node::wire::{Discover, Discovered, Join, NodeCall, Propose, ProposeReply};
+use crate::node::wire::{Discover, Discovered, Join, JoinEphemeral, NodeCall, Propose, ProposeReply};
+use crate::node::write::WriteError;
 use crate::node::{Bootstrap, Node};
 use crate::rpc::{Channel, Connection, Endpoint, HandshakeError, Request};
 use crate::state::EncodedCommand;
@@ -73,6 +75,7 @@ async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap)
     while let Some(request) = connection.next_request().await {
         let response = match request.kind {
             Join::KIND => Some(Join::respond(&JoinReply::NotLeader { leader: None })),
+            JoinEphemeral::KIND => Some(JoinEphemeral::respond(&Ok(JoinReply::NotLeader { leader: None }))),
             Discover::KIND if is_authorized(&connection, &request) => Discover::decode(&request.payload)
                 .ok()
                 .and_then(|discover| bootstrap.respond(&discover))
@@ -181,7 +184,7 @@ impl Service {
     /// `None` if there is no such request on this channel, or it can't be decoded.
     async fn handle_request(&self, channel: Channel, kind: u8, payload: &Bytes, deadline: Instant) -> Option<Bytes> {
         // A caller that isn't a member may only ask to become one, and these requests come on no other channel.
-        if (channel == Channel::Join) != matches!(kind, Join::KIND | Discover::KIND) {
+        if (channel == Channel::Join) != matches!(kind, Join::KIND | JoinEphemeral::KIND | Discover::KIND) {
             return None;
         }
         // The two tables share no type code, so consensus has no answer to a request of the node that is damaged.
@@ -194,11 +197,19 @@ impl Service {
         let Self { node, consensus } = self;
         Some(match call {
             NodeCall::Join(Join { .. }, respond) => respond(&consensus.join().await),
+            NodeCall::JoinEphemeral(JoinEphemeral { .. }, respond) => {
+                respond(&match node.allow_ephemeral_nodes(deadline).await {
+                    Ok(()) => Ok(consensus.join().await),
+                    Err(WriteError::NotUpgraded { nodes }) => Err(nodes),
+                    Err(_) => Ok(JoinReply::NotLeader { leader: None }),
+                })
+            }
+            NodeCall::Leave(request, respond) => respond(&consensus.let_leave(request.node).await),
             NodeCall::Discover(Discover { .. }, respond) => {
                 respond(&Discovered::Member { cluster: *consensus.cluster().as_bytes() })
             }
             NodeCall::Propose(request, respond) => respond(&self.propose(request, deadline).await),
-            NodeCall::Announce(request, respond) => respond(&self.announce(request).await),
+            NodeCall::Announce(request, respond) => respond(&self.announce(request, deadline).await),
             NodeCall::AdminCommand(command, respond) => respond(&node.execute_locally(command).await),
             NodeCall::DigestRequest(request, respond) => {
                 respond(&timeout_at(deadline, node.local_digests(request)).await.ok()?)
@@ -210,7 +221,7 @@ impl Service {
             NodeCall::CountStreams(request, respond) => respond(&node.local_stream_counts(&request)),
             NodeCall::ListStreams(request, respond) => respond(&node.local_streams(&request).await),
             NodeCall::AskUser(request, respond) => respond(&node.local_user_report(&request).await),
-            NodeCall::GetStatus(_, respond) => respond(&node.status_reply()),
+            NodeCall::GetStatus(request, respond) => respond(&node.status_reply(&request)),
             NodeCall::Failed(failed, respond) => {
                 node.record_fault(failed);
                 respond(&())
@@ -223,13 +234,18 @@ impl Service {
     }
 
     /// A node reports its addresses. If it is no longer a member, or too old to become one, `Expelled` tells it to stop.
-    async fn announce(&self, announce: Announce) -> AnnounceReply {
+    async fn announce(&self, announce: Announce, deadline: Instant) -> AnnounceReply {
         let (node, url) = (announce.node, announce.member.client.clone());
         if let Err(too_old) = self.node.check_format_of(&announce).await {
             return AnnounceReply::Expelled(too_old);
         }
+        let is_ephemeral = announce.member.kind == NodeKind::Ephemeral;
+        // It may have got its id with other settings.
+        if is_ephemeral && self.consensus.is_leader() && self.node.allow_ephemeral_nodes(deadline).await.is_err() {
+            return AnnounceReply::NotLeader { leader: None };
+        }
         let reply = self.consensus.announce(announce).await;
-        if matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
+        if !is_ephemeral && matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
             self.node.record_removed(node, &url);
         }
         reply
@@ -248,10 +264,11 @@ impl Service {
 /// announces as the caller's own or, for all other requests, the address registered for the caller's node id.
 fn is_authorized(connection: &Connection, request: &Request) -> bool {
     let announced = match request.kind {
-        Join::KIND => Join::decode(&request.payload).map(|join| join.member),
-        Announce::KIND => Announce::decode(&request.payload).map(|announce| announce.member),
-        Discover::KIND => Discover::decode(&request.payload).map(|discover| discover.sender.member),
+        Join::KIND => Join::decode(&request.payload).map(|join| join.member.peer),
+        JoinEphemeral::KIND => JoinEphemeral::decode(&request.payload).map(|join| join.member.peer),
+        Announce::KIND => Announce::decode(&request.payload).map(|announce| announce.member.peer),
+        Discover::KIND => Discover::decode(&request.payload).map(|discover| discover.sender.member.peer),
         _ => return connection.hello().certificate_matches(),
     };
-    announced.is_ok_and(|member| connection.may_advertise(&member.peer))
+    announced.is_ok_and(|peer| connection.may_advertise(&peer))
 }

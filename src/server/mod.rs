@@ -104,16 +104,37 @@ impl Server {
     /// Streams run on `fan_out`, a runtime with threads of its own: a publish goes through half a dozen tasks, and on the same
     /// threads each of them would wait for thousands of streams to write.
     ///
+    /// An ephemeral node that was removed starts again, and reports that it serves under its new id.
+    ///
     /// # Errors
     /// See [`RunError`].
     pub async fn run(
         self,
         fan_out: Handle,
-        report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
+        mut report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
         stop: impl Future<Output = ()>,
         reload: Arc<Notify>,
     ) -> Result<(), RunError> {
-        let (config, tasks, mut stop) = (&self.config, Tasks::default(), pin!(stop));
+        let mut stop = pin!(stop);
+        loop {
+            let (node, outcome) = Box::pin(self.run_node(&fan_out, &mut report, stop.as_mut(), &reload)).await?;
+            let may_join_anew = node.close().await;
+            if !(may_join_anew && matches!(outcome, Err(RunError::Expelled(_)))) {
+                return outcome;
+            }
+            info!("this ephemeral node was removed from its cluster, and joins anew");
+        }
+    }
+
+    /// Starts a node. Once it has stopped, returns it with the reason.
+    async fn run_node(
+        &self,
+        fan_out: &Handle,
+        report: impl FnMut(ServerEvent<'_>) -> io::Result<()>,
+        mut stop: Pin<&mut impl Future<Output = ()>>,
+        reload: &Arc<Notify>,
+    ) -> Result<(Node, Result<(), RunError>), RunError> {
+        let (config, tasks) = (&self.config, Tasks::default());
         self.check_leader_files()?;
         self.remove_ready_file()?;
         config.all_warnings().iter().for_each(|warning| warn!("{warning}"));
@@ -122,13 +143,14 @@ impl Server {
         if !platform::IS_FOR_PRODUCTION && !config.temporary {
             warn!("this build is for development: in production, run repl on Linux");
         }
-        let (parts, exporter) = Parts::start(config, &tasks, certificates, listen, &reload).await?;
+        let (parts, exporter) = Parts::start(config, &tasks, certificates, listen, reload).await?;
         let serving = parts.serve(clients, monitors, fan_out.clone());
 
-        let member = ClusterNode::new(config.peer_address(peer_listen), config.client_url(listen), config.learner);
-        let settings = options::node_settings(config, data_dir.clone(), member, secret, &parts, fan_out);
+        let is_learner = config.learner || config.ephemeral;
+        let member = ClusterNode::new(config.peer_address(peer_listen), config.client_url(listen), is_learner);
+        let settings = options::node_settings(config, data_dir.clone(), member, secret, &parts, fan_out.clone());
         // `node` is kept until the end: it locks the data directory, to which other tasks still write.
-        let (node, exporting, outcome) = match Box::pin(start_node(settings, &peers, &tasks, stop.as_mut())).await {
+        let (stopped, exporting) = match Box::pin(start_node(settings, &peers, &tasks, stop.as_mut())).await {
             Ok(node) => {
                 let exporting = exporter.map(|exporter| exporter.start(&node.cluster()));
                 let api = parts.connect(&node, peers);
@@ -136,9 +158,9 @@ impl Server {
                 let outcome = self.serve(&node, api, &tasks, reporter.run(&node, report, stop, &tasks.stop)).await;
                 tasks.stop.cancel();
                 wait_for("consensus to stop", node.shut_down()).await;
-                (Some(node), exporting, outcome)
+                (Ok((node, outcome)), exporting)
             }
-            Err(error) => (None, None, Err(error.into())),
+            Err(error) => (Err(error.into()), None),
         };
 
         tasks.finish().await;
@@ -147,10 +169,10 @@ impl Server {
             wait_for("the last traces to be sent", exporting.finish()).await;
         }
         // A node that never started has reported its error instead.
-        if node.is_some() {
+        if stopped.is_ok() {
             info!("stopped");
         }
-        outcome
+        stopped
     }
 
     /// Opens the admin socket, and keeps it while `running` lasts and the node then takes leave of its clients.
@@ -167,6 +189,7 @@ impl Server {
         running.await?;
         wait_for("clients to move to other nodes", node.drain()).await;
         wait_for("writes in flight", node.finish_writes()).await;
+        wait_for("the cluster to let this node leave", Box::pin(node.leave())).await;
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use crate::domain::Pattern;
 use crate::http::{self, ForwardAuth, Limits, Origin, Proxies, RateLimiter, StreamLimit};
 use crate::node::{CheckpointOptions, ClusterNode, Connections, Erasure, NodeSettings, Seed, Timing, TopicDefaults};
 use crate::rpc::Secret;
-use crate::state::{DedupWindow, Quotas};
+use crate::state::{self, DedupWindow, Quotas};
 
 pub(super) fn proxies(config: &Config) -> Proxies {
     Proxies::new(config.trusted_proxy.clone(), config.trusted_proxy_header.as_ref().map(HeaderName::as_str))
@@ -75,6 +75,8 @@ pub(super) fn node_settings(
         join: config.join.iter().map(seed).collect(),
         expected: config.bootstrap_expect.map(count),
         is_temporary: config.temporary,
+        is_ephemeral: config.ephemeral,
+        ephemeral_timeout: config.ephemeral_timeout,
         secret,
         tls: parts.certificates.peers.clone(),
         timing: Timing {
@@ -90,6 +92,12 @@ pub(super) fn node_settings(
             max_keys: config.key_max_count,
         },
         quotas: Quotas { topics: config.max_topics, subject_tickets: config.max_tickets_per_subject },
+        limits: state::Limits {
+            members: config.max_members,
+            tickets: config.max_tickets,
+            revocations: config.max_revocations,
+            subscriptions: config.mercure_max_subscriptions,
+        },
         keys_max: config.key_max_total,
         total_bytes_max: config.max_total_bytes.map(Size::bytes),
         checkpoint: CheckpointOptions {
@@ -114,6 +122,7 @@ pub(super) fn node_settings(
         keep_alive: config.keep_alive,
         // How long streams have to move to another node.
         move_window: config.drain_window,
+        move_window_max: config.drain_window_max,
         connections: Connections::new(move || metrics.connections()),
         fan_out,
         tracer: parts.tracer.clone(),

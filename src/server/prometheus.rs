@@ -30,9 +30,10 @@ impl Collector for NodeCollector {
         let metrics = node.counts();
         let mut out = Scrape(&mut encoder);
         raft(&metrics, &mut out)?;
+        limits(node, &mut out)?;
         clock(&metrics, &mut out)?;
         let view = node.cluster();
-        members(&view, &mut out)?;
+        members(node, &view, &mut out)?;
         health(&node.health(&view), &mut out)?;
         log(&metrics, &mut out)?;
         storage(node, &view, &mut out)?;
@@ -132,6 +133,18 @@ fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("presence_members", "Users present in topics", u64::try_from(metrics.members).unwrap_or(u64::MAX))
 }
 
+fn limits(node: &Node, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    let (usage, limits) = node.usage_and_limits();
+    let [usage, limits] = [usage, limits].map(|all| all.by_name().map(|(kind, count)| (kind.to_owned(), count)));
+    out.gauges(
+        "state_items",
+        "Members, tickets, revocations and the hub's subscriptions in the cluster",
+        "kind",
+        &usage,
+    )?;
+    out.gauges("state_items_max", "The limit that is in force for each of these", "kind", &limits)
+}
+
 fn clock(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let help = "How far this machine's clock is ahead of cluster time (the leader's timestamps on log entries); \
                 negative if it is behind";
@@ -139,14 +152,21 @@ fn clock(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     ConstGauge::new(metrics.clock_offset.as_millis() / 1_000).encode(encoder)
 }
 
-fn members(view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
+fn members(own: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let voters: Vec<bool> = view.voters().map(|node| node.state.is_reachable()).collect();
     let up = voters.iter().filter(|is_reachable| **is_reachable).count();
     out.gauge("voters", "Voters", voters.len() as u64)?;
     out.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
+    // The absence of an ephemeral node must raise no alert.
     let others = view.nodes.iter().filter(|node| node.id != view.node);
+    let others = others.filter(|node| node.state.is_reachable() || !own.is_ephemeral(node.id));
     let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.is_reachable()))).collect();
-    out.gauges("node_up", "1 if the other node responds to this one", "node", &others)
+    out.gauges(
+        "node_up",
+        "1 if the other node responds to this one; absent for an ephemeral node that doesn't",
+        "node",
+        &others,
+    )
 }
 
 fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {

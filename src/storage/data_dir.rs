@@ -3,6 +3,7 @@
 //! ```text
 //! lock        held by the process that uses the directory
 //! node.json   cluster and node, once the node belongs to a cluster; text, so that an operator can read it
+//! removed     a copy of node.json, from when the cluster had removed this ephemeral node
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! peers       the last known addresses of the other nodes
 //! formats     the newest format version that each of them can read
@@ -36,6 +37,7 @@ use crate::state::FormatVersion;
 const FORMAT_VERSION: u32 = 2;
 
 const NODE: &str = "node.json";
+const REMOVED: &str = "removed";
 const LOG: &str = "log";
 const STATE: &str = "state";
 const DAMAGED_STATE_PREFIX: &str = "state-damaged-";
@@ -142,6 +144,37 @@ impl DataDir {
         let file = self.path.join(NODE);
         write_atomically(&file, |out| out.write_all(encode(identity).as_bytes()))
             .map_err(io_error("cannot write", &file))
+    }
+
+    /// Notes that the node is no longer a member. The note is void once the directory has another identity.
+    pub(crate) fn mark_removed(&self) -> Result<(), DataDirError> {
+        let (file, Some(identity)) = (self.path.join(REMOVED), self.identity()?) else { return Ok(()) };
+        write_atomically(&file, |out| out.write_all(encode(&identity).as_bytes()))
+            .map_err(io_error("cannot write", &file))
+    }
+
+    /// Deletes the data of a node that is [marked](Self::mark_removed), and returns whether it is. Its identity stays until a
+    /// new one replaces it, so after a crash the next call does the rest.
+    pub(crate) fn discard_if_removed(&self) -> Result<bool, DataDirError> {
+        let marked = fs::read_to_string(self.path.join(REMOVED)).ok();
+        if marked.is_none() || marked != self.identity()?.as_ref().map(encode) {
+            return Ok(false);
+        }
+        for entry in fs::read_dir(&self.path).map_err(io_error("cannot read", &self.path))? {
+            let entry = entry.map_err(io_error("cannot read", &self.path))?;
+            let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+            if [LOG, STATE].contains(&&*name) || name.starts_with(DAMAGED_STATE_PREFIX) {
+                fs::remove_dir_all(&path).map_err(io_error("cannot remove", &path))?;
+            } else if [PEERS, FORMATS].contains(&&*name) {
+                fs::remove_file(&path).map_err(io_error("cannot remove", &path))?;
+            }
+        }
+        sync_directory(&self.path).map(|()| true).map_err(io_error("cannot write", &self.path))
+    }
+
+    /// Whether a data directory or its store is still open, in any process.
+    pub(crate) fn is_in_use(path: &Path) -> bool {
+        [path, &path.join(STATE)].into_iter().any(|dir| matches!(DirectoryLock::acquire(dir), Ok(None)))
     }
 
     #[must_use]
@@ -325,6 +358,7 @@ fn is_ours(name: &OsStr) -> bool {
     [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, FORMATS, UPGRADED, PLAN, ADMIN, BALLAST, LOST_AND_FOUND]
         .iter()
         .any(|ours| name == *ours)
+        || name == REMOVED
         || [NODE, PLAN].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX))
 }

@@ -32,6 +32,7 @@ mod digest;
 mod disaster;
 mod drain;
 mod embedding;
+mod ephemeral;
 mod erasure;
 #[path = "../durability/ext4.rs"]
 mod ext4;
@@ -53,6 +54,7 @@ mod mercure;
 mod metrics;
 mod monitor;
 mod outbox;
+mod places;
 mod planned_stop;
 mod presence;
 mod proxies;
@@ -61,10 +63,12 @@ mod recovery;
 mod reference;
 // Compatibility with the data and the API of released versions.
 mod released;
+mod replacement;
 mod repository;
 mod resume;
 mod rights;
 mod rollout;
+mod scaling;
 mod secrets;
 mod service;
 #[path = "../verify/skip.rs"]

@@ -15,7 +15,7 @@ use crate::cluster::{
 const SMALL_CHECKPOINTS: [&str; 4] = ["--checkpoint-bytes", "32KiB", "--checkpoint-interval", "500ms"];
 
 /// Publishes until this node has purged its log beyond an entry.
-async fn publish_until_purged(cluster: &Cluster, node: usize, topic: &str, entry: u64) -> Vec<Message> {
+pub(crate) async fn publish_until_purged(cluster: &Cluster, node: usize, topic: &str, entry: u64) -> Vec<Message> {
     let mut messages = Vec::new();
     let value = Value::from("x".repeat(4_000));
     wait_until("a purged log", async || {

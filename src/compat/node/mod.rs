@@ -22,7 +22,7 @@ use crate::node::{
     SubscriberCount, Timing, TopicDefaults,
 };
 use crate::rpc::{Endpoint, Secret};
-use crate::state::{DedupWindow, Quotas};
+use crate::state::{DedupWindow, Limits, Quotas};
 use crate::tls::MutualTls;
 use crate::trace::Tracer;
 
@@ -162,10 +162,12 @@ impl Settings {
             presence_grace: self.presence_grace,
             keep_alive: self.keep_alive,
             move_window: self.move_window,
+            move_window_max: self.move_window,
             connections: self.connections.clone(),
             fan_out: self.fan_out.clone(),
             tracer: self.tracer.clone(),
             presence_recheck: None,
+            limits: Limits::default(),
             keys_max: u64::MAX,
             total_bytes_max: None,
             erasure: Erasure::new(Duration::MAX),
@@ -174,6 +176,8 @@ impl Settings {
             shared: BTreeMap::new(),
             policies: BTreeMap::new(),
             is_temporary: false,
+            is_ephemeral: false,
+            ephemeral_timeout: Duration::from_secs(300),
         }
     }
 }

@@ -18,7 +18,7 @@ use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
 use super::{loading, recovery};
 use crate::consensus::codec;
-use crate::consensus::types::{ClusterNode, LogId, Membership, RaftEntry, Vote};
+use crate::consensus::types::{LogId, Membership, NodeKind, RaftEntry, RaftNode, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp};
 use crate::state::{self, Contents};
 use crate::storage::{Log, LogError, Store, StoreError};
@@ -97,7 +97,7 @@ pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSumm
     Store::open(state_dir)?.import(backup)?;
     write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
     // Without its old address: a call there would make the original node take itself for a second cluster.
-    append_sole_member(log, applied, node, ClusterNode::default())?;
+    append_sole_member(log, applied, node, RaftNode::default())?;
     Ok((summary, node))
 }
 
@@ -146,8 +146,8 @@ pub fn force_new_cluster(
 }
 
 /// Appends an entry that makes `node` the only member to a log that ends with `last`.
-fn append_sole_member(log: &Log, last: LogId, node: NodeId, mut member: ClusterNode) -> Result<(), NewClusterError> {
-    member.set_permanent_learner(false);
+fn append_sole_member(log: &Log, last: LogId, node: NodeId, mut member: RaftNode) -> Result<(), NewClusterError> {
+    member.kind = NodeKind::Voter;
     let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(io_error)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(*last.leader_id) + 1;
     let sole_member = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)])).map_err(io_error)?;

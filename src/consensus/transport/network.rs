@@ -29,7 +29,7 @@ use crate::consensus::disk::snapshot::FILE_REFUSAL;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::log_clock::LogClock;
 use crate::consensus::timing::runtime::scale_timeout;
-use crate::consensus::types::{ClusterNode, LogId, RaftEntry, TypeConfig, Vote};
+use crate::consensus::types::{LogId, RaftEntry, RaftNode, TypeConfig, Vote};
 use crate::domain::NodeId;
 use crate::rpc::{CallError, Channel, Peer, Unanswered};
 
@@ -85,7 +85,7 @@ pub(in crate::consensus) struct Connection {
 }
 
 impl Network {
-    fn connect(&self, channel: Channel, target: NodeId, member: &ClusterNode) -> Connection {
+    fn connect(&self, channel: Channel, target: NodeId, member: &RaftNode) -> Connection {
         Connection { network: self.clone(), target, address: member.peer.clone(), channel }
     }
 }
@@ -93,15 +93,15 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
-    async fn new_client(&mut self, target: NodeId, member: &ClusterNode) -> Connection {
+    async fn new_client(&mut self, target: NodeId, member: &RaftNode) -> Connection {
         self.connect(Channel::Append, target, member)
     }
 
-    async fn new_heartbeat_client(&mut self, target: NodeId, member: &ClusterNode) -> Connection {
+    async fn new_heartbeat_client(&mut self, target: NodeId, member: &RaftNode) -> Connection {
         self.connect(Channel::Control, target, member)
     }
 
-    async fn new_snapshot_client(&mut self, target: NodeId, member: &ClusterNode) -> Connection {
+    async fn new_snapshot_client(&mut self, target: NodeId, member: &RaftNode) -> Connection {
         self.connect(Channel::Snapshot, target, member)
     }
 }
@@ -199,9 +199,7 @@ impl Connection {
                 Ok(SnapshotResponse::new(vote))
             }
             Err(reason) => {
-                // It may have no room for long. While there is an export, the store can neither free space nor erase.
-                drop(transfer);
-                self.network.exports.remove_older_than(Duration::ZERO);
+                transfer.abandon();
                 sleep(SNAPSHOT_PAUSE_MAX.min(SNAPSHOT_PAUSE_MIN + export_time * SNAPSHOT_PAUSE_FACTOR)).await;
                 self.wait_for_room(request, kept_bytes).await;
                 Err(Unreachable::from_string(reason).into())
@@ -335,7 +333,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let [own, other] = [1, 2].map(endpoint);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let member = ClusterNode { peer: listener.local_addr().expect("bound").to_string(), ..ClusterNode::default() };
+        let member = RaftNode { peer: listener.local_addr().expect("bound").to_string(), ..RaftNode::default() };
         let store = Store::open(&dir.path().join("state")).expect("an empty store");
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let mut network = Network {

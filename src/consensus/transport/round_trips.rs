@@ -8,6 +8,7 @@ use tracing::info;
 use crate::consensus::Consensus;
 use crate::consensus::membership::VOTERS_MAX;
 use crate::consensus::timing::runtime;
+use crate::consensus::types::NodeKind;
 use crate::domain::NodeId;
 
 /// Round-trip samples kept per node. The shortest is the network latency; the others waited for a busy node.
@@ -53,7 +54,7 @@ impl Consensus {
         let votes = |node: NodeId| {
             membership.voter_ids().any(|voter| voter == node)
                 || voters < VOTERS_MAX
-                    && membership.get_node(&node).is_some_and(|member| !member.is_permanent_learner())
+                    && membership.get_node(&node).is_some_and(|member| member.kind == NodeKind::Voter)
         };
         let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
         round_trips.record(node, round_trip);

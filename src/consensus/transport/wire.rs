@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::call::{Body, Call, calls};
 pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, encode};
-use crate::consensus::types::{ClusterNode, LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::consensus::types::{LogId, RaftNode, SnapshotMeta, TypeConfig, Vote};
 use crate::domain::{NodeId, Timestamp};
 
 /// Request type codes. Never reused.
@@ -41,6 +41,8 @@ pub(crate) mod kind {
     pub(crate) const USER: u8 = 22;
     pub(crate) const STREAMS: u8 = 23;
     pub(crate) const STREAM_COUNTS: u8 = 24;
+    pub(crate) const JOIN_EPHEMERAL: u8 = 25;
+    pub(crate) const LEAVE: u8 = 26;
 }
 
 calls! {
@@ -203,7 +205,7 @@ pub(crate) enum JoinReply {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Announce {
     pub(crate) node: NodeId,
-    pub(crate) member: ClusterNode,
+    pub(crate) member: RaftNode,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -403,7 +405,7 @@ mod tests {
     #[test]
     fn fuzz_consensus_requests() {
         let corpus = [
-            encode(&Announce { node: NodeId::new(2), member: ClusterNode::default() }),
+            encode(&Announce { node: NodeId::new(2), member: RaftNode::default() }),
             encode(&ReadSnapshot { digest: [7; 32], offset: 9 }),
             encode(&SnapshotChunk { data: Some(Bytes::from_static(b"a chunk")), crc32c: 5 }),
         ];

@@ -138,7 +138,12 @@ async fn remove(
 }
 
 async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejection>) -> Result<StatusCode, Problem> {
-    command(&app, AdminCommand::Promote { node: id(node)? }).await
+    let node = id(node)?;
+    if app.node.is_ephemeral(node) {
+        let detail = format!("Node {node} is ephemeral, and never votes. Add a node without --ephemeral.");
+        return Err(Problem::new(Code::NotVoter, detail));
+    }
+    command(&app, AdminCommand::Promote { node }).await
 }
 
 async fn drain(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejection>) -> Result<StatusCode, Problem> {

@@ -117,6 +117,7 @@ impl NodeBody {
                 Role::Follower => RoleBody::Follower,
                 Role::Learner => RoleBody::Learner,
             }),
+            ephemeral: node.is_ephemeral(view.id),
             client_url: view.client_url,
             peer_addr: is_admin.then_some(view.peer_addr),
             state: Open::Known(match view.state {

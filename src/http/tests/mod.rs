@@ -14,6 +14,7 @@ mod manual;
 mod many_topics;
 mod mercure;
 mod openapi;
+mod overload;
 mod popular_topics;
 mod presence;
 mod problems;
@@ -48,7 +49,7 @@ use super::limits::{ClientIp, Remote};
 use super::{Api, App, Metrics, Options};
 use crate::node::Erasure;
 use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, NodeSettings, Timing, TopicDefaults};
-use crate::state::{DedupWindow, Quotas};
+use crate::state::{DedupWindow, Limits, Quotas};
 use crate::trace::Tracer;
 
 /// How long a test waits for something that must happen.
@@ -71,6 +72,7 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         timing: Timing::default(),
         key_window: DedupWindow::default(),
         quotas: Quotas::default(),
+        limits: Limits::default(),
         keys_max: u64::MAX,
         total_bytes_max: None,
         checkpoint: CheckpointOptions::default(),
@@ -82,11 +84,14 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         shared: BTreeMap::new(),
         policies: BTreeMap::new(),
         is_temporary: false,
+        is_ephemeral: false,
+        ephemeral_timeout: Duration::MAX,
         presence_grace: Duration::from_millis(100),
         presence_recheck: None,
         keep_alive: Duration::from_secs(15),
         // How long SSE streams have to move to another node.
         move_window: Duration::from_secs(1),
+        move_window_max: Duration::from_secs(1),
         connections: Connections::new(|| 0),
         fan_out: Handle::current(),
         tracer: Tracer::default(),

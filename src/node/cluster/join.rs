@@ -1,19 +1,21 @@
 //! Joining a cluster, and announcing changes of this node's address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::{Duration, Instant, sleep};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::seeds::{Seed, resolve};
+use super::ephemeral;
+use super::seeds::resolve;
 use super::upgrade::UpgradeTimes;
-use super::wire::Join;
-use crate::consensus::call::Call;
+use super::wire::{Join, JoinEphemeral};
+use crate::consensus::call::{AskError, Call};
+use crate::consensus::types::RaftNode;
 use crate::consensus::wire::{Announce, AnnounceReply, JoinReply};
 use crate::consensus::{ClusterNode, Peers};
-use crate::node::Node;
-use crate::rpc::Channel;
+use crate::node::{Node, NodeSettings};
+use crate::rpc::{CallError, Channel, Unanswered};
 use crate::storage::{DataDir, DataDirError, Identity};
 use crate::task;
 use crate::text::with_causes;
@@ -68,7 +70,7 @@ impl Node {
             // A node that has no contact with a leader, or doesn't get the entries of its writes, may have been removed.
             if !announced || !consensus.has_leader_contact() || are_writes_stuck {
                 let throttle = (!announced).then_some(&mut throttle);
-                self.announce_once(&known, throttle).await;
+                self.announce_once(throttle).await;
             }
             self.inner.stop.run_until_cancelled(sleep(JOIN_RETRY_INTERVAL)).await;
         }
@@ -92,26 +94,46 @@ impl Node {
         saved.is_ok()
     }
 
-    /// Tries the other nodes until one of them gives an authoritative response.
-    async fn announce_once(&self, others: &[String], mut throttle: Option<&mut LogThrottle>) {
+    async fn announce_once(&self, throttle: Option<&mut LogThrottle>) {
         let consensus = &self.inner.consensus;
-        let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
+        let member = RaftNode { kind: self.kind(), ..consensus.member().clone().into() };
+        let announce = Announce { node: consensus.node(), member };
         if consensus.is_leader() && consensus.has_leader_contact() {
             return self.stop_if_rejected(consensus.announce(announce).await).await;
         }
         let leader = consensus.leader().map(|(_, member)| member.peer);
         let mut addresses = resolve(&self.inner.settings.join).await;
-        addresses.extend(leader.into_iter().chain(others.iter().cloned()));
-        for address in &addresses {
-            let ask = |address| ask(consensus.peers(), address, Channel::Status, &announce, JOIN_TIMEOUT);
+        addresses.extend(leader.into_iter().chain(self.lasting_peers()));
+        if let Some(reply) = self.ask_leader(&addresses, &announce, throttle).await {
+            self.stop_if_rejected(reply).await;
+        }
+    }
+
+    /// The addresses of the other members, without the ephemeral ones: each of those that is gone would cost a timeout.
+    pub(super) fn lasting_peers(&self) -> Vec<String> {
+        let consensus = &self.inner.consensus;
+        let members = consensus.members_with_roles().into_iter();
+        let lasting = members.filter(|(id, ..)| *id != consensus.node() && !consensus.is_ephemeral(*id));
+        lasting.map(|(_, member, _)| member.peer).collect()
+    }
+
+    /// Tries the addresses until a node gives an authoritative response, or names a leader that responds.
+    pub(super) async fn ask_leader(
+        &self,
+        addresses: &BTreeSet<String>,
+        request: &(impl Call<Response = AnnounceReply> + Sync),
+        mut throttle: Option<&mut LogThrottle>,
+    ) -> Option<AnnounceReply> {
+        for address in addresses {
+            let ask = |address| ask(self.inner.consensus.peers(), address, Channel::Status, request, JOIN_TIMEOUT);
             match ask(address).await {
                 Ok(AnnounceReply::NotLeader { leader: None }) => {}
                 Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
                     if let Ok(reply) = ask(&leader).await {
-                        return self.stop_if_rejected(reply).await;
+                        return Some(reply);
                     }
                 }
-                Ok(reply) => return self.stop_if_rejected(reply).await,
+                Ok(reply) => return Some(reply),
                 Err(error) => {
                     if throttle.as_mut().is_some_and(|throttle| throttle.allows(address, &error)) {
                         warn!(peer = address, error, "can't announce this node's address yet, retrying");
@@ -119,6 +141,7 @@ impl Node {
                 }
             }
         }
+        None
     }
 
     /// Stops this node if it was removed from the cluster, or another process runs under its id.
@@ -136,14 +159,19 @@ impl Node {
 }
 
 /// Asks the seeds until a cluster accepts this node.
-pub(in crate::node) async fn join(peers: &Peers, seeds: &[Seed], member: &ClusterNode) -> Identity {
-    let request = Join { member: member.clone() };
+pub(in crate::node) async fn join(peers: &Peers, settings: &NodeSettings) -> Identity {
+    let NodeSettings { join: seeds, member, is_ephemeral, .. } = settings;
     let mut addresses = resolve(seeds).await;
     let mut throttle = LogThrottle::default();
     loop {
         let mut leader = None;
         for address in &addresses {
-            let error = match ask(peers, address, Channel::Join, &request, JOIN_TIMEOUT).await {
+            let reply = if *is_ephemeral {
+                join_as_ephemeral(peers, address, member.clone()).await
+            } else {
+                ask(peers, address, Channel::Join, &Join { member: member.clone() }, JOIN_TIMEOUT).await
+            };
+            let error = match reply {
                 Ok(JoinReply::Accepted { cluster, node }) => {
                     let cluster = Uuid::from_bytes(cluster);
                     info!(%cluster, node = node.get(), "joined the cluster");
@@ -165,9 +193,24 @@ pub(in crate::node) async fn join(peers: &Peers, seeds: &[Seed], member: &Cluste
     }
 }
 
+async fn join_as_ephemeral(peers: &Peers, address: &str, member: ClusterNode) -> Result<JoinReply, String> {
+    let needs = format!("--ephemeral needs repl {} or later on all nodes", ephemeral::FORMAT.oldest_release());
+    match peers.connect(address, None, Channel::Join).ask(&JoinEphemeral { member }, JOIN_TIMEOUT).await {
+        Ok(Ok(reply)) => Ok(reply),
+        Ok(Err(older)) => {
+            let older: Vec<String> = older.iter().map(|node| format!("node {node}")).collect();
+            Err(format!("{needs}; older, or silent: {}", older.join(", ")))
+        }
+        Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => {
+            Err(format!("{needs}, and this one ignores the request, as older ones do"))
+        }
+        Err(error) => Err(with_causes(&error)),
+    }
+}
+
 /// The last error logged for each address, so that a problem that lasts for hours doesn't fill the log.
 #[derive(Default)]
-struct LogThrottle(BTreeMap<String, (String, Instant)>);
+pub(super) struct LogThrottle(BTreeMap<String, (String, Instant)>);
 
 impl LogThrottle {
     /// Whether to log an error: it differs from the last one, or that was logged [long ago](LOG_INTERVAL).

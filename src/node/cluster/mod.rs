@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
 //! | `admin_command` | sends an operator's commands to the leader |
-//! | `status`, `cpu` | the status of all nodes |
+//! | `status`, `report`, `cpu` | the status of all nodes |
 //! | `formats`, `upgrade` | when a data format may begin, and who is too old for it |
 //! | `readiness` | whether this node serves, and whether the next one may be stopped |
 //! | `monitor`, `removals` | the health of the cluster, its events and its load |
-//! | `balance` | evens out the streams of the nodes |
+//! | `balance`, `draw` | evens out the streams of the nodes |
 //! | `drain` | a graceful stop |
+//! | `ephemeral` | a node that leaves when it stops, and joins anew when it was removed |
 //! | `capacity` | refuses publishes before disks are full |
 //! | `repair` | finds damage on this node's disk, and repairs it from other nodes |
 //! | `verify` | checks that all nodes hold the same data |
@@ -25,12 +26,15 @@ pub(super) mod capacity;
 pub(super) mod cpu;
 pub(super) mod disaster_recovery;
 pub(super) mod drain;
+mod ephemeral;
+pub(super) mod draw;
 pub(super) mod formats;
 pub(super) mod join;
 pub(super) mod monitor;
 pub(super) mod readiness;
 mod removals;
 pub(super) mod repair;
+mod report;
 pub(super) mod seeds;
 pub(super) mod status;
 pub(super) mod upgrade;

@@ -34,7 +34,7 @@ type Member = (NodeId, ClusterNode);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     pub entry: LogIndex,
-    /// Each node's digest, or `None` if it didn't respond in time, or has restarted since.
+    /// Each node's digest, or `None` if it didn't respond in time, or has restarted since. An ephemeral node is then left out.
     pub nodes: Vec<(NodeId, Option<Digest>)>,
     /// The first difference, if there is any.
     pub difference: Option<Difference>,
@@ -81,7 +81,8 @@ impl Node {
             Some((one, other)) => Some(self.difference(one, other, entry).await),
             None => None,
         };
-        let nodes = members.iter().map(|(node, _)| *node).zip(digests.iter().copied()).collect();
+        let nodes = members.iter().map(|(node, _)| *node).zip(digests.iter().copied());
+        let nodes = nodes.filter(|(node, digest)| digest.is_some() || !self.is_ephemeral(*node)).collect();
         Ok(Verification { entry, nodes, difference })
     }
 

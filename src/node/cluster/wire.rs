@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::report::{Asker, Readings};
 use super::status::Status;
 use crate::consensus::call::{Body, Call, calls};
 use crate::consensus::types::Proposed;
@@ -38,6 +39,8 @@ calls! {
         kind::USER => AskUser -> UserReply,
         kind::STREAMS => ListStreams -> Vec<StreamSummary>,
         kind::STREAM_COUNTS => CountStreams -> Vec<u64>,
+        kind::JOIN_EPHEMERAL => JoinEphemeral -> Result<JoinReply, Vec<NodeId>>,
+        kind::LEAVE => Leave -> AnnounceReply,
     }
 }
 
@@ -72,8 +75,21 @@ pub(crate) struct CountStreams {
     pub(crate) topics: Vec<TopicName>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct GetStatus;
+/// Asks a node for its status. Older versions send no asker, and ignore it.
+#[derive(Debug, Default)]
+pub(crate) struct GetStatus {
+    pub(super) asker: Option<Asker>,
+}
+
+impl Body for GetStatus {
+    fn encode(&self) -> Bytes {
+        self.asker.as_ref().map(encode).unwrap_or_default()
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
+        Ok(Self { asker: decode(bytes).ok() })
+    }
+}
 
 /// The response to [`GetStatus`]. Older versions send and read only its first fields, the first release only `status`.
 #[derive(Debug)]
@@ -83,15 +99,21 @@ pub(crate) struct StatusReply {
     pub(super) time: Option<Timestamp>,
     /// The newest data [format](crate::state::FormatVersion) that it can read.
     pub(super) format: Option<u8>,
-    /// Its health report, as JSON.
+    /// Its [health report](super::report), as JSON.
     pub(super) report: Option<String>,
+    pub(super) readings: Option<Readings>,
 }
 
 impl Body for StatusReply {
     fn encode(&self) -> Bytes {
-        let Self { status, time, format, report } = self;
-        let fields =
-            [Some(encode(status)), time.as_ref().map(encode), format.as_ref().map(encode), report.as_ref().map(encode)];
+        let Self { status, time, format, report, readings } = self;
+        let fields = [
+            Some(encode(status)),
+            time.as_ref().map(encode),
+            format.as_ref().map(encode),
+            report.as_ref().map(encode),
+            readings.as_ref().map(encode),
+        ];
         fields.into_iter().map_while(identity).collect::<Vec<_>>().concat().into()
     }
 
@@ -103,7 +125,13 @@ impl Body for StatusReply {
             Some(field)
         }
         let (status, mut rest) = decode_first(bytes)?;
-        Ok(Self { status, time: next(&mut rest), format: next(&mut rest), report: next(&mut rest) })
+        Ok(Self {
+            status,
+            time: next(&mut rest),
+            format: next(&mut rest),
+            report: next(&mut rest),
+            readings: next(&mut rest),
+        })
     }
 }
 
@@ -183,6 +211,18 @@ pub(crate) struct Join {
     pub(crate) member: ClusterNode,
 }
 
+/// The same for an ephemeral node. The error names the nodes that are too old for one. Older versions don't respond.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct JoinEphemeral {
+    pub(crate) member: ClusterNode,
+}
+
+/// An ephemeral node asks to be removed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Leave {
+    pub(crate) node: NodeId,
+}
+
 /// Sent by a new node to find the nodes to bootstrap a cluster with.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Discover {
@@ -255,7 +295,7 @@ mod tests {
         let (cluster, topic) = ([b'c'; 16], TopicName::parse("news").expect("a name"));
         let member = ClusterNode::new("a:1".to_owned(), "http://a".to_owned(), true);
         let propose = Propose { commands: vec![Bytes::from_static(b"one")], traces: vec![trace()] };
-        let announce = Announce { node, member: member.clone() };
+        let announce = Announce { node, member: member.clone().into() };
         let plan = Plan { cluster, voters: vec![member.clone()] };
         let sender = BootstrapPeer { member: member.clone(), instance: [b'i'; 16], expected: 3, plan: None };
         let digests = DigestRequest { entry: index, scope: DigestScope::Topics };
@@ -266,6 +306,9 @@ mod tests {
             8,
             ["01036f6e65019ce380e491e4baa484bb8feaeca2c6b2f715b3c0a48bb7adeb5b01", "000700"],
         );
+        let ephemeral = JoinEphemeral { member: member.clone() };
+        check_encoding(&ephemeral, &Err(vec![node]), 25, ["03613a3108687474703a2f2f6101", "010102"]);
+        check_encoding(&Leave { node }, &AnnounceReply::Done, 26, ["02", "00"]);
         check_encoding(
             &Join { member },
             &JoinReply::Accepted { cluster, node },

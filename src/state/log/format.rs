@@ -30,6 +30,9 @@ impl FormatVersion {
     /// Adds messages that their writer has numbered.
     pub(crate) const WRITER_SEQ: Self = Self(11);
 
+    /// The same version adds limits that the leader sets, and lets whoever holds the most give way at them.
+    pub(crate) const LIMITS: Self = Self::WRITER_SEQ;
+
     /// The newest one that this program can read.
     pub const NEWEST: Self = Self::WRITER_SEQ;
 
@@ -107,8 +110,10 @@ causes! {
     HubSubscriptions: ADDED, "by itself with `--mercure-subscriptions`";
     ManyTopics: MISSING_TOPICS, "by itself when there are 20,000 topics";
     MissingTopic: MISSING_TOPICS, "by itself when a user reads a topic that doesn't exist, and will have presence";
-    Upgrade: WRITER_SEQ, "`repl cluster upgrade-format`";
+    Upgrade: WRITER_SEQ, "`repl cluster upgrade-format`, or a node that joins with `--ephemeral`";
     Numbered: WRITER_SEQ, "by itself when an answer is written while idempotency keys fill half of `--key-max-total`";
+    Limits: LIMITS, "a leader that changes `--max-members`, `--max-tickets`, `--max-revocations` or `--mercure-max-subscriptions`";
+    LimitReached: LIMITS, "by itself when members, tickets or the hub's subscriptions reach their limit";
 }
 
 #[cfg(test)]
@@ -117,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/install.md");
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/upgrading.md");
     const HEADING: &str = "| Format | Oldest release that reads it | Begins with |\n|---|---|---|\n";
 
     fn row(format: FormatVersion) -> String {

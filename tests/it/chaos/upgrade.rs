@@ -76,6 +76,35 @@ async fn during_a_rolling_upgrade_each_build_saves_the_backup_of_the_other() {
     }
 }
 
+#[tokio::test]
+async fn during_a_rolling_upgrade_an_ephemeral_node_waits_for_the_last_node_and_says_so() {
+    let Some(old) = old_build() else { return };
+    let mut cluster = Cluster::without_nodes(&[]);
+    for arguments in [&[][..], &["--learner"]] {
+        let peer = cluster.nodes.first().map(|first| first.startup_info().peer.clone());
+        let join: Vec<&str> = peer.iter().flat_map(|peer| ["--join", peer]).collect();
+        let node = cluster.prepare(&[&join, arguments].concat());
+        cluster.nodes[node].set_program(&old);
+        cluster.nodes[node].start().await;
+    }
+    let peer = cluster.nodes[0].startup_info().peer.clone();
+    let ephemeral = cluster.prepare(&["--join", &peer, "--ephemeral"]);
+    cluster.nodes[ephemeral].spawn();
+    let must_wait = !help(&old, &[]).contains("--ephemeral");
+    let reasons = ["this one ignores the request".to_owned(), format!("older, or silent: node {}", cluster.id(1))];
+    for (node, reason) in reasons.iter().enumerate() {
+        if must_wait {
+            cluster.nodes[ephemeral].wait_for_log(reason).await;
+            cluster.client.wait_for_view(cluster.url(0), "two members", |view| view.nodes.len() == 2).await;
+        }
+        cluster.nodes[node].kill();
+        cluster.nodes[node].set_program(&this_build());
+        cluster.nodes[node].start().await;
+    }
+    let id = cluster.nodes[ephemeral].wait_until_serving().await.node;
+    cluster.wait_for_views("it is ephemeral", |view| view.ids(|member| member.ephemeral) == [id]).await;
+}
+
 /// `REPL_UPGRADE_FROM` names the old program, which `make test-upgrade` builds. `None`, and a skip, without it.
 fn old_build() -> Option<PathBuf> {
     let old = env::var_os("REPL_UPGRADE_FROM").map(PathBuf::from).filter(|file| file.exists());

@@ -71,6 +71,8 @@ pub(crate) struct ClusterView {
 pub(crate) struct Member {
     pub(crate) id: u64,
     pub(crate) role: String,
+    #[serde(default)]
+    pub(crate) ephemeral: bool,
     pub(crate) state: String,
     #[serde(rename = "silentMs")]
     pub(crate) last_contact_ms: Option<u64>,

@@ -152,9 +152,14 @@ impl Cluster {
     /// As [`Self::add`], without starting the node.
     pub(crate) fn prepare(&mut self, arguments: &[&str]) -> usize {
         let number = self.nodes.len();
-        let arguments: Vec<&str> = self.arguments.iter().map(String::as_str).chain(arguments.iter().copied()).collect();
-        self.nodes.push(Node::new(&self.path(&format!("node-{}", number + 1)), &arguments));
+        self.nodes.push(self.unlisted_node(&format!("node-{}", number + 1), arguments));
         number
+    }
+
+    /// As [`Self::prepare`], for a node that the caller keeps.
+    pub(crate) fn unlisted_node(&self, name: &str, arguments: &[&str]) -> Node {
+        let arguments: Vec<&str> = self.arguments.iter().map(String::as_str).chain(arguments.iter().copied()).collect();
+        Node::new(&self.path(name), &arguments)
     }
 
     /// A path in the directory of this cluster.

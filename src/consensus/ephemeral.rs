@@ -1,0 +1,152 @@
+//! How ephemeral nodes leave the membership: when they ask to, or when they stay silent. No other node leaves in these ways.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use openraft::ChangeMembers;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tracing::info;
+
+use super::Consensus;
+use super::membership::{CHECK_INTERVAL, Change};
+use super::transport::wire::{AnnounceReply, Expelled};
+use super::types::{Membership, NodeKind};
+use crate::domain::NodeId;
+
+/// A node may have heard nothing because it was cut off itself. So it leads for this long before it removes another.
+const LEADING_MIN: Duration = Duration::from_secs(10);
+
+/// After a longer pause between two observations, this node may have been suspended.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// For how long each ephemeral node has been silent. Followers keep it too, so that a new leader doesn't count anew.
+#[derive(Debug)]
+pub(super) struct Absences {
+    timeout: Duration,
+    observed: Instant,
+    /// Since when this node has been in contact with a majority as its leader, without a pause.
+    leading_since: Option<Instant>,
+    /// When each was last heard from, or first seen as a member.
+    heard: BTreeMap<NodeId, Instant>,
+}
+
+impl Absences {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { timeout, observed: Instant::now(), leading_since: None, heard: BTreeMap::new() }
+    }
+
+    /// Returns the nodes that this one is to remove now.
+    pub(super) fn observe(
+        &mut self,
+        members: &Membership,
+        leads: bool,
+        last_contact: impl Fn(NodeId) -> Option<Instant>,
+    ) -> BTreeSet<NodeId> {
+        let now = Instant::now();
+        let has_paused = now - std::mem::replace(&mut self.observed, now) > PAUSE_MAX;
+        self.leading_since = leads.then(|| self.leading_since.filter(|_| !has_paused).unwrap_or(now));
+        let heard = |node: NodeId| {
+            let before = self.heard.get(&node).copied().unwrap_or(now);
+            (node, last_contact(node).map_or(before, |last| last.max(before)))
+        };
+        let ephemeral = members.nodes().filter(|(_, member)| member.kind == NodeKind::Ephemeral);
+        self.heard = ephemeral.map(|(node, _)| heard(*node)).collect();
+        let may_judge = self.leading_since.is_some_and(|since| now - since >= self.timeout.min(LEADING_MIN));
+        self.heard.iter().filter(|(_, at)| may_judge && now - **at >= self.timeout).map(|(node, _)| *node).collect()
+    }
+}
+
+impl Consensus {
+    /// Whether a node is a member, and has joined as an ephemeral one.
+    pub(crate) fn is_ephemeral(&self, node: NodeId) -> bool {
+        self.kind_of(node) == Some(NodeKind::Ephemeral)
+    }
+
+    /// Removes an ephemeral node that is about to stop. Any other stays, and gets [`AnnounceReply::Done`].
+    pub(crate) async fn let_leave(&self, node: NodeId) -> AnnounceReply {
+        if self.was_removed(node) {
+            return AnnounceReply::Expelled(Expelled::Removed);
+        }
+        if !self.is_leader() {
+            return AnnounceReply::NotLeader { leader: self.other_leader() };
+        }
+        if !self.is_ephemeral(node) {
+            return AnnounceReply::Done;
+        }
+        match self.change_members(ChangeMembers::RemoveNodes([node].into())).await {
+            Change::Done => {
+                info!(peer = node.get(), "an ephemeral node has left");
+                AnnounceReply::Expelled(Expelled::Removed)
+            }
+            Change::NotLeader | Change::Retry => AnnounceReply::NotLeader { leader: self.other_leader() },
+        }
+    }
+
+    /// While this node leads, removes the ephemeral nodes that have been silent for `timeout`. Never completes.
+    pub(crate) async fn remove_absent_nodes(self, timeout: Duration) {
+        let (mut absences, mut checks) = (Absences::new(timeout), interval(CHECK_INTERVAL));
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let last_contact = &self.inner.peers.local().last_contact;
+        loop {
+            checks.tick().await;
+            let leads = self.is_leader() && self.has_leader_contact();
+            let mut absent = absences.observe(&self.members(), leads, |node| last_contact.last(node));
+            if absent.is_empty() {
+                continue;
+            }
+            // The users of a lost node keep their presence until they have had their grace period.
+            let with_users: BTreeSet<NodeId> = self.replica().read(|machine| machine.nodes_with_presence().collect());
+            absent.retain(|node| !with_users.contains(node));
+            if !absent.is_empty()
+                && matches!(self.change_members(ChangeMembers::RemoveNodes(absent.clone())).await, Change::Done)
+            {
+                for node in absent {
+                    info!(peer = node.get(), "removed an ephemeral node that has stayed silent");
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::super::types::RaftNode;
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(300);
+
+    /// Node 1 observes a silent voter, a silent learner, the silent ephemeral node 4, and one that responds. Returns after how
+    /// many seconds it removes nodes, and which.
+    async fn first_removal(absences: &mut Absences, leads_from: u64) -> (u64, Vec<u64>) {
+        let kinds = [NodeKind::Voter, NodeKind::Voter, NodeKind::Learner, NodeKind::Ephemeral, NodeKind::Ephemeral];
+        let nodes = (1..).map(NodeId::new).zip(kinds.map(|kind| RaftNode { kind, ..RaftNode::default() }));
+        let voters = vec![[1, 2].map(NodeId::new).into()];
+        let members = Membership::new(voters, nodes.collect::<BTreeMap<_, _>>()).expect("valid");
+        let mut second = 0;
+        loop {
+            let absent = absences.observe(&members, second >= leads_from, |node| (node.get() == 5).then(Instant::now));
+            if !absent.is_empty() {
+                return (second, absent.into_iter().map(NodeId::get).collect());
+            }
+            advance(Duration::from_secs(1)).await;
+            second += 1;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_silent_ephemeral_node_is_removed_and_a_new_leader_does_not_count_anew() {
+        for leads_from in [0, 200] {
+            assert_eq!(first_removal(&mut Absences::new(TIMEOUT), leads_from).await, (300, vec![4]));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_an_outage_or_a_suspension_nodes_get_time_to_respond() {
+        let mut absences = Absences::new(TIMEOUT);
+        assert_eq!(first_removal(&mut absences, 1000).await, (1010, vec![4]));
+        advance(TIMEOUT).await;
+        assert_eq!(first_removal(&mut absences, 0).await, (10, vec![4]));
+    }
+}

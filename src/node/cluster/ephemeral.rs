@@ -1,0 +1,114 @@
+//! A node that comes and goes without an operator (`--ephemeral`).
+//!
+//! It is a learner with a mark in the membership, which no release before [`FORMAT`] can read. So that format begins before the
+//! first one joins, and no leader that would overlook the mark can be in its cluster. Once it is removed, its data is of no use:
+//! the node notes that in its directory, and its next start discards the data and joins under a new id.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
+
+use super::seeds::resolve;
+use super::wire::Leave;
+use crate::consensus::Expelled;
+use crate::consensus::types::NodeKind;
+use crate::consensus::wire::AnnounceReply;
+use crate::domain::NodeId;
+use crate::node::write::WriteError;
+use crate::node::{Node, ticker};
+use crate::state::FormatVersion;
+use crate::state::log::Command;
+use crate::storage::DataDir;
+use crate::task;
+
+/// The first format of clusters with ephemeral nodes.
+pub(super) const FORMAT: FormatVersion = FormatVersion::WRITER_SEQ;
+
+/// How long leaving may delay a stop: enough for an election, and for dozens of nodes that leave at once.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the last tasks of a stopped node may keep its files open.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Node {
+    /// Whether a node is a member, and has joined as an ephemeral one.
+    pub(crate) fn is_ephemeral(&self, node: NodeId) -> bool {
+        self.inner.consensus.is_ephemeral(node)
+    }
+
+    /// What this node has joined as. Its settings decide only that.
+    pub(super) fn kind(&self) -> NodeKind {
+        let (consensus, settings) = (&self.inner.consensus, &self.inner.settings);
+        let by_settings = if settings.is_ephemeral { NodeKind::Ephemeral } else { NodeKind::of(&settings.member) };
+        consensus.kind_of(consensus.node()).unwrap_or(by_settings)
+    }
+
+    pub(in crate::node) fn warn_if_not_ephemeral(&self) {
+        if self.inner.settings.is_ephemeral && self.kind() != NodeKind::Ephemeral {
+            warn!(
+                "this node has joined without --ephemeral, and stays a member until `repl cluster remove` removes it"
+            );
+        }
+    }
+
+    /// Begins [`FORMAT`], unless it has begun.
+    pub(crate) async fn allow_ephemeral_nodes(&self, deadline: Instant) -> Result<(), WriteError> {
+        if self.format() >= FORMAT {
+            return Ok(());
+        }
+        self.write(&Command::Upgrade(FORMAT), deadline).await.map(drop)
+    }
+
+    /// Leaves the cluster, if this node is ephemeral. Call it once the node has no more clients.
+    pub(crate) async fn leave(&self) {
+        if self.kind() != NodeKind::Ephemeral {
+            return;
+        }
+        if timeout(LEAVE_TIMEOUT, self.ask_to_leave()).await.is_err() {
+            warn!("can't leave the cluster without a leader; it will remove this node after --ephemeral-timeout");
+        } else if self.expelled().is_some() {
+            info!("left the cluster");
+        }
+    }
+
+    async fn ask_to_leave(&self) {
+        let (consensus, mut attempts) = (&self.inner.consensus, ticker(RETRY_INTERVAL));
+        while self.expelled().is_none() {
+            attempts.tick().await;
+            // Until it has caught up, it may know only its seeds.
+            let addresses = match consensus.leader().filter(|_| consensus.has_leader_contact()) {
+                Some((_, leader)) => [leader.peer].into(),
+                None => resolve(&self.inner.settings.join).await.into_iter().chain(self.lasting_peers()).collect(),
+            };
+            match self.ask_leader(&addresses, &Leave { node: consensus.node() }, None).await {
+                Some(AnnounceReply::Expelled(reason)) => drop(self.inner.expelled.set(reason)),
+                Some(AnnounceReply::Done) => return,
+                Some(AnnounceReply::NotLeader { .. }) | None => {}
+            }
+        }
+    }
+
+    /// Closes a node that has stopped. Returns whether it is ephemeral and was removed: then its next start joins anew, and may
+    /// follow in this process.
+    pub(crate) async fn close(self) -> bool {
+        if !self.inner.settings.is_ephemeral || self.expelled() != Some(&Expelled::Removed) {
+            return false;
+        }
+        let path = self.inner.dir.path().to_owned();
+        let marked = task::spawn_blocking(move || self.inner.dir.mark_removed()).await.expect("it never panics");
+        if let Err(error) = marked {
+            warn!(error = &error as &dyn std::error::Error, "can't note that this node was removed");
+            return false;
+        }
+        let released = async {
+            let mut checks = ticker(RETRY_INTERVAL);
+            while DataDir::is_in_use(&path) {
+                checks.tick().await;
+            }
+        };
+        timeout(RELEASE_TIMEOUT, released).await.is_ok()
+    }
+}
