@@ -3,7 +3,8 @@
 //!
 //! Three to five nodes run in one thread with paused time. Consensus, proposer, state machine and broker are the real code.
 //! The simulated network ([`net`]) delays and drops messages and gets partitioned; the simulated [`disk`] is slow, hangs, and
-//! loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good.
+//! loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good. With an even
+//! seed, [`ephemerals`] come and go meanwhile.
 //!
 //! The [`publisher`]s, the [`visitors`] and the [`operator`]s together send every command that the state machine has. At the
 //! end, the [checker](checker) that also checks real processes verifies the history.
@@ -18,6 +19,7 @@
 mod checker;
 mod client;
 mod disk;
+mod ephemerals;
 #[allow(dead_code, reason = "no message is evicted in the simulation")]
 #[path = "../../../tests/it/chaos/history.rs"]
 mod history;
@@ -48,6 +50,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
 use self::client::{Client, Record, Recorder, all_commands, name};
+use self::ephemerals::{Ephemerals, Fates};
 use self::history::{PartitionWindow, StoredState};
 use self::publisher::{Publisher, Source};
 use self::subscriber::{SimSubscriber, retained};
@@ -90,8 +93,8 @@ fn setting(name: &str) -> Option<u64> {
     env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Runs the simulation. Returns the record, and how many nodes have joined or left.
-async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
+/// Runs the simulation. Returns the record, how many voters have joined or left, and what became of ephemeral nodes.
+async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize, Fates) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let [disks_ignore_fsync, high_latency] = [IGNORE_FSYNC, HIGH_LATENCY].map(|name| setting(name).is_some());
     let mut world = World::new(rng.u64(..), disks_ignore_fsync, high_latency, dir);
@@ -122,6 +125,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
         })
         .collect();
 
+    let mut ephemerals = (seed.is_multiple_of(2) && !disks_ignore_fsync).then(|| Ephemerals::new(rng.fork()));
     let end = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < end {
         sleep(Duration::from_millis(rng.u64(200..3_000))).await;
@@ -129,6 +133,9 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
         // The next fault comes while this one is still being handled.
         if world.net.has_converged() && rng.u32(..3) == 0 {
             change_members(&mut world, &mut rng).await;
+        }
+        if let Some(ephemerals) = &mut ephemerals {
+            ephemerals.step(&mut world).await;
         }
         let nodes = shuffled(&world, &mut rng);
         let [one, two, ..] = nodes[..] else { unreachable!("there are at least three") };
@@ -193,7 +200,11 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
         sleep(Duration::from_millis(100)).await;
     }
     world.stop_removed();
-    let nodes = world.net.desired_members();
+    let (staying, fates) = match ephemerals {
+        Some(ephemerals) => ephemerals.settle(&world).await,
+        None => Default::default(),
+    };
+    let nodes = world.net.desired_members().into_iter().chain(staying);
     Publisher::new(client(&mut rng), Source::Api, topics.to_vec()).publish_sentinels().await;
     for subscriber in subscribers {
         let subscriber = subscriber.await.expect("no panic");
@@ -208,7 +219,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
         history.nodes.insert(node.to_string(), state);
         history.presence.insert(node.to_string(), visitors::presence(&process));
     }
-    (std::mem::take(&mut *recorder.lock()), world.changes())
+    (std::mem::take(&mut *recorder.lock()), world.changes(), fates)
 }
 
 /// Adds a new node, or removes a member for good.
@@ -258,7 +269,7 @@ fn one_seed() {
     let simulation = simulate(seed, seconds, dir.into());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let simulation = async { timeout(Duration::from_secs(seconds) + RECOVERY_TIMEOUT, simulation).await };
-    let (record, changes) = runtime.expect("a runtime").block_on(simulation).expect("the cluster is not stuck");
+    let (record, changes, fates) = runtime.expect("a runtime").block_on(simulation).expect("the cluster is not stuck");
     let Record { history, commands, mut violations } = record;
     violations.extend(check(&history).iter().map(|violation| format!("{violation:?}")));
     assert!(
@@ -272,8 +283,16 @@ fn one_seed() {
     let (acknowledged, attempts) = (history.acknowledged().count(), history.attempts.len());
     let presence_changes = history.presence.values().next().map_or(0, |presence| presence.log.len());
     let batches = history.batches.len();
-    let result =
-        RunResult { history: hasher.finish(), acknowledged, attempts, batches, presence_changes, changes, commands };
+    let result = RunResult {
+        history: hasher.finish(),
+        acknowledged,
+        attempts,
+        batches,
+        presence_changes,
+        changes,
+        fates,
+        commands,
+    };
     let _ = writeln!(std::io::stdout(), "result {}", serde_json::to_string(&result).expect("JSON"));
 }
 
@@ -288,6 +307,7 @@ struct RunResult {
     presence_changes: usize,
     /// Nodes that have joined or left.
     changes: usize,
+    fates: Fates,
     /// See [`Record::commands`].
     commands: BTreeSet<String>,
 }
@@ -381,6 +401,17 @@ fn nodes_on_different_continents_elect_leaders_and_keep_the_guarantees() {
     let Some(library) = build_preload_library(dir.path()) else { return };
     let result = run(&library, 1, RUN_SECS, &[HIGH_LATENCY]).unwrap_or_else(|error| panic!("{error}"));
     assert!(result.acknowledged > 0, "{result:?}");
+}
+
+#[test]
+fn ephemeral_nodes_come_go_hang_and_return_while_the_voters_fail() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let Some(library) = build_preload_library(dir.path()) else { return };
+    let has_all_fates = |seed: u64| {
+        let RunResult { fates, .. } = run(&library, seed, RUN_SECS, &[]).unwrap_or_else(|error| panic!("{error}"));
+        fates.left > 0 && fates.removed > 0 && fates.returned > 0
+    };
+    assert!((2..=40).step_by(2).any(has_all_fates));
 }
 
 #[test]

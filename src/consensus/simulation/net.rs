@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::disk::state_machine::{Snapshot, SnapshotData};
 use super::super::timing::runtime::scale_timeout;
-use super::super::types::{ClusterNode, TypeConfig, Vote};
+use super::super::types::{RaftNode, TypeConfig, Vote};
+use super::ephemerals::Request;
 use super::world::Process;
 use crate::domain::{NodeId, Timestamp};
 
@@ -41,6 +42,12 @@ struct Inner {
     processes: BTreeMap<NodeId, Process>,
     /// The nodes that should be members.
     desired: BTreeSet<NodeId>,
+    /// The last request of each ephemeral node.
+    requests: BTreeMap<NodeId, Request>,
+    /// These neither send nor receive, whatever happens to the links.
+    hung: BTreeSet<NodeId>,
+    /// When the last message from the first node reached the second.
+    arrived: BTreeMap<(NodeId, NodeId), Instant>,
 }
 
 impl SimNetwork {
@@ -53,6 +60,9 @@ impl SimNetwork {
             cut: BTreeSet::new(),
             processes: BTreeMap::new(),
             desired: BTreeSet::new(),
+            requests: BTreeMap::new(),
+            hung: BTreeSet::new(),
+            arrived: BTreeMap::new(),
         })))
     }
 
@@ -93,6 +103,27 @@ impl SimNetwork {
         self.lock().desired.clone()
     }
 
+    pub(super) fn request(&self, node: NodeId, request: Request) {
+        self.lock().requests.insert(node, request);
+    }
+
+    /// Those of the ephemeral nodes that can send them.
+    pub(super) fn requests(&self) -> Vec<(NodeId, Request)> {
+        let inner = self.lock();
+        let can_send = |node: &NodeId| inner.processes.contains_key(node) && !inner.hung.contains(node);
+        inner.requests.clone().into_iter().filter(|(node, _)| can_send(node)).collect()
+    }
+
+    pub(super) fn set_hung(&self, node: NodeId, is_hung: bool) {
+        let hung = &mut self.lock().hung;
+        hung.remove(&node);
+        hung.extend(is_hung.then_some(node));
+    }
+
+    pub(super) fn last_contact(&self, from: NodeId, to: NodeId) -> Option<Instant> {
+        self.lock().arrived.get(&(from, to)).copied()
+    }
+
     /// Cuts the links between this node and all running ones, in both directions.
     pub(super) fn isolate(&self, node: NodeId) {
         let inner = &mut *self.lock();
@@ -115,7 +146,10 @@ impl SimNetwork {
             (Duration::from_micros(inner.rng.u64(inner.latency_micros.clone())), inner.rng.u32(..LOSS_ONE_IN) == 0)
         };
         sleep(latency).await;
-        !lost && !self.lock().cut.contains(&(from, to))
+        let inner = &mut *self.lock();
+        let is_cut = inner.cut.contains(&(from, to)) || inner.hung.contains(&from) || inner.hung.contains(&to);
+        inner.arrived.extend((!lost && !is_cut).then(|| ((from, to), Instant::now())));
+        !lost && !is_cut
     }
 
     /// Calls another node. Never completes if the request or the response is lost; `None` if that node doesn't run.
@@ -153,7 +187,7 @@ pub(super) struct Connection {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
-    async fn new_client(&mut self, target: NodeId, _member: &ClusterNode) -> Connection {
+    async fn new_client(&mut self, target: NodeId, _member: &RaftNode) -> Connection {
         Connection { network: self.clone(), target }
     }
 }

@@ -18,6 +18,7 @@ use super::super::options::{self, Timing};
 use super::super::proposer::Proposer;
 use super::super::types::{ProposeError, Proposed, Raft};
 use super::disk::Disk;
+use super::ephemerals;
 use super::members::{manage_membership, member};
 use super::net::{Network, SimNetwork};
 use crate::broker::{Broker, BrokerOptions};
@@ -27,7 +28,7 @@ use crate::state::{DedupWindow, EncodedCommand, Machine, Quotas};
 use crate::storage::Store;
 
 /// The first members. Others join later.
-const INITIAL_MEMBERS: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
+pub(super) const INITIAL_MEMBERS: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
 
 /// No checkpoints are taken: sled is tested on real disks.
 const NO_CHECKPOINTS: CheckpointOptions = CheckpointOptions {
@@ -121,16 +122,17 @@ impl World {
         let (proposer, proposing) =
             Proposer::new(raft.clone(), move || net.now(), DedupWindow::default(), Quotas::default());
         let stop = CancellationToken::new();
+        let managing = manage_membership(node, raft.clone(), replica.clone(), self.net.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(proposing));
         tokio::spawn(stop.clone().run_until_cancelled_owned(timer.run()));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(manage_membership(node, raft.clone(), self.net.clone())));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(managing));
         let process = Process { incarnation, raft, replica, broker, proposer, _alive: Arc::new(stop.drop_guard()) };
         self.net.connect(node, process);
     }
 
     /// Adds a new node with an empty disk.
     pub(super) async fn add(&mut self) {
-        let newest = self.disks.keys().next_back().expect("there are initial members").get();
+        let newest = self.voters().next_back().expect("there are initial members").get();
         let node = NodeId::new(newest + 1);
         self.net.add_desired_member(node);
         self.start(node).await;
@@ -152,14 +154,19 @@ impl World {
         self.removed().filter(|node| self.net.process(*node).is_none()).collect()
     }
 
+    /// All that ever existed.
+    fn voters(&self) -> impl DoubleEndedIterator<Item = NodeId> {
+        self.disks.range(..ephemerals::FIRST_ID).map(|(node, _)| *node)
+    }
+
     fn removed(&self) -> impl Iterator<Item = NodeId> {
         let desired = self.net.desired_members();
-        self.disks.keys().copied().filter(move |node| !desired.contains(node))
+        self.voters().filter(move |node| !desired.contains(node))
     }
 
     /// How many nodes have joined or left.
     pub(super) fn changes(&self) -> usize {
-        self.disks.len() - INITIAL_MEMBERS.len() + self.removed().count()
+        self.voters().count() - INITIAL_MEMBERS.len() + self.removed().count()
     }
 
     /// Simulates a power failure. The tasks of the node may run for another moment, but can neither write nor send.

@@ -27,10 +27,14 @@ pub(super) enum Breach {
     WrongEnd { topic: String },
     /// A stream got a message that was published after its user was revoked.
     SentToRevoked { user: String, id: String },
+    /// A node has more members, tickets, revocations or subscriptions than its settings allow.
+    BeyondLimit { kind: &'static str, count: u64 },
     /// A backup couldn't be saved, verified or restored, or lacks messages.
     BadBackup(String),
     /// A node exited without being told to, or didn't start.
     NodeEnded { node: usize, last_line: String },
+    /// An ephemeral node exited without being told to, or panicked.
+    EphemeralFailed { line: String },
     /// Any thread of a node did, or a debug assertion failed.
     Panicked { node: usize, line: String },
     /// A node found damage in a store that no fault has touched.

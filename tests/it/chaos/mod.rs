@@ -20,6 +20,7 @@ mod checker_tests;
 mod churn;
 mod clutter;
 mod crowd;
+mod ephemerals;
 mod event_source;
 mod fault;
 pub(crate) mod history;

@@ -10,6 +10,7 @@ use super::breach::Breach;
 use super::caller::Caller;
 use super::checker::check;
 use super::churn::{Churn, Deletions};
+use super::ephemerals::Ephemerals;
 use super::fault::{Disturbance, Fault};
 use super::history::{History, Outcome};
 use super::honesty::{self, Flow};
@@ -26,7 +27,7 @@ use super::subscribers::Subscribers;
 use super::testbed::Testbed;
 use super::topics::{self, Topics};
 use super::world::Feature;
-use super::{answers, backup, rest, revocations, rivals};
+use super::{answers, backup, limits, rest, revocations, rivals};
 use crate::cluster::{Usage, with_timeout};
 
 pub(super) struct Run {
@@ -44,6 +45,7 @@ pub(super) struct Run {
     hub: Option<Hub>,
     users: Option<Users>,
     application: Option<Application>,
+    ephemerals: Option<Ephemerals>,
 }
 
 /// From the first node to the last rule. Breaches are in the journal of the testbed.
@@ -80,6 +82,9 @@ impl Run {
         world.features.iter().for_each(|feature| scene.journal.count(Situation::Feature(*feature)));
         with_timeout("the topics are created", topics.create(&mut caller)).await;
         let (mut users, mut application, mut others) = (None, None, Vec::new());
+        if world.tiny_limits {
+            others.push(("a guest gets a ticket", limits::fill(caller.fork(), testbed).await));
+        }
         if world.has(Feature::Presence) {
             // Older builds let users leave when their node stops.
             let residents_stay = !world.faults().any(|fault| matches!(fault, Fault::Restart(_)));
@@ -95,17 +100,24 @@ impl Run {
             others.push(("the last rivals", rivals::start(caller.fork()).await));
         }
         scene.flows.expect(Flow::Webhook, testbed.receiver.is_some());
+        let watcher = honesty::watch(caller.fork());
+        // Only publishers and subscribers use them.
+        let ephemerals = OptionFuture::from(world.ephemerals.then(|| Ephemerals::start(testbed))).await;
+        caller.scene.nodes.extend(ephemerals.iter().flat_map(|ephemerals| ephemerals.urls.clone()));
+        let (load, subscribers) = (Load::start(caller.fork(), &topics), Subscribers::start(&mut caller, &topics));
+        caller.scene.nodes.clone_from(&scene.nodes);
         Self {
             history: History { bounded: topics.bounded_names(), ..History::default() },
             usage_before,
-            watcher: honesty::watch(caller.fork()),
-            load: Load::start(caller.fork(), &topics),
-            subscribers: Subscribers::start(&mut caller, &topics),
+            watcher,
+            load,
+            subscribers,
             others,
             churn: world.has(Feature::Churn).then(|| Churn::start(caller.fork())),
             hub: world.has(Feature::Hub).then(|| Hub::start(caller.fork())),
             users,
             application,
+            ephemerals,
             topics,
             caller,
         }
@@ -118,6 +130,7 @@ impl Run {
     /// Stops the clients, waits until everything has caught up, and applies the rules of safety and of rest.
     pub(super) async fn judge(self, testbed: &Testbed) {
         let Self { mut caller, topics, mut history, .. } = self;
+        OptionFuture::from(self.ephemerals.map(|ephemerals| ephemerals.stop(testbed))).await;
         testbed.journal.note("the load ends");
         self.users.iter().for_each(Users::close_visitors_pages);
         self.others.iter().for_each(|(_, actor)| actor.tell_to_stop());

@@ -54,6 +54,9 @@ pub(super) enum Situation {
     /// A second writer lost although the topic had forgotten the key of its piece.
     RivalRefusedWithoutKey,
     RevokedWhileReading,
+    /// A few users had taken all places before the others came.
+    MembersAndTicketsFull,
+    RevocationsFull,
     /// A user whose page stayed open had no stream for longer than the grace.
     AwayBeyondGrace,
     /// A row of another topic came after hundreds for a topic of the webhook that keeps one message.
@@ -64,6 +67,9 @@ pub(super) enum Situation {
     /// A node started without its data, or without its checkpoint.
     NodeRebuilt,
     SnapshotInstalled,
+    EphemeralLeft,
+    /// It was removed while it hung, and joined anew in the same process.
+    EphemeralJoinedAnew,
 }
 
 impl Situation {
@@ -99,12 +105,16 @@ impl Situation {
             Self::RawStreamResumed,
             Self::RivalRefusedWithoutKey,
             Self::RevokedWhileReading,
+            Self::MembersAndTicketsFull,
+            Self::RevocationsFull,
             Self::AwayBeyondGrace,
             Self::RowBehindRetentionOfOne,
             Self::WebhookGap,
             Self::WebhookRepeat,
             Self::NodeRebuilt,
             Self::SnapshotInstalled,
+            Self::EphemeralLeft,
+            Self::EphemeralJoinedAnew,
         ];
         let faults = Fault::ALL.into_iter().chain([Fault::Clutter, Fault::DamageTopics]).map(Self::Fault);
         faults.chain(Feature::ALL.map(Self::Feature)).chain(Protocol::ALL.map(Self::Stream)).chain(others)

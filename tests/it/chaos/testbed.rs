@@ -52,11 +52,13 @@ impl Testbed {
     pub(super) async fn new(mut world: World, program: &Path) -> Self {
         // 0.2.0 doesn't have the setting.
         world.erase_within = world.erase_within.filter(|_| knows(program, "--erase-within"));
+        world.ephemerals = world.ephemerals && knows(program, "--ephemeral");
+        world.tiny_limits = world.tiny_limits && knows(program, "--max-members");
         let (mut cluster, journal, flows) = (Cluster::without_nodes(&[]), Journal::default(), Flows::default());
         let network = world.faults().any(Fault::needs_network).then(|| Network::new(NODES_MAX)).flatten();
         let own_host = network.as_ref().map_or("127.0.0.1".to_owned(), Network::own_address);
         let hosts = network.iter().flat_map(|network| (0..NODES_MAX).map(|node| network.address(node)));
-        let hosts: Vec<String> = hosts.chain(["127.0.0.1".to_owned()]).collect();
+        let hosts: Vec<String> = hosts.chain(["127.0.0.1".to_owned(), own_host.clone()]).collect();
         let disk = |_| world.disk_bytes.and_then(Ext4::new);
         let disks = (0..world.nodes).map(disk).collect::<Option<_>>().unwrap_or_default();
 

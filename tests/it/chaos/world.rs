@@ -10,7 +10,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::fault::{Disturbance, Fault};
-use super::{keys, rivals};
+use super::{ephemerals, keys, limits, rivals};
 
 pub(super) const KIB: u64 = 1024;
 pub(super) const MIB: u64 = 1024 * KIB;
@@ -45,6 +45,10 @@ pub(super) struct World {
     pub(super) crowd: bool,
     /// Whether answers have [two writers](rivals), and nodes keep hardly any keys.
     pub(super) rivals: bool,
+    /// Whether [ephemeral nodes](ephemerals) come and go all the time.
+    pub(super) ephemerals: bool,
+    /// Whether members, tickets, revocations and subscriptions have [tiny limits](limits).
+    pub(super) tiny_limits: bool,
     pub(super) grace: Duration,
     /// The size of each node's own disk. `None`: they use that of the machine.
     pub(super) disk_bytes: Option<u64>,
@@ -159,6 +163,9 @@ impl World {
     pub(super) fn draw(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let mut features: BTreeSet<Feature> = about_half(rng, &Feature::ALL).into_iter().collect();
+        // By the seed itself, so that the other seeds keep their worlds, and one can ask for such a world.
+        let tiny_limits = seed % 4 == 1;
+        features.extend([Feature::Presence, Feature::Revocations].into_iter().filter(|_| tiny_limits));
         // The rules for these two count on keys that outlast a fault.
         if features.contains(&Feature::Hub) || features.contains(&Feature::Answers) {
             features.remove(&Feature::ShortKeys);
@@ -182,6 +189,8 @@ impl World {
             multitude: 0,
             crowd: false,
             rivals: false,
+            ephemerals: false,
+            tiny_limits,
             grace: Duration::from_millis(one_of(rng, &[100, 2000, 10_000])),
             disk_bytes: one_of(rng, &[Some(64 * MIB), Some(64 * MIB), Some(128 * MIB), None]),
             features,
@@ -206,6 +215,8 @@ impl World {
         if world.multitude > 0 && world.disk_bytes.is_some() {
             world.disturbances.push(Disturbance::draw_clutter(rng, world.nodes));
         }
+        // By the seed itself, which leaves the fixed worlds as they are.
+        world.ephemerals = matches!(seed % 6, 0 | 5) && world.nodes > 1 && world.multitude == 0;
         world
     }
 
@@ -222,6 +233,8 @@ impl World {
             multitude: 0,
             crowd: false,
             rivals: false,
+            ephemerals: false,
+            tiny_limits: false,
             grace: Duration::from_millis(100),
             disk_bytes: None,
             features: BTreeSet::new(),
@@ -263,8 +276,10 @@ impl World {
             KeyLimit::AllTopics => ("--key-max-total", keys::TOTAL.to_string()),
         });
         let rivals = self.rivals.then(|| ("--key-max-total", rivals::KEYS_MAX.to_string()));
-        let settings = drawn.into_iter().chain(erasing).chain(key_limit).chain(rivals);
-        settings.flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).collect()
+        let silence = self.ephemerals.then(|| ("--ephemeral-timeout", milliseconds(ephemerals::TIMEOUT)));
+        let settings = drawn.into_iter().chain(erasing).chain(key_limit).chain(rivals).chain(silence);
+        let limits = limits::arguments(self.has(Feature::Hub)).into_iter().filter(|_| self.tiny_limits);
+        settings.flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).chain(limits).collect()
     }
 }
 
@@ -280,11 +295,16 @@ impl fmt::Display for World {
             self.erase_within
         )?;
         let crowd = if self.crowd { " with a crowd" } else { "" };
-        writeln!(f, "  scale:    {} more topics{crowd}, keys limited for {:?}", self.multitude, self.key_limit)?;
+        let limits = if self.tiny_limits { ", tiny limits" } else { "" };
+        writeln!(
+            f,
+            "  scale:    {} more topics{crowd}, keys limited for {:?}{limits}",
+            self.multitude, self.key_limit
+        )?;
         writeln!(f, "  features: {features:?}{}", if self.rivals { ", and rivals" } else { "" })?;
         writeln!(f, "  clients:  {protocols:?}, subscribers {paces:?}, receiver {receiver:?}")?;
         let faults: Vec<String> = self.disturbances.iter().map(Disturbance::to_string).collect();
-        write!(f, "  faults:   {}", faults.join("; "))
+        write!(f, "  faults:   {}{}", faults.join("; "), if self.ephemerals { "; ephemeral nodes" } else { "" })
     }
 }
 
