@@ -47,8 +47,12 @@ const ERROR_TTL: Duration = Duration::from_secs(60);
 type AuthResult = Result<Option<Arc<Credential>>, Unavailable>;
 
 /// The application can't say who the user is now.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Unavailable;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unavailable {
+    /// It was not asked, since too many other sessions are waiting.
+    Overloaded,
+    Failed,
+}
 
 #[derive(Debug, Error)]
 enum CallError {
@@ -67,6 +71,10 @@ enum CallError {
 }
 
 impl CallError {
+    fn for_request(&self) -> Unavailable {
+        if matches!(self, Self::Overloaded) { Unavailable::Overloaded } else { Unavailable::Failed }
+    }
+
     fn is_outage(&self) -> bool {
         matches!(self, Self::Http(_) | Self::Overloaded | Self::Status(StatusError::Failing(_)))
     }
@@ -168,12 +176,12 @@ impl ForwardAuth {
             }
             match state.pending.get(&key) {
                 Some(call) => (call.clone(), false),
-                None if state.pending.len() >= PENDING_MAX => return (Err(Unavailable), Vec::new()),
+                None if state.pending.len() >= PENDING_MAX => return (Err(Unavailable::Overloaded), Vec::new()),
                 None => (state.pending.entry(key).or_insert(self.start_call(key, headers)).clone(), true),
             }
         };
         let done = call.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
-        let (result, cookies) = done.unwrap_or((Err(Unavailable), Vec::new()));
+        let (result, cookies) = done.unwrap_or((Err(Unavailable::Failed), Vec::new()));
         (result, if is_own { cookies } else { Vec::new() })
     }
 
@@ -206,7 +214,7 @@ impl ForwardAuth {
                 }
             }
             let user = result.map(|cached| cached.map(|cached| Arc::clone(&cached.user)));
-            sender.send_replace(Some((user.map_err(|_| Unavailable), cookies)));
+            sender.send_replace(Some((user.map_err(|error| error.for_request()), cookies)));
         });
         call
     }

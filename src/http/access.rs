@@ -427,7 +427,7 @@ impl FromRequestParts<Arc<App>> for Admin {
 
 /// A stream whose credentials may be accepted in a moment is told to reconnect.
 fn retry_if_stream(problem: Problem, parts: &Parts) -> Problem {
-    if problem.code() == Code::NotReady && credentials::is_for_stream(parts) { Problem::retry_later() } else { problem }
+    if problem.code() == Code::NotReady && credentials::is_for_stream(parts) { problem.into_retry() } else { problem }
 }
 
 fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Result<Arc<Credential>, TokenRejection> {

@@ -1,4 +1,4 @@
-//! Middleware around the routes: host check, CORS, metrics, tracing and panic handling.
+//! Middleware around the routes: host check, overload, CORS, metrics, tracing and panic handling.
 //!
 //! These are plain calls around one router, and not layers of it: the router would box each layer for each route, and
 //! allocate again for every request. That takes about a quarter of the time of a publish.
@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
@@ -22,6 +22,7 @@ use futures_util::future::Either;
 use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
+use super::metrics::StreamResult;
 use super::path::HadUnescapedSlashes;
 use super::refusal::Attribution;
 use super::refused_origins::RefusedOrigins;
@@ -29,8 +30,9 @@ use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
 use super::session::NewCookies;
-use super::{App, Code, Problem, TRACEPARENT, console, hub, limits, manual, origin, path, retry_later};
+use super::{App, Code, Problem, TRACEPARENT, console, credentials, hub, limits, manual, origin, path, retry_later};
 use crate::domain::TraceContext;
+use crate::mercure;
 
 /// The API as a service. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -38,7 +40,7 @@ pub struct Api {
     app: Arc<App>,
     /// The path of each route, such as `/topics/{topic}`.
     paths: Arc<[&'static str]>,
-    router: Cors<HostCheck>,
+    router: Cors<Entrance>,
     refused_origins: Arc<RefusedOrigins>,
 }
 
@@ -63,7 +65,7 @@ impl Api {
             .fallback(async || Problem::new(Code::RouteNotFound, "See /openapi.json for the routes of this API."))
             .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
-        let router = origin::cors(&app.options).layer(HostCheck { app: Arc::clone(&app), router });
+        let router = origin::cors(&app.options).layer(Entrance { app: Arc::clone(&app), router });
         Self { app, paths: paths.into(), router, refused_origins: Arc::default() }
     }
 
@@ -182,14 +184,14 @@ fn panicked(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallible> {
     Ok(Problem::failed().into_response())
 }
 
-/// Validates `Host`, then calls the router.
+/// Validates `Host`, and turns streams away while the node is overloaded, before their tokens cost anything. Then calls the router.
 #[derive(Clone, Debug)]
-struct HostCheck {
+struct Entrance {
     app: Arc<App>,
     router: Router,
 }
 
-impl Service<Request> for HostCheck {
+impl Service<Request> for Entrance {
     type Response = Response;
     type Error = Infallible;
     type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
@@ -199,9 +201,17 @@ impl Service<Request> for HostCheck {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        match origin::check_host(&self.app.options, &request) {
-            Ok(()) => Either::Left(self.router.call(request)),
-            Err(problem) => Either::Right(ready(Ok(problem.into_response()))),
+        if let Err(problem) = origin::check_host(&self.app.options, &request) {
+            return Either::Right(ready(Ok(problem.into_response())));
         }
+        let path = request.uri().path();
+        if request.method() == Method::GET
+            && (credentials::is_stream_path(path) || path == mercure::PATH)
+            && let Err(wait) = self.app.node.admit_stream()
+        {
+            self.app.metrics.stream_requested(StreamResult::Overloaded);
+            return Either::Right(ready(Ok(retry_later::retry_after(wait))));
+        }
+        Either::Left(self.router.call(request))
     }
 }

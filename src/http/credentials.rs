@@ -22,9 +22,12 @@ pub(super) const TICKET: &str = "ticket";
 
 /// Whether the request is for an SSE stream. An `EventSource` never retries after an error status.
 pub(super) fn is_for_stream(parts: &Parts) -> bool {
-    let path = parts.uri.path();
-    let is_stream = path == "/sse" || path.strip_prefix("/topics/").is_some_and(|topic| topic.ends_with("/sse"));
-    is_stream && matches!(parts.method, Method::GET | Method::HEAD)
+    is_stream_path(parts.uri.path()) && matches!(parts.method, Method::GET | Method::HEAD)
+}
+
+/// Whether it is that of a stream, other than one of the hub.
+pub(super) fn is_stream_path(path: &str) -> bool {
+    path == "/sse" || path.strip_prefix("/topics/").is_some_and(|topic| topic.ends_with("/sse"))
 }
 
 /// The ticket in the URL of a stream. For other routes it is an unknown parameter.

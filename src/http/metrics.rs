@@ -98,6 +98,8 @@ pub(super) enum StreamResult {
     TooMany,
     /// All clients together have too many.
     Full,
+    /// Too many came at once.
+    Overloaded,
 }
 
 impl Metrics {
@@ -159,6 +161,7 @@ impl Metrics {
             StreamResult::Refused => "refused",
             StreamResult::TooMany => "too_many",
             StreamResult::Full => "full",
+            StreamResult::Overloaded => "overloaded",
         };
         self.streams_opened.get_or_create(&OutcomeLabels { result }).inc();
     }
@@ -323,6 +326,7 @@ fn closed_labels(reason: CloseReason) -> ReasonLabels {
         CloseReason::TooManyFromAddress => "address",
         CloseReason::RateLimited => "rate",
         CloseReason::Handshake => "handshake",
+        CloseReason::Overloaded => "overloaded",
         CloseReason::HeadersTooLarge => "head",
         CloseReason::Idle => "idle",
         CloseReason::Stalled => "stalled",

@@ -11,7 +11,7 @@ use serde::ser::{SerializeMap, Serializer};
 use serde_json::Value;
 use tracing::error;
 
-use super::retry_later::retry_later;
+use super::retry_later::retry_after;
 use super::{Code, ProblemType};
 use crate::api::settings::{EndPermissionBody, RetentionBody};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
@@ -111,9 +111,14 @@ impl Problem {
         Self::new(Code::NotReady, "The node is starting. Try again in a moment, or use another node.")
     }
 
-    /// For a stream that this node can't serve now: see [`retry_later`].
+    /// For a stream that this node can't serve now: see [`super::retry_later`].
     pub(super) fn retry_later() -> Self {
         Self { is_retry: true, ..Self::new(Code::NotReady, "Try again in a moment.") }
+    }
+
+    /// As [`Self::retry_later`], in place of this problem and with its wait.
+    pub(super) fn into_retry(self) -> Self {
+        Self::retry_later().retry_after(self.wait)
     }
 
     pub(super) fn revocation_not_found() -> Self {
@@ -248,7 +253,7 @@ impl Serialize for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         if self.is_retry {
-            return retry_later();
+            return retry_after(self.wait);
         }
         let (kind, wait) = (*self.kind, self.wait);
         // The trace id lets operators find the request in the log.
@@ -378,11 +383,11 @@ impl From<Refusal> for Problem {
             Refusal::TopicExists { existing } => Self::topic_exists(existing),
             Refusal::TicketsFull => Self::new(
                 Code::TicketsFull,
-                "The cluster has reached its limit of tickets. Try again later: they expire.",
+                "The cluster has reached its limit of tickets (`--max-tickets`). Try again later: they expire.",
             ),
             Refusal::RevocationsFull => Self::new(
                 Code::RevocationsFull,
-                "The cluster has reached its limit of revocations. Each lasts for `--token-life-max` and a minute: \
+                "The cluster has reached its limit of revocations (`--max-revocations`). Each lasts for `--token-life-max` and a minute: \
                  lower that setting to the life of your tokens. If it can't wait, lift an old revocation.",
             ),
             Refusal::TopicsFull => Self::new(

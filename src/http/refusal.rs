@@ -46,7 +46,7 @@ impl App {
     pub(super) fn note_refusal(&self, method: &str, route: &str, uri: &Uri, by: &Attribution, response: &Response) {
         let stated = match (response.extensions().get::<Problem>(), response.extensions().get()) {
             (Some(problem), _) => reason(problem),
-            (None, Some(RetryLater(limit))) => limit.map_or(RefusalReason::NotServing, limited),
+            (None, Some(RetryLater { limit, .. })) => limit.map_or(RefusalReason::NotServing, limited),
             (None, None) => return,
         };
         let (user, unstated) = by.0.lock().clone();

@@ -29,28 +29,39 @@ pub(super) const STREAM_HEADERS: [(HeaderName, &str); 3] = [
 
 /// Marks a response that only says when to reconnect.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RetryLater(pub(super) Option<Limit>);
+pub(super) struct RetryLater {
+    pub(super) limit: Option<Limit>,
+    /// On top of the usual delay.
+    wait: Duration,
+}
 
 /// Tells an `EventSource` to reconnect after a moment.
 pub(super) fn retry_later() -> Response {
-    (STREAM_HEADERS, Extension(RetryLater(None)), preamble()).into_response()
+    retry_after(Duration::ZERO)
 }
 
-/// The same, with a comment that names the limit which has refused the stream.
+/// The same, but so much later.
+pub(super) fn retry_after(wait: Duration) -> Response {
+    let body = with_retry(frame::COMMENT.to_owned(), wait);
+    (STREAM_HEADERS, Extension(RetryLater { limit: None, wait }), body).into_response()
+}
+
+/// As [`retry_later`], with a comment that names the limit which has refused the stream.
 pub(super) fn refused_by(limit: Limit) -> Response {
     let comment = format!(": refused for now, at the limit --{}\n", limit.setting());
-    (STREAM_HEADERS, Extension(RetryLater(Some(limit))), with_retry(comment)).into_response()
+    let wait = Duration::ZERO;
+    (STREAM_HEADERS, Extension(RetryLater { limit: Some(limit), wait }), with_retry(comment, wait)).into_response()
 }
 
 /// Makes such a response a 503 if the request is for a raw stream. It keeps its CORS headers.
 pub(super) fn adapt_to_raw(uri: &Uri, response: &mut Response) {
-    let Some(RetryLater(limit)) = response.extensions().get().copied() else { return };
+    let Some(RetryLater { limit, wait }) = response.extensions().get().copied() else { return };
     let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
     if uri.path().ends_with("/sse") && query.any(|(name, value)| name == "format" && value == "raw") {
         let cause = limit.map(|limit| format!(" (`--{}`)", limit.setting())).unwrap_or_default();
         let detail =
             format!("This node can't serve the stream now{cause}. Try again in a moment, or use another node.");
-        let mut refusal = Problem::new(Code::NotReady, detail).into_response();
+        let mut refusal = Problem::new(Code::NotReady, detail).retry_after(wait).into_response();
         let mut headers = std::mem::take(response.headers_mut());
         headers.remove(CONTENT_LENGTH);
         headers.extend(std::mem::take(refusal.headers_mut()));
@@ -62,10 +73,10 @@ pub(super) fn adapt_to_raw(uri: &Uri, response: &mut Response) {
 /// The first bytes of a stream: a comment, so that proxies forward the headers, and when to reconnect after the end. No
 /// blank line follows: several clients take one for an event.
 pub(super) fn preamble() -> String {
-    with_retry(frame::COMMENT.to_owned())
+    with_retry(frame::COMMENT.to_owned(), Duration::ZERO)
 }
 
-fn with_retry(mut comment: String) -> String {
-    frame::retry(Duration::from_millis(fastrand::u64(RETRY_MS)), &mut comment);
+fn with_retry(mut comment: String, wait: Duration) -> String {
+    frame::retry(wait + Duration::from_millis(fastrand::u64(RETRY_MS)), &mut comment);
     comment
 }

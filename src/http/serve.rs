@@ -70,5 +70,8 @@ impl Service for ClientPort {
         if let Some(limit) = reason.limit() {
             self.metrics.refused(limit, &remote);
         }
+        if reason == CloseReason::Overloaded {
+            self.gate.note_overload();
+        }
     }
 }

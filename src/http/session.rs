@@ -1,6 +1,7 @@
 //! Requests that carry a session of the application, which [forward auth](crate::forward_auth) checks.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
@@ -8,7 +9,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 
 use super::limits::Remote;
-use super::{App, Code, Problem, origin};
+use super::{App, Code, Problem, credentials, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, Unavailable};
 
@@ -45,8 +46,10 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     if let Some(NewCookies(slot)) = parts.extensions.get() {
         slot.get_or_init(|| cookies);
     }
-    user.map_err(|Unavailable| {
+    user.map_err(|unavailable| {
+        let is_turned_away = unavailable == Unavailable::Overloaded && credentials::is_for_stream(parts);
+        let wait = if is_turned_away { app.node.turn_away() } else { Duration::ZERO };
         let detail = "The application can't check your session now. Try again in a moment.";
-        Problem::new(Code::NotReady, detail).with("session", true)
+        Problem::new(Code::NotReady, detail).with("session", true).retry_after(wait)
     })
 }

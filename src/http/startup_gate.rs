@@ -45,6 +45,13 @@ impl StartupGate {
         let _ = self.api.set(api);
     }
 
+    /// Notes that a connection was closed because too many came at once.
+    pub(super) fn note_overload(&self) {
+        if let Some(api) = self.api.get() {
+            api.app().node.turn_away();
+        }
+    }
+
     pub(super) async fn api(&self) -> Option<&Api> {
         let api = self.api.get()?;
         api.app().node.takes_requests().await.then_some(api)

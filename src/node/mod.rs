@@ -10,7 +10,8 @@
 //! | `write` | sends writes to the leader |
 //! | `topics`, `history`, `stream` | reads |
 //! | `pacing` | charges long searches to their clients |
-//! | `housekeeping` | limits that take a command to enforce |
+//! | `overload` | turns new streams away while too many come at once |
+//! | `housekeeping`, `limits` | limits that take a command to enforce, or to set |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online, and when they leave |
 //! | `users` | what lately happened to a user, on all nodes |
@@ -30,7 +31,9 @@ mod history;
 mod housekeeping;
 mod hub;
 mod lifecycle;
+mod limits;
 mod migration;
+mod overload;
 mod pacing;
 mod policies;
 mod presence;
@@ -49,7 +52,7 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Duration, Interval, MissedTickBehavior, interval};
+use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -73,6 +76,7 @@ use self::declared::Declarations;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;
+use self::overload::Overload;
 use self::pacing::Pacing;
 pub(crate) use self::pacing::Payer;
 use self::presence::LocalPresence;
@@ -99,7 +103,7 @@ pub use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
-use crate::consensus::{Consensus, Leadership};
+use crate::consensus::{Consensus, Leadership, Progress};
 use crate::diagnosis::{RefusedPublishes, UserHistory};
 use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
 use crate::histogram::DurationHistogram;
@@ -137,6 +141,9 @@ struct Inner {
     upkeep: cluster::repair::Upkeep,
     backups: cluster::backup::Backups,
     pacing: Pacing,
+    overload: Overload,
+    /// The leader's last answer to a stream that waits for this node, and when it was asked.
+    commit_for_streams: Mutex<Option<(Instant, Option<Progress>)>>,
     presence: LocalPresence,
     return_times: std::sync::Mutex<Option<ReturnTimes>>,
     /// Notified whenever this node has replicated presence changes.

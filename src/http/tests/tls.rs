@@ -134,6 +134,23 @@ async fn handshakes_have_a_timeout_and_a_limit() {
 }
 
 #[tokio::test]
+async fn a_connection_is_closed_at_once_if_too_many_wait_for_a_handshake() {
+    let tls =
+        TlsServer::start(Limits { handshake_timeout: WAIT_TIMEOUT * 6, handshakes_max: 1, ..Limits::default() }).await;
+    let mut silent = Vec::new();
+    for _ in 0..11 {
+        silent.push(tls.server.connect().await);
+    }
+    assert_eq!(tls.server.connect().await.read_until_closed().await, "");
+    tls.server.wait_for_metric(r#"repl_http_connections_closed_total{reason="overloaded"} 1"#).await;
+    drop(silent);
+    tls.server.wait_for_metric("repl_http_connections 0").await;
+    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
+    drop(tls.stream().await);
+    tls.server.stop().await;
+}
+
+#[tokio::test]
 async fn a_client_without_tls_gets_an_error_response() {
     let tls = TlsServer::start(Limits::default()).await;
     let mut client = tls.server.connect().await;

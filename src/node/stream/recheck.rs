@@ -59,10 +59,11 @@ impl Stream {
     }
 
     /// The reader of a raw stream may not know how to resume. The route for one topic answers 404 once that has expired.
-    fn can_be_reopened(&self) -> bool {
+    pub(super) fn can_be_reopened(&self) -> bool {
         let is_found = |topic: &TopicName| self.node.knows_topic(topic) || self.node.creates_topic(topic);
         !self.is_raw()
             && self.node.check_serving().is_ok()
+            && !self.node.inner.overload.is_overloaded()
             && (!self.ends_with_topic || self.selection.topics.iter().all(is_found))
     }
 }

@@ -1,0 +1,100 @@
+//! A node whose threads for streams don't keep up.
+
+use std::sync::mpsc;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+
+use super::sockets::{connect_http_2, get_over_http_2};
+use super::*;
+use crate::http::{Limits, StartupGate, serve};
+
+/// One thread for streams.
+struct StreamThread(Option<Runtime>);
+
+impl StreamThread {
+    fn start() -> Self {
+        Self(Some(Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")))
+    }
+
+    fn handle(&self) -> Handle {
+        self.0.as_ref().expect("it runs").handle().clone()
+    }
+
+    /// Keeps it from running any task until the result is dropped.
+    async fn occupy(&self) -> mpsc::Sender<()> {
+        let ((release, released), (has_begun, begun)) = (mpsc::channel(), oneshot::channel());
+        self.handle().spawn(async move { has_begun.send(()).map(|()| released.recv()) });
+        begun.await.expect("the task runs");
+        release
+    }
+}
+
+impl Drop for StreamThread {
+    fn drop(&mut self) {
+        self.0.take().expect("it runs").shutdown_background();
+    }
+}
+
+#[tokio::test]
+async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publishes() {
+    let thread = StreamThread::start();
+    let api = Api::with_node(Options::default(), |node| node.fan_out = thread.handle()).await;
+    api.post("/topics", r#"{"name":"t"}"#).await;
+    let (busy, node) = (thread.occupy().await, &api.app().node);
+    // Lets a refill finish that was under way.
+    api.post("/topics/t", r#"{"value":1}"#).await;
+    let admitted = (0..200_000).filter(|_| node.admit_stream().is_ok()).count();
+    assert_eq!(admitted, 10_000);
+
+    let page = [("origin", "http://localhost:3000")];
+    for path in ["/sse?topic=t", "/topics/t/sse"] {
+        let refused = api.handle(with_headers(request(Method::GET, path, ""), &page)).await;
+        assert_eq!(refused.status(), StatusCode::OK, "an EventSource gives up on any other");
+        assert_eq!(refused.headers()["access-control-allow-origin"], page[0].1, "and without this");
+        let text = read_to_end(refused.into_body()).await;
+        let retry_ms = text.lines().find_map(|line| line.strip_prefix("retry: ")?.parse().ok());
+        assert!(retry_ms.is_some_and(|ms: u64| (4_000..=33_000).contains(&ms)), "{text}");
+    }
+    let raw = api.get_raw("/topics/t/sse?format=raw", None).await;
+    let seconds = raw.headers()["retry-after"].to_str().expect("ASCII").parse();
+    assert!(raw.status() == 503 && seconds.is_ok_and(|seconds: u64| seconds > 3), "{raw:?}");
+    api.check_metric(r#"repl_http_streams_opened_total{result="overloaded"} 3"#).await;
+    assert_eq!(api.post("/topics/t", r#"{"value":2}"#).await.status, StatusCode::CREATED);
+
+    drop(busy);
+    let is_back = async {
+        while node.admit_stream().is_err() {
+            yield_now().await;
+        }
+    };
+    timeout(WAIT_TIMEOUT, is_back).await.expect("the bucket is refilled");
+    read_until(&mut api.get_raw("/sse?topic=t", None).await.into_body(), "repl.ready").await;
+}
+
+#[tokio::test]
+async fn an_http_2_connection_that_has_published_does_not_wait_for_the_threads_of_streams() {
+    let (thread, app) = (StreamThread::start(), app(Options::default()).await);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    let (metrics, stop, gate) = (app.metrics.clone(), app.stop.clone(), StartupGate::new(&app.options));
+    let api = Api::new(app);
+    gate.open(api.clone());
+    api.post("/topics", r#"{"name":"t"}"#).await;
+    tokio::spawn(serve(listener, None, gate, metrics, Limits::default(), stop, thread.handle()));
+    let mut client = connect_http_2(TcpStream::connect(address).await.expect("a connection")).await;
+    let mut stream = get_over_http_2(&mut client, &format!("http://{address}/sse?topic=t")).await.into_body();
+    read_until(&mut stream, "repl.ready").await;
+    let mut publish = async |value: &str| {
+        let request = json(Method::POST, &format!("http://{address}/topics/t"), format!(r#"{{"value":"{value}"}}"#));
+        let response = timeout(WAIT_TIMEOUT, client.send_request(request)).await.expect("in time");
+        assert_eq!(response.expect("a response").status(), StatusCode::CREATED);
+    };
+    publish("first").await;
+    let busy = thread.occupy().await;
+    publish("second").await;
+    drop(busy);
+    read_until(&mut stream, "second").await;
+}

@@ -1,0 +1,171 @@
+//! Turns new streams away while a node has more of them than it can open, and says when to return.
+//!
+//! Tasks wait for the threads of streams in one queue. If any number of new streams could join it, open streams would wait
+//! behind them all, and clients would time out just before their turn. So each new stream takes a token from a bucket, which
+//! is refilled only as often as an empty task passes through that queue. A busy machine thereby opens fewer streams a second.
+//!
+//! Those who are turned away form a *line*, which is only a time: each of them makes it longer, and is told to wait for it.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::Node;
+use super::presence::grace::RETURN_SHORT;
+
+/// So many streams may come, or be sent to other nodes, at once: all that a node has with the default `--max-connections`.
+pub(super) const STREAMS_AT_ONCE: u32 = 10_000;
+
+/// The CPU that a new stream is expected to take, with a TLS handshake.
+pub(super) const STREAM_COST: Duration = Duration::from_micros(400);
+
+/// The tokens that a pass through the queue adds, for each thread. At [`STREAM_COST`], they make the next pass take 0.2 s.
+const REFILL_PER_THREAD: u32 = 500;
+
+/// The pause between two passes, so that they cost nothing while few streams come.
+const REFILL_PAUSE: Duration = Duration::from_millis(10);
+
+/// The longest line. Clients beyond it may be turned away again.
+const LINE_MAX: Duration = Duration::from_secs(30);
+
+/// How long after the end of the line a node counts as overloaded: the usual `retry` delay comes on top of the wait.
+const OVERLOAD_ENDS_AFTER: Duration = Duration::from_secs(3);
+
+/// How many new streams a node can take, and who waits for it.
+#[derive(Debug)]
+pub(super) struct Overload {
+    /// Those of streams.
+    threads: u32,
+    state: Mutex<State>,
+    token_taken: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    tokens: u32,
+    line_ends: Option<Instant>,
+    clients_due_until: Instant,
+}
+
+impl Overload {
+    pub(super) fn new(threads: usize) -> Self {
+        let state = State { tokens: STREAMS_AT_ONCE, line_ends: None, clients_due_until: Instant::now() };
+        Self { threads: u32::try_from(threads).unwrap_or(1), state: state.into(), token_taken: Notify::new() }
+    }
+
+    /// Whether clients that were turned away have yet to return.
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.state.lock().is_overloaded()
+    }
+
+    /// Notes that, for so long, clients are on their way who don't count as present yet.
+    pub(super) fn expect_clients(&self, time: Duration) {
+        let mut state = self.state.lock();
+        state.clients_due_until = state.clients_due_until.max(Instant::now() + time);
+    }
+
+    pub(super) fn expects_clients(&self) -> bool {
+        Instant::now() < self.state.lock().clients_due_until
+    }
+
+    fn take_token(&self) -> bool {
+        self.token_taken.notify_one();
+        let mut state = self.state.lock();
+        state.tokens.checked_sub(1).map(|left| state.tokens = left).is_some()
+    }
+
+    /// Returns whether the bucket is full.
+    fn refill(&self) -> bool {
+        let mut state = self.state.lock();
+        state.tokens = (state.tokens + REFILL_PER_THREAD * self.threads).min(STREAMS_AT_ONCE);
+        state.tokens == STREAMS_AT_ONCE
+    }
+
+    fn turn_away(&self) -> Duration {
+        let (now, mut state) = (Instant::now(), self.state.lock());
+        let is_first = !state.is_overloaded();
+        let before = state.line_ends.map_or(Duration::ZERO, |end| end.duration_since(now));
+        let line = (before + STREAM_COST / self.threads).min(LINE_MAX);
+        state.line_ends = Some(now + line);
+        drop(state);
+        self.expect_clients(line + RETURN_SHORT);
+        if is_first {
+            warn!("more clients are coming than this node can take at once, telling some to return later");
+        }
+        // At random, or all those beyond the longest line would return together.
+        line.mul_f64(0.5 + 0.5 * fastrand::f64())
+    }
+}
+
+impl State {
+    fn is_overloaded(&self) -> bool {
+        self.line_ends.is_some_and(|end| Instant::now() < end + OVERLOAD_ENDS_AFTER)
+    }
+}
+
+impl Node {
+    /// Call it before anything else is done for a new stream.
+    ///
+    /// # Errors
+    /// The node is overloaded: see [`Self::turn_away`].
+    pub(crate) fn admit_stream(&self) -> Result<(), Duration> {
+        if self.inner.overload.take_token() { Ok(()) } else { Err(self.turn_away()) }
+    }
+
+    /// Notes that a client is refused because too many others have come before it. Returns how much longer than usual it
+    /// should wait. Until it can be back, no [grace period](super::presence::grace) ends.
+    pub(crate) fn turn_away(&self) -> Duration {
+        self.inner.overload.turn_away()
+    }
+
+    /// Must not run on the threads of streams, whose own tasks skip the queue. Never completes.
+    pub(super) async fn refill_stream_tokens(self) {
+        let overload = &self.inner.overload;
+        loop {
+            sleep(REFILL_PAUSE).await;
+            // It fails only if the runtime shuts down.
+            let _ = self.inner.settings.fan_out.spawn(async {}).await;
+            if overload.refill() {
+                overload.token_taken.notified().await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn after_a_burst_each_pass_through_the_queue_admits_a_few_streams() {
+        let overload = Overload::new(2);
+        let admitted = || (0..20_000).take_while(|_| overload.take_token()).count();
+        assert_eq!([admitted(), admitted()], [10_000, 0]);
+        assert!(!overload.refill());
+        assert_eq!(admitted(), 1_000);
+        assert_eq!((0..20).filter(|_| !overload.refill()).count(), 9);
+        assert_eq!(admitted(), 10_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_more_clients_are_turned_away_the_longer_they_wait() {
+        let overload = Overload::new(2);
+        assert!(!overload.is_overloaded() && !overload.expects_clients());
+        for (clients, line) in [(1, STREAM_COST / 2), (49_999, Duration::from_secs(10)), (150_000, LINE_MAX)] {
+            let last = (0..clients).fold(Duration::ZERO, |_, _| overload.turn_away());
+            assert!((line / 2..=line).contains(&last), "{last:?}");
+        }
+        for (time, expected) in
+            [(LINE_MAX, [true, true]), (OVERLOAD_ENDS_AFTER, [false, true]), (RETURN_SHORT, [false, false])]
+        {
+            advance(time).await;
+            assert_eq!([overload.is_overloaded(), overload.expects_clients()], expected);
+        }
+        assert!(overload.turn_away() <= STREAM_COST);
+    }
+}
