@@ -7,7 +7,8 @@
 //! nine tenths of the memory.
 //!
 //! Requests run on the current runtime. Streams, and connections that haven't sent a request yet, run on a second one:
-//! there may be thousands, mostly idle, and publishes must not wait behind them.
+//! there may be thousands, mostly idle, and neither publishes nor Raft must wait behind them. So does an HTTP/2 connection,
+//! until it carries a write.
 
 mod admission;
 mod body;
@@ -24,9 +25,12 @@ mod sse_writer;
 mod stream_socket;
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -39,7 +43,7 @@ use futures_util::stream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -67,6 +71,9 @@ const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// How long idle connections stay open after a stop. A request that is under way gets a response; if it met a closed
 /// connection, its client couldn't tell that nothing was done.
 const STOP_GRACE: Duration = Duration::from_millis(250);
+
+/// Connections that wait for each of [`Limits::handshakes_max`]. In a longer queue, all would time out just before their turn.
+const WAITING_PER_HANDSHAKE: usize = 10;
 
 /// Connection limits and timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -180,6 +187,8 @@ pub(super) enum CloseReason {
     RateLimited,
     /// The TLS handshake failed, or took too long.
     Handshake,
+    /// Too many others were waiting for a TLS handshake.
+    Overloaded,
     HeadersTooLarge,
     /// The client sent no request for too long, or sent its head too slowly.
     Idle,
@@ -196,7 +205,13 @@ impl CloseReason {
             Self::TooManyConnections => Some(Limit::Connections),
             Self::TooManyFromAddress => Some(Limit::ConnectionsPerAddress),
             Self::RateLimited => Some(Limit::ConnectionRate),
-            Self::Client | Self::Handshake | Self::HeadersTooLarge | Self::Idle | Self::Stalled | Self::Stopped => None,
+            Self::Client
+            | Self::Handshake
+            | Self::Overloaded
+            | Self::HeadersTooLarge
+            | Self::Idle
+            | Self::Stalled
+            | Self::Stopped => None,
         }
     }
 }
@@ -235,6 +250,8 @@ pub(super) async fn run(
         stream_runtime,
     });
     let handshakes = Arc::new(Semaphore::new(limits.handshakes_max.min(Semaphore::MAX_PERMITS)));
+    let places = limits.handshakes_max.saturating_mul(1 + WAITING_PER_HANDSHAKE);
+    let handshake_queue = Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS)));
     while let Some((socket, address)) = server.stop.run_until_cancelled(accept(&listener)).await {
         server.service.connection_opened();
         let remote = server.proxies.remote(address);
@@ -254,9 +271,13 @@ pub(super) async fn run(
         match &tls {
             None => tasks.spawn_on(connection.serve(socket), &server.stream_runtime),
             Some(tls) => {
+                let Ok(place) = Arc::clone(&handshake_queue).try_acquire_owned() else {
+                    connection.close(CloseReason::Overloaded);
+                    continue;
+                };
                 let (tls, handshakes) = (tls.clone(), Arc::clone(&handshakes));
                 let serve = async move {
-                    match connection.server.handshake(&tls, socket, &handshakes).await {
+                    match connection.server.handshake(&tls, socket, &handshakes, place).await {
                         Some(socket) => connection.serve(socket).await,
                         None => connection.close(CloseReason::Handshake),
                     }
@@ -312,11 +333,7 @@ impl<S: Service> Connection<S> {
             Err(reason) => self.close(reason),
             Ok(first_bytes) if first_bytes.starts_with(http2::PREFACE) => {
                 let server = Arc::clone(&self.server);
-                let serve = async move {
-                    let reason = http2::run(socket, first_bytes, self.remote, self.share(), &self.server).await;
-                    self.close(reason);
-                };
-                server.tasks.spawn_on(serve, &server.request_runtime);
+                server.tasks.spawn_on(self.serve_http2(socket, first_bytes), &server.stream_runtime);
             }
             Ok(first_bytes) => {
                 let server = Arc::clone(&self.server);
@@ -324,6 +341,29 @@ impl<S: Service> Connection<S> {
                 let is_stream = first_request::asks_for_stream(&first_bytes);
                 let runtime = if is_stream { &server.stream_runtime } else { &server.request_runtime };
                 server.tasks.spawn_on(self.serve_requests(socket, first_bytes), runtime);
+            }
+        }
+    }
+
+    /// Begins on the runtime of streams, and moves to that of requests with the first write.
+    fn serve_http2<I>(self, socket: I, first_bytes: Vec<u8>) -> impl Future<Output = ()>
+    where
+        I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let (server, has_writes) = (Arc::clone(&self.server), Arc::<AtomicBool>::default());
+        let flag = Arc::clone(&has_writes);
+        let mut serve = Box::pin(async move {
+            let reason = http2::run(socket, first_bytes, self.remote, self.share(), flag, &self.server).await;
+            self.close(reason);
+        });
+        async move {
+            let must_move = poll_fn(|cx| match serve.as_mut().poll(cx) {
+                Poll::Ready(()) => Poll::Ready(false),
+                Poll::Pending if has_writes.load(Ordering::Relaxed) => Poll::Ready(true),
+                Poll::Pending => Poll::Pending,
+            });
+            if must_move.await {
+                server.tasks.spawn_on(serve, &server.request_runtime);
             }
         }
     }
@@ -386,8 +426,10 @@ impl<S: Service> Server<S> {
         tls: &Acceptor,
         socket: TcpStream,
         handshakes: &Semaphore,
+        place: OwnedSemaphorePermit,
     ) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + use<S>> {
         let accepted = async {
+            let _place = place;
             let _permit = handshakes.acquire().await.expect("the semaphore is never closed");
             tls.accept_unbuffered(socket).await
         };

@@ -15,6 +15,7 @@ mod shared;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -52,11 +53,13 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for I {}
 
 /// Serves requests until the connection is closed. `first_bytes` begin with the [`PREFACE`], so the handshake waits for nothing.
+/// `has_writes` is set once a request may change something. Another task may then take over the future.
 pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     socket: I,
     first_bytes: Vec<u8>,
     remote: Remote,
     share: Option<AddressShare>,
+    has_writes: Arc<AtomicBool>,
     server: &Arc<Server<S>>,
 ) -> impl Future<Output = CloseReason> + use<S, I> {
     let state = Arc::new(ConnectionState::new(&server.limits));
@@ -75,13 +78,13 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
         let opened = poll_fn(|cx| {
             handshake.as_mut().poll(cx).map_ok(|mut connection| {
                 let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here"));
-                (Arc::new(SharedConnection::new(connection, Arc::clone(&state), cx.waker())), keep_alive)
+                (Arc::new(SharedConnection::new(connection, Arc::clone(&state))), keep_alive)
             })
         });
         let Ok((connection, keep_alive)) = opened.await.inspect_err(log_failure) else { return CloseReason::Client };
         drop(handshake);
         let client = Client { remote, admission, state: &state, server: &server };
-        let mut http2 = Http2 { connection, keep_alive, client };
+        let mut http2 = Http2 { connection, keep_alive, client, has_writes, has_yielded: false };
         let reason = drive(&mut http2, &state, remote, &server).await.err().unwrap_or(CloseReason::Client);
         drop(http2);
         if reason != CloseReason::Stalled {
@@ -95,6 +98,8 @@ struct Http2<'a, S, I: Io> {
     connection: Arc<SharedConnection<I>>,
     keep_alive: KeepAlive,
     client: Client<'a, S>,
+    has_writes: Arc<AtomicBool>,
+    has_yielded: bool,
 }
 
 /// What the requests of a connection have in common.
@@ -111,7 +116,15 @@ impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
             self.client.state.write_stalled();
             return Poll::Ready(CloseReason::Stalled);
         }
-        while let Some((request, respond)) = ready!(self.connection.poll_accept()) {
+        // On the threads of streams, this task would run right after the one that woke it, and write each frame by itself.
+        self.has_yielded =
+            !self.has_yielded && self.connection.has_many_responses() && !self.has_writes.load(Ordering::Relaxed);
+        if self.has_yielded {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        while let Some((request, respond)) = ready!(self.connection.poll_accept(cx)) {
+            self.has_writes.fetch_or(!request.method().is_safe(), Ordering::Relaxed);
             request::spawn(request, respond, &self.connection, &self.client);
         }
         Poll::Ready(CloseReason::Client)

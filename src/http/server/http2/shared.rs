@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use axum::http::Request;
 use futures_util::FutureExt;
+use futures_util::task::AtomicWaker;
 use h2::server::{Connection, SendResponse};
 use h2::{Reason, RecvStream};
 use tokio::task::coop::unconstrained;
@@ -33,10 +34,12 @@ pub(super) struct SharedConnection<I> {
     state: Arc<ConnectionState>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
+    target: Arc<UnlessWriting>,
 }
 
 /// Wakes a task, unless the cause is a frame that is about to be written anyway.
-struct UnlessWriting(Waker);
+#[derive(Default)]
+struct UnlessWriting(AtomicWaker);
 
 impl Wake for UnlessWriting {
     fn wake(self: Arc<Self>) {
@@ -45,22 +48,20 @@ impl Wake for UnlessWriting {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if WILL_WRITE.try_with(|()| ()).is_err() {
-            self.0.wake_by_ref();
+            self.0.wake();
         }
     }
 }
 
 impl<I: Io> SharedConnection<I> {
-    pub(super) fn new(
-        connection: Connection<SharedSocket<I>, Data>,
-        state: Arc<ConnectionState>,
-        task: &Waker,
-    ) -> Self {
-        Self { connection: Mutex::new(Some(connection)), state, task: Arc::new(UnlessWriting(task.clone())).into() }
+    pub(super) fn new(connection: Connection<SharedSocket<I>, Data>, state: Arc<ConnectionState>) -> Self {
+        let target = Arc::<UnlessWriting>::default();
+        Self { connection: Mutex::new(Some(connection)), state, task: Arc::clone(&target).into(), target }
     }
 
     /// For the connection's task: reads and writes. `None` when the connection has ended.
-    pub(super) fn poll_accept(&self) -> Poll<Option<(Request<RecvStream>, SendResponse<Data>)>> {
+    pub(super) fn poll_accept(&self, cx: &Context<'_>) -> Poll<Option<(Request<RecvStream>, SendResponse<Data>)>> {
+        self.target.0.register(cx.waker());
         let mut connection = self.lock();
         let Some(connection) = connection.as_mut() else { return Poll::Ready(None) };
         let accepted = ready!(connection.poll_accept(&mut Context::from_waker(&self.task)));
@@ -70,8 +71,9 @@ impl<I: Io> SharedConnection<I> {
     /// Calls `queue`, which queues frames, and writes them if that is possible without waiting. Otherwise the connection's
     /// task does. Nothing is read, so what a client sends costs only that task's time.
     pub(super) fn write<T>(self: &Arc<Self>, queue: impl FnOnce() -> T) -> T {
-        let has_few_responses = self.responses() <= DIRECT_RESPONSES_MAX;
-        let Some(Ok(mut slot)) = has_few_responses.then(|| self.connection.try_lock()) else { return queue() };
+        let Some(Ok(mut slot)) = (!self.has_many_responses()).then(|| self.connection.try_lock()) else {
+            return queue();
+        };
         let Some(connection) = slot.as_mut() else { return queue() };
         let queued = WILL_WRITE.sync_scope((), queue);
         let mut cx = Context::from_waker(&self.task);
@@ -86,6 +88,11 @@ impl<I: Io> SharedConnection<I> {
     /// How many requests are being handled, or have a response in flight.
     pub(super) fn responses(self: &Arc<Self>) -> usize {
         Arc::strong_count(self) - 1
+    }
+
+    /// Whether frames are left to the connection's task.
+    pub(super) fn has_many_responses(self: &Arc<Self>) -> bool {
+        self.responses() > DIRECT_RESPONSES_MAX
     }
 
     /// Why a response has ended that the node didn't end.
