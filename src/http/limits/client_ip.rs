@@ -21,7 +21,7 @@ impl fmt::Display for Remote {
 }
 
 /// An IPv4 address, or the /64 of an IPv6 address: a customer is usually given all of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ClientIp(IpAddr);
 
 impl From<IpAddr> for ClientIp {

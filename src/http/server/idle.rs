@@ -1,6 +1,6 @@
 //! Idle connections, which are evicted to make room for new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -17,11 +17,26 @@ pub(super) struct IdleConnections(Mutex<Waiting>);
 struct Waiting {
     last: u64,
     by_rank: BTreeMap<Rank, (Option<ClientIp>, Waker)>,
+    by_ip: BTreeSet<(ClientIp, Rank)>,
+}
+
+impl Waiting {
+    fn first_of(&self, ip: ClientIp) -> Option<Rank> {
+        self.by_ip.range((ip, Rank::default())..).next().filter(|(from, _)| *from == ip).map(|(_, rank)| *rank)
+    }
+
+    fn remove(&mut self, rank: Rank) -> Option<Waker> {
+        let (ip, waker) = self.by_rank.remove(&rank)?;
+        if let Some(ip) = ip {
+            self.by_ip.remove(&(ip, rank));
+        }
+        Some(waker)
+    }
 }
 
 /// Eviction order: first connections that never had a request, then by age. So a client that only opens
 /// connections can't displace those that are in use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     had_request: bool,
     number: u64,
@@ -34,14 +49,15 @@ impl IdleConnections {
         waiting.last += 1;
         let rank = Rank { had_request, number: waiting.last };
         waiting.by_rank.insert(rank, (ip, Waker::noop().clone()));
+        waiting.by_ip.extend(ip.map(|ip| (ip, rank)));
         Idle { connections: self, rank, deadline }
     }
 
     /// Closes the first connection in eviction order; with `ip`, the first from that address.
     pub(super) fn close_one(&self, ip: Option<ClientIp>) {
         let mut waiting = self.lock();
-        let first = waiting.by_rank.iter().find(|(_, (from, _))| ip.is_none() || *from == ip).map(|(rank, _)| *rank);
-        if let Some((_, waker)) = first.and_then(|rank| waiting.by_rank.remove(&rank)) {
+        let first = ip.map_or_else(|| waiting.by_rank.keys().next().copied(), |ip| waiting.first_of(ip));
+        if let Some(waker) = first.and_then(|rank| waiting.remove(rank)) {
             waker.wake();
         }
     }
@@ -79,7 +95,7 @@ impl Idle<'_> {
 
 impl Drop for Idle<'_> {
     fn drop(&mut self) {
-        self.connections.lock().by_rank.remove(&self.rank);
+        self.connections.lock().remove(self.rank);
     }
 }
 
@@ -107,6 +123,7 @@ mod tests {
         connections.close_one(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");
         drop((idle, silent));
-        assert!(connections.lock().by_rank.is_empty());
+        let waiting = connections.lock();
+        assert!(waiting.by_rank.is_empty() && waiting.by_ip.is_empty());
     }
 }
