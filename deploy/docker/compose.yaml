@@ -12,8 +12,8 @@ x-node: &node
     context: ../..
     dockerfile: deploy/docker/Dockerfile
   restart: unless-stopped
-  # Longer than --drain-window plus the rest of the shutdown.
-  stop_grace_period: 45s
+  # Longer than --drain-window-max plus the rest of the shutdown.
+  stop_grace_period: 60s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -69,7 +69,7 @@ impl Node {
     }
 
     /// Lets a change of voters finish, transfers leadership, and sends the streams to other nodes. Returns once all of them
-    /// are closed, at the latest after the drain window; at once if there is no other node.
+    /// are closed, at the latest when the last has had the drain window; at once if there is no other node.
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
         let _ = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change()).await;
@@ -81,7 +81,7 @@ impl Node {
         let (window, migrations) = (self.inner.settings.move_window, &self.inner.migrations);
         migrations.begin(nodes, 1.0, window);
         // Streams that are still open then end with the server.
-        migrations.wait_for_streams(window).await;
+        self.inner.stop.run_until_cancelled(migrations.wait_for_streams(window)).await;
     }
 
     /// Refuses new writes, and waits until those in flight have their outcomes, on whichever node they began.
