@@ -58,9 +58,10 @@ impl Site {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}/auth", listener.local_addr().expect("an address"));
         tokio::spawn(axum::serve(listener, router).into_future());
+        let auth = ["--auth-url", &url, "--auth-header", "X-Api-Key", "--cors-origin", "https://app.example"];
         let mut cluster =
-            Cluster::without_nodes(&[&["--auto-create", "--anonymous-subscribe", "public"], arguments].concat());
-        cluster.add(&["--auth-url", &url, "--auth-header", "X-Api-Key", "--cors-origin", "https://app.example"]).await;
+            Cluster::without_nodes(&[&["--auto-create", "--anonymous-subscribe", "public"], arguments, &auth].concat());
+        cluster.add(&[]).await;
         Self { cluster, application }
     }
 
@@ -145,6 +146,44 @@ async fn while_the_application_fails_new_sessions_are_refused_and_streams_are_to
     site.force_response(None);
     assert_eq!(site.publish("session=ada").await, 201);
     assert!(!site.cluster.nodes[0].log().contains("session=ada"));
+}
+
+#[tokio::test]
+async fn nobody_leaves_while_sessions_queue_for_the_application_at_another_node() {
+    let mut site = Site::with(&["--presence", "user:*", "--presence-grace", "3s"]).await;
+    assert_eq!(site.publish("session=ada").await, 201);
+    let other = site.cluster.join().await;
+    site.cluster.wait_for_views("both are up", |view| view.ids(|node| node.state == "up").len() == 2).await;
+    let request = site.cluster.client.request(Method::GET, &format!("{}/sse?topic=user:ada", site.cluster.url(other)));
+    let request = request.header("cookie", "session=ada");
+    let is_online = async || {
+        let presence = site.send(Method::GET, "/topics/user:ada/presence", &[("cookie", "session=ada")]).await;
+        presence.expect(200).json()["members"][0]["id"] == "ada"
+    };
+    let stream = wait_until("a stream is served", async || {
+        let mut stream = request.try_clone()?.send().await.ok()?;
+        while !String::from_utf8_lossy(&stream.chunk().await.ok()??).contains("repl.ready") {}
+        Some(stream)
+    })
+    .await;
+    wait_until("Ada is online", async || is_online().await.then_some(())).await;
+
+    // The application hangs, so each wave outlasts the grace period, and most of it never gets its turn.
+    site.force_response(Some((408, "")));
+    let wave = async || {
+        let open = async |number| {
+            site.send(Method::GET, "/sse?topic=user:x", &[("cookie", &format!("session={number}"))]).await.expect(200)
+        };
+        assert!(join_all((0..100).map(open)).await.iter().all(|response| response.text.contains("retry:")));
+    };
+    wave().await;
+    site.cluster.nodes[0].wait_for_log("telling some to return later").await;
+    drop(stream);
+    wave().await;
+    wave().await;
+    assert!(is_online().await, "she may be among those who wait");
+    site.force_response(None);
+    wait_until("Ada leaves", async || (!is_online().await).then_some(())).await;
 }
 
 #[tokio::test]

@@ -239,6 +239,37 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
 }
 
 #[tokio::test]
+async fn more_members_than_fit_one_entry_leave_with_their_node_unless_they_are_back() {
+    let settings = [SHORT_GRACE, STABLE_LEADER, ["--presence", "room:*"]].concat();
+    let mut cluster = Cluster::with(3, &[&settings[..], &["--auto-create"]].concat()).await;
+    let (client, urls, victim) = (cluster.client.clone(), cluster.urls(), cluster.follower().await);
+    let other = urls[(victim + 1) % 3].as_str();
+    let rooms: String = (0..250).map(|room| format!("&topic=room:{room}")).collect();
+    let start = |user: usize, nodes: &[&str]| {
+        Subscriber::start(&client, Subscription::new(nodes.iter().copied(), &format!("/sse?as={user}{rooms}")))
+    };
+    let status = async |user: usize| client.get(other, &format!("/users/{user}/presence")).await.json();
+    let wait_for_rooms = async |user: usize, count: usize| {
+        let has_them = async || (status(user).await["topics"].as_array()?.len() == count).then_some(());
+        wait_until(&format!("user {user} is in {count} rooms"), has_them).await;
+    };
+    let _returns = start(0, &[&urls[victim], other]);
+    let readers: Vec<_> = (1..10).map(|user| start(user, &[&urls[victim]])).collect();
+    for user in 0..10 {
+        wait_for_rooms(user, 250).await;
+    }
+    let since = status(0).await["since"].clone();
+
+    cluster.nodes[victim].kill();
+    drop(readers);
+    for user in 1..10 {
+        wait_for_rooms(user, 0).await;
+    }
+    wait_for_rooms(0, 250).await;
+    assert_eq!(status(0).await["since"], since, "they never left");
+}
+
+#[tokio::test]
 async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_present() {
     let mut cluster = Cluster::with(3, &SHORT_GRACE).await;
     let client = cluster.client.clone();

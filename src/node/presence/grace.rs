@@ -2,11 +2,15 @@
 //!
 //! A client that lost its stream through a fault needs a *return time* first, to notice that and to sit out its backoff. It
 //! begins when a node is lost, and anew after each *outage*: a time in which this node refused streams, or was suspended.
-//! The leader then removes the members of a lost node in one entry, and each node its own absent members.
+//! The leader then removes the members of a lost node, and each node its own absent members.
+//!
+//! No grace period ends while clients *queue* at any node, since an absent member may be among them: that node has
+//! [turned them away](crate::node::overload), a crowd is still arriving there, or its reports lag.
 //!
 //! Every node keeps these times, since any may lead next. None of them is in the log.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
@@ -16,7 +20,7 @@ use tracing::info;
 
 use crate::domain::NodeId;
 use crate::node::cluster::status::DOWN_AFTER;
-use crate::node::presence::WRITE_TIMEOUT;
+use crate::node::presence::{BATCH_MAX, Membership, WRITE_TIMEOUT};
 use crate::node::{Node, NodeState, NodeView, Role, ticker};
 use crate::state::Machine;
 use crate::state::log::{Command, Reply};
@@ -24,7 +28,7 @@ use crate::state::log::{Command, Reply};
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The return time if connections were closed, and are refused at once: the longest backoff of our clients.
-pub(super) const RETURN_SHORT: Duration = Duration::from_secs(15);
+pub(in crate::node) const RETURN_SHORT: Duration = Duration::from_secs(15);
 
 /// The return time if a node is silent, or after an outage of [`DOWN_AFTER`]. `repl sub` notices silence after 45 s, and may
 /// try the same node for 10 s. The Python client may back off, wait 30 s for a silent node, and back off again.
@@ -32,6 +36,12 @@ const RETURN_LONG: Duration = Duration::from_secs(60);
 
 /// Streams that end this soon after an outage count as lost in it: a node that was suspended has yet to read its sockets.
 const OUTAGE_SETTLES_AFTER: Duration = Duration::from_secs(1);
+
+/// A crowd is arriving at a node whose streams have grown by so many between two observations.
+const CROWD_MIN: usize = 250;
+
+/// The longest that queues keep an absent member, since strangers can cause them.
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// By when the clients of each node can be back.
 #[derive(Debug)]
@@ -41,6 +51,8 @@ pub(in crate::node) struct ReturnTimes {
     observed: Instant,
     term: u64,
     outage: Option<Outage>,
+    /// When clients last queued at any node.
+    queue_seen: Option<Instant>,
     nodes: BTreeMap<NodeId, OtherNode>,
     /// For the clients that were away when this node started.
     back_after_start: Instant,
@@ -72,26 +84,36 @@ enum Contact {
 #[derive(Debug)]
 struct Observation {
     serves: bool,
+    has_queue: bool,
     term: u64,
     nodes: BTreeMap<NodeId, Contact>,
 }
 
 impl ReturnTimes {
     fn new(long: Duration, term: u64, back_after_start: Instant) -> Self {
-        Self { long, observed: Instant::now(), term, outage: None, nodes: BTreeMap::new(), back_after_start }
+        Self {
+            long,
+            observed: Instant::now(),
+            term,
+            outage: None,
+            queue_seen: None,
+            nodes: BTreeMap::new(),
+            back_after_start,
+        }
     }
 
     /// If an outage has just ended, returns by when the clients that it has kept away can be back.
-    fn observe(&mut self, Observation { serves, term, nodes }: Observation) -> Option<Instant> {
+    fn observe(&mut self, Observation { serves, has_queue, term, nodes }: Observation) -> Option<Instant> {
         let now = Instant::now();
         if !serves || now - self.observed >= DOWN_AFTER {
             let began = self.outage.map_or(self.observed, |outage| outage.began);
             self.outage = Some(Outage { began, last_seen: now });
         }
         self.observed = now;
+        self.queue_seen = has_queue.then_some(now).or(self.queue_seen);
         self.observe_nodes(&nodes, now);
         // A node that only the last leader could reach is cut off from now on.
-        if std::mem::replace(&mut self.term, term) != term {
+        if mem::replace(&mut self.term, term) != term {
             self.postpone_all(now + self.return_time());
         }
         let Outage { began, last_seen } =
@@ -130,10 +152,17 @@ impl ReturnTimes {
         self.nodes.values_mut().for_each(|node| node.back_by = node.back_by.max(back_by));
     }
 
+    /// The grace periods that have ended by this time are over. `None` during an outage.
+    fn expired_by(&self, grace: Duration) -> Option<Instant> {
+        let waits = self.queue_seen.is_some_and(|seen| self.observed <= seen + grace);
+        let wait = if waits { QUEUE_WAIT_MAX } else { Duration::ZERO };
+        self.observed.checked_sub(wait).filter(|_| self.outage.is_none())
+    }
+
     /// Whether a node is lost, and its users have had the grace period to come back.
     fn is_overdue(&self, node: NodeId, grace: Duration) -> bool {
-        let is_overdue = |node: &OtherNode| node.contact != Contact::Up && node.back_by + grace <= self.observed;
-        self.outage.is_none() && self.nodes.get(&node).is_some_and(is_overdue)
+        let lost = self.nodes.get(&node).filter(|node| node.contact != Contact::Up);
+        lost.is_some_and(|node| Some(node.back_by + grace) <= self.expired_by(grace))
     }
 
     /// How long the clients of each node need if it starts now. Unknown during an outage.
@@ -152,23 +181,25 @@ impl Node {
         let (consensus, grace) = (&self.inner.consensus, self.inner.settings.presence_grace);
         let mut ticks = ticker(OBSERVE_INTERVAL);
         let mut removal: Option<JoinHandle<()>> = None;
+        let mut streams = 0;
         let back_by = self.back_after_start().await;
         *self.return_times() = Some(ReturnTimes::new(self.long_return_time(), consensus.leadership().term, back_by));
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let with_members: Vec<NodeId> = consensus.replica().read(|machine| machine.nodes_with_presence().collect());
+            if mem::replace(&mut streams, self.inner.streams.open()) + CROWD_MIN <= streams {
+                self.inner.overload.expect_clients(DOWN_AFTER);
+            }
             let observation = self.observe(&with_members);
             let mut guard = self.return_times();
             let Some(times) = guard.as_mut() else { return };
             let back_by = times.observe(observation);
             let overdue = with_members.into_iter().find(|node| times.is_overdue(*node, grace));
-            let (observed, is_outage) = (times.observed, times.outage.is_some());
+            let expired_by = times.expired_by(grace);
             drop(guard);
             if let Some(back_by) = back_by {
                 self.inner.presence.keep_absent_until(back_by + grace);
             }
-            if !is_outage {
-                self.inner.presence.expire(observed);
-            }
+            self.inner.presence.expire(expired_by);
             // In a task of its own: waiting here would look like a suspension.
             if let Some(node) = overdue
                 && consensus.is_leader()
@@ -220,19 +251,43 @@ impl Node {
         // A node that has just joined isn't polled yet.
         let polled = self.other_members().filter(|node| health.silence(*node).is_some());
         let nodes = polled.chain(with_members.iter().copied().filter(|node| *node != consensus.node()));
-        Observation {
-            serves: self.check_serving().is_ok(),
-            term: consensus.leadership().term,
-            nodes: nodes.map(|node| (node, contact(node))).collect(),
+        let nodes: BTreeMap<_, _> = nodes.map(|node| (node, contact(node))).collect();
+        let mut reports =
+            nodes.iter().filter(|(_, contact)| **contact == Contact::Up).filter_map(|(id, _)| health.report(*id));
+        let has_queue = self.inner.overload.expects_clients() || reports.any(|report| report.expects_clients);
+        Observation { serves: self.check_serving().is_ok(), has_queue, term: consensus.leadership().term, nodes }
+    }
+
+    /// No write is retried, since the node may be back by then. If one fails, the next tick checks again.
+    async fn remove_members_of(self, node: NodeId) {
+        // One entry for a million would stop every node for seconds.
+        let mut earlier = 0;
+        while let Some(left) = self.batch_of_many_members(node) {
+            let command = Command::UpdatePresence { node, joined: Vec::new(), left };
+            if self.write(&command, Instant::now() + WRITE_TIMEOUT).await.is_err() || !self.is_overdue(node) {
+                return;
+            }
+            earlier += BATCH_MAX;
+        }
+        let cleared = self.write(&Command::ClearPresence { node }, Instant::now() + WRITE_TIMEOUT).await;
+        if let Ok(Reply::Dismissed { members }) = cleared {
+            // Unlike `members`, the earlier batches include those who are back on other nodes.
+            let in_earlier_batches = (earlier > 0).then_some(earlier);
+            info!(peer = node.get(), members, in_earlier_batches, "removed the members of a lost node");
         }
     }
 
-    async fn remove_members_of(self, node: NodeId) {
-        // Not retried, since the node may be back by then. If it fails, the next tick checks again.
-        let cleared = self.write(&Command::ClearPresence { node }, Instant::now() + WRITE_TIMEOUT).await;
-        if let Ok(Reply::Dismissed { members }) = cleared {
-            info!(peer = node.get(), members, "removed the members of a lost node");
-        }
+    /// A batch of the members that are listed for a node, if there are more than that.
+    fn batch_of_many_members(&self, node: NodeId) -> Option<Vec<Membership>> {
+        self.inner.consensus.replica().read(|machine| {
+            let mut listed = machine.presence_entries(node).map(|(topic, user)| (topic.clone(), user.clone()));
+            let batch = listed.by_ref().take(BATCH_MAX).collect();
+            listed.next().map(|_| batch)
+        })
+    }
+
+    fn is_overdue(&self, node: NodeId) -> bool {
+        self.return_times().as_ref().is_some_and(|times| times.is_overdue(node, self.inner.settings.presence_grace))
     }
 
     /// `None` until this node serves.
@@ -255,13 +310,20 @@ mod tests {
     struct Observer {
         times: ReturnTimes,
         serves: bool,
+        has_queue: bool,
         term: u64,
         contacts: [Contact; 2],
     }
 
     impl Observer {
         fn new(contacts: [Contact; 2]) -> Self {
-            Self { times: ReturnTimes::new(RETURN_LONG, 1, Instant::now()), serves: true, term: 1, contacts }
+            Self {
+                times: ReturnTimes::new(RETURN_LONG, 1, Instant::now()),
+                serves: true,
+                has_queue: false,
+                term: 1,
+                contacts,
+            }
         }
 
         /// Returns the return time in seconds, if an outage has ended with the last second.
@@ -270,7 +332,12 @@ mod tests {
             for _ in 0..seconds {
                 advance(Duration::from_secs(1)).await;
                 let nodes = [NODE, NODE.next()].into_iter().zip(self.contacts).collect();
-                back_by = self.times.observe(Observation { serves: self.serves, term: self.term, nodes });
+                back_by = self.times.observe(Observation {
+                    serves: self.serves,
+                    has_queue: self.has_queue,
+                    term: self.term,
+                    nodes,
+                });
             }
             back_by.map(|back_by| (back_by - Instant::now()).as_secs())
         }
@@ -319,6 +386,20 @@ mod tests {
             assert_eq!(observer.run(1).await, Some(return_time));
             assert_eq!(observer.seconds_until_overdue().await, Some(return_time + 9));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_grace_waits_while_clients_queue_but_not_for_ever() {
+        let mut observer = Observer::new([Exited, Up]);
+        observer.has_queue = true;
+        assert_eq!(observer.seconds_until_overdue().await, None);
+        observer.has_queue = false;
+        assert_eq!(observer.seconds_until_overdue().await, Some(GRACE.as_secs()));
+
+        let mut observer = Observer::new([Exited, Up]);
+        observer.has_queue = true;
+        observer.run(QUEUE_WAIT_MAX.as_secs()).await;
+        assert_eq!(observer.seconds_until_overdue().await, Some(22));
     }
 
     #[tokio::test(start_paused = true)]

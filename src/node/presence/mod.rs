@@ -4,7 +4,7 @@
 //! batches, one entry for each interval in which there are any. After the last stream of a user ends, they stay a member
 //! for a *grace period*, since a page that is reloaded or moves to another node is back within it.
 //!
-//! The replicated state records which node reported each member. A node reconciles that with its own streams
+//! The replicated state records which node reported each member. A node [reconciles](reconcile) that with its own streams
 //! periodically, and when the state signals that they may differ. So after a restart it removes the users that have not
 //! reconnected in time, and it reports all its users again if the cluster considered it lost.
 //!
@@ -12,34 +12,26 @@
 
 pub(super) mod grace;
 pub(super) mod isolation;
+mod reconcile;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::task::yield_now;
 use tokio::time::Instant;
-use tracing::warn;
 
 use self::grace::RETURN_SHORT;
-use super::{Node, ticker};
+use super::Node;
 use crate::domain::{MemberData, Timestamp, TopicName, UserId};
 use crate::state::{FormatVersion, Machine, Roster, UserStatus};
-
-/// How often changes are reported.
-const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum members per log entry: a bit more than a megabyte if all have the largest data.
 const BATCH_MAX: usize = 1_000;
 
 /// Timeout for writing one entry.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often all members are compared with the state, even if it reports no difference: members that exceeded a limit may
-/// fit in now, and the state may have been replaced by a snapshot.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The user of a stream, as other members see them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,6 +75,11 @@ struct LocalMembers {
     expiring: BTreeSet<(Instant, Membership)>,
     /// The memberships to report, if the state doesn't agree.
     changed: BTreeSet<Membership>,
+    /// See [`LocalPresence::expire`].
+    expired_by: Option<Instant>,
+    /// The calls of [`LocalPresence::keep_absent_until`], and the latest of their times.
+    outages: u32,
+    kept_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +89,8 @@ struct LocalMember {
     /// That of the newest stream, or of the last one to close.
     data: Option<MemberData>,
     expires: Option<Instant>,
+    /// [`LocalMembers::outages`] when `expires` was set.
+    outages: u32,
 }
 
 /// Keeps a user present in the topics of one stream.
@@ -121,28 +120,16 @@ impl LocalPresence {
         PresenceGuard { presence: self.clone(), user, data, topics, grace, back_by: Instant::now() }
     }
 
-    /// Removes members whose grace period is over.
-    pub(super) fn expire(&self, now: Instant) {
-        let LocalMembers { members, expiring, changed } = &mut *self.lock();
-        while expiring.first().is_some_and(|(expires, _)| *expires <= now)
-            && let Some((_, membership)) = expiring.pop_first()
-        {
-            members.remove(&membership);
-            changed.insert(membership);
-        }
+    /// Lets the members leave whose grace period has ended by this time, with the next reports. `None`: nobody.
+    pub(super) fn expire(&self, expired_by: Option<Instant>) {
+        self.lock().expired_by = expired_by;
     }
 
     /// Lets none of the members that have no stream now expire before this time.
     pub(super) fn keep_absent_until(&self, until: Instant) {
-        let LocalMembers { members, expiring, .. } = &mut *self.lock();
-        while expiring.first().is_some_and(|(expires, _)| *expires < until)
-            && let Some((_, membership)) = expiring.pop_first()
-        {
-            if let Some(member) = members.get_mut(&membership) {
-                member.expires = Some(until);
-            }
-            expiring.insert((until, membership));
-        }
+        let mut members = self.lock();
+        members.outages += 1;
+        members.kept_until = members.kept_until.max(Some(until));
     }
 
     fn lock(&self) -> MutexGuard<'_, LocalMembers> {
@@ -170,6 +157,8 @@ impl Drop for PresenceGuard {
 impl LocalMembers {
     fn add_stream(&mut self, membership: Membership, data: Option<MemberData>) {
         let member = self.members.entry(membership.clone()).or_default();
+        // Most members have one stream, and a vector would make room for four.
+        member.streams.reserve_exact(usize::from(member.streams.is_empty()));
         member.streams.push(data.clone());
         member.data = data;
         if let Some(expires) = member.expires.take() {
@@ -184,10 +173,7 @@ impl LocalMembers {
             member.streams.remove(at);
         }
         match member.streams.last() {
-            None => {
-                member.expires = Some(expires);
-                self.expiring.insert((expires, membership));
-            }
+            None => self.begin_grace(membership, expires),
             Some(newest) if *newest != member.data => {
                 member.data.clone_from(newest);
                 self.changed.insert(membership);
@@ -196,21 +182,47 @@ impl LocalMembers {
         }
     }
 
-    /// Compares the local members with those that the replicated state lists for this node. Their data is not compared:
-    /// for a user with streams on several nodes, the last report wins.
-    fn compare(&mut self, known: &BTreeSet<Membership>, expires: Instant) {
-        let is_missing = |(membership, member): &(&Membership, &LocalMember)| {
-            !member.streams.is_empty() && !known.contains(*membership)
-        };
-        self.changed.extend(self.members.iter().filter(is_missing).map(|(membership, _)| membership.clone()));
-        for membership in known {
+    /// Of the next batch of members, those with streams; and where to go on, if there may be more.
+    fn with_streams_after(
+        &self,
+        after: Option<Membership>,
+    ) -> (Vec<(Membership, Option<MemberData>)>, Option<Membership>) {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let batch: Vec<_> = self.members.range((start, Bound::Unbounded)).take(BATCH_MAX).collect();
+        let last = batch.get(BATCH_MAX - 1).map(|(membership, _)| (*membership).clone());
+        let with_streams = batch.into_iter().filter(|(_, member)| !member.streams.is_empty());
+        (with_streams.map(|(membership, member)| (membership.clone(), member.data.clone())).collect(), last)
+    }
+
+    /// Adds the unknown ones among the members that the replicated state lists for this node.
+    fn add_absent(&mut self, listed: Vec<Membership>, expires: Instant) {
+        for membership in listed {
             // One that has changed has expired, and is yet to be reported.
-            if !self.members.contains_key(membership) && !self.changed.contains(membership) {
-                let member = LocalMember { expires: Some(expires), ..LocalMember::default() };
-                self.members.insert(membership.clone(), member);
-                self.expiring.insert((expires, membership.clone()));
+            if !self.members.contains_key(&membership) && !self.changed.contains(&membership) {
+                self.members.insert(membership.clone(), LocalMember::default());
+                self.begin_grace(membership, expires);
             }
         }
+    }
+
+    fn begin_grace(&mut self, membership: Membership, expires: Instant) {
+        let Some(member) = self.members.get_mut(&membership) else { return };
+        (member.expires, member.outages) = (Some(expires), self.outages);
+        self.expiring.insert((expires, membership));
+    }
+
+    /// Removes the next member whose grace period is over, or gives them what an outage has added. `false` if there is none.
+    fn expire_next(&mut self) -> bool {
+        let is_due = self.expiring.first().is_some_and(|(expires, _)| Some(*expires) <= self.expired_by);
+        let Some((expires, membership)) = is_due.then(|| self.expiring.pop_first()).flatten() else { return false };
+        let had_outage = self.members.get(&membership).is_some_and(|member| member.outages != self.outages);
+        if let Some(kept_until) = self.kept_until.filter(|until| had_outage && *until > expires) {
+            self.begin_grace(membership, kept_until);
+        } else {
+            self.members.remove(&membership);
+            self.changed.insert(membership);
+        }
+        true
     }
 
     /// For a topic whose members the state has dropped, or had no place for.
@@ -221,16 +233,16 @@ impl LocalMembers {
             .extend(members.filter(|(_, member)| !member.streams.is_empty()).map(|(membership, _)| membership.clone()));
     }
 
-    /// For members who have left another node, whose data the state may still have. `None`: for all.
-    fn report_data_again(&mut self, memberships: Option<Vec<Membership>>) {
-        let memberships = memberships.unwrap_or_else(|| self.members.keys().cloned().collect());
+    /// For members who have left another node, whose data the state may still have.
+    fn report_data_again(&mut self, memberships: Vec<Membership>) {
         let has_stream =
             |membership: &Membership| self.members.get(membership).is_some_and(|member| !member.streams.is_empty());
         self.changed.extend(memberships.into_iter().filter(has_stream));
     }
 
-    /// The next batch to report.
-    fn take_changes(&mut self) -> Vec<Change> {
+    /// The next batch to report, and whether there may be more. Members expire only as far as it has room.
+    fn take_changes(&mut self) -> (Vec<Change>, bool) {
+        let has_more = (self.changed.len()..BATCH_MAX).all(|_| self.expire_next());
         let mut changes = Vec::new();
         while changes.len() < BATCH_MAX
             && let Some(membership) = self.changed.pop_first()
@@ -238,7 +250,7 @@ impl LocalMembers {
             let data = self.members.get(&membership).map(|member| member.data.clone());
             changes.push((membership, data));
         }
-        changes
+        (changes, has_more)
     }
 }
 
@@ -270,69 +282,6 @@ impl Node {
         let status = |machine: &Machine| (machine.online_since(user), machine.presence_version());
         self.inner.consensus.replica().read(status)
     }
-
-    /// Keeps the state up to date with the members on this node.
-    pub(super) async fn report_presence(self) {
-        if !self.wait_until_serving().await {
-            return;
-        }
-        let replica = self.inner.consensus.replica();
-        let mut ticks = ticker(REPORT_INTERVAL);
-        let mut compared: Option<(u64, Instant)> = None;
-        let mut partial_leaves = 0;
-        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let now = Instant::now();
-            let (resets, topics) = replica.read(|machine| {
-                (machine.presence_resets(), compared.and_then(|(seen, _)| machine.topics_reset_since(seen)))
-            });
-            match compared.zip(topics) {
-                Some(((_, at), topics)) if now.duration_since(at) < COMPARE_INTERVAL => {
-                    compared = Some((resets, at));
-                    topics.into_iter().for_each(|topic| self.inner.presence.lock().report_again(topic));
-                }
-                Some(_) | None => {
-                    let back_by = if compared.is_none() { self.back_after_start().await } else { now };
-                    compared = Some((resets, now));
-                    let known = self.reported_members().await;
-                    self.inner.presence.lock().compare(&known, back_by + self.inner.settings.presence_grace);
-                }
-            }
-            let partly_left = replica
-                .read(|machine| machine.partly_left_since(mem::replace(&mut partial_leaves, machine.partial_leaves())));
-            self.inner.presence.lock().report_data_again(partly_left);
-            loop {
-                let changes = self.inner.presence.lock().take_changes();
-                if changes.is_empty() {
-                    break;
-                }
-                match self.report(&changes).await {
-                    Ok(0) => self.inner.presence_reports.send_replace(()),
-                    Ok(skipped) => warn!(passed_over = skipped, "presence limit reached, users not recorded"),
-                    // Reported again at the next tick, which does no harm if it was written.
-                    Err(_) => {
-                        let changed = changes.into_iter().map(|(membership, _)| membership);
-                        self.inner.presence.lock().changed.extend(changed);
-                        break;
-                    }
-                }
-            }
-        }
-    }
-
-    /// The members that the state lists for this node. Read in steps, between which entries can be applied.
-    async fn reported_members(&self) -> BTreeSet<Membership> {
-        let (consensus, mut members, mut row) = (&self.inner.consensus, BTreeSet::new(), 0);
-        loop {
-            let page: Vec<_> = consensus.replica().read(|machine| {
-                let page = machine.presence_entries_from(consensus.node(), row).take(BATCH_MAX);
-                page.map(|(next, topic, user)| (next, (topic.clone(), user.clone()))).collect()
-            });
-            let Some((next, _)) = page.last() else { return members };
-            row = *next;
-            members.extend(page.into_iter().map(|(_, membership)| membership));
-            yield_now().await;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -355,12 +304,12 @@ mod tests {
 
     /// The users to report, and whether each is present.
     fn changes(presence: &LocalPresence) -> Vec<(String, bool)> {
-        let changes = presence.lock().take_changes();
+        let (changes, _) = presence.lock().take_changes();
         changes.into_iter().map(|((_, user), data)| (user.to_string(), data.is_some())).collect()
     }
 
     fn expire(presence: &LocalPresence, after: Duration) {
-        presence.expire(Instant::now() + after);
+        presence.expire(Some(Instant::now() + after));
     }
 
     #[tokio::test(start_paused = true)]
@@ -374,6 +323,7 @@ mod tests {
 
         drop(two);
         expire(&presence, GRACE - Duration::from_millis(1));
+        assert_eq!(changes(&presence), []);
         let back = join(&presence, "ada");
         expire(&presence, GRACE);
         assert_eq!(changes(&presence), [("ada".to_owned(), true)], "she was never away");
@@ -397,9 +347,9 @@ mod tests {
     async fn users_have_the_grace_period_to_reconnect_after_a_restart() {
         let presence = LocalPresence::default();
         let _ada = join(&presence, "ada");
-        let known = BTreeSet::from(["ada", "bob", "carl"].map(|user| (topic(), presence_user(user).user)));
+        let known = ["ada", "bob", "carl"].map(|user| (topic(), presence_user(user).user));
         assert_eq!(changes(&presence), [("ada".to_owned(), true)]);
-        presence.lock().compare(&known, Instant::now() + GRACE);
+        presence.lock().add_absent(known.into(), Instant::now() + GRACE);
         assert_eq!(changes(&presence), []);
         let _bob = join(&presence, "bob");
         expire(&presence, GRACE);
@@ -417,18 +367,42 @@ mod tests {
         expire(&presence, GRACE);
         assert_eq!(changes(&presence), [("bob".to_owned(), false)]);
         expire(&presence, 2 * GRACE);
-        presence.lock().compare(&BTreeSet::from([(topic(), presence_user("ada").user)]), Instant::now() + GRACE);
+        assert!(presence.lock().expire_next());
+        presence.lock().add_absent(vec![(topic(), presence_user("ada").user)], Instant::now() + GRACE);
         assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn users_that_are_missing_in_the_state_are_reported_again() {
+    async fn a_comparison_visits_the_members_with_streams_in_batches() {
         let presence = LocalPresence::default();
-        let _ada = join(&presence, "ada");
-        let bob = join(&presence, "bob");
-        changes(&presence);
-        drop(bob);
-        presence.lock().compare(&BTreeSet::new(), Instant::now() + GRACE);
-        assert_eq!(changes(&presence), [("ada".to_owned(), true)]);
+        let mut guards: Vec<_> = (0..2_500).map(|number| join(&presence, &format!("{number:04}"))).collect();
+        guards.drain(990..1_010);
+        let (mut after, mut found) = (None, Vec::new());
+        while found.is_empty() || after.is_some() {
+            let (batch, last) = presence.lock().with_streams_after(after);
+            found.push(batch.len());
+            after = last;
+        }
+        assert_eq!(found, [990, 990, 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_leave_in_batches_and_after_those_who_join() {
+        let presence = LocalPresence::default();
+        let crowd =
+            |name: &str| (0..1_500).map(|number| join(&presence, &format!("{name}{number}"))).collect::<Vec<_>>();
+        let next = || {
+            let (changes, has_more) = presence.lock().take_changes();
+            let joins = changes.iter().filter(|(_, data)| data.is_some()).count();
+            (joins, changes.len() - joins, has_more)
+        };
+        drop(crowd("absent"));
+        assert_eq!([next(), next()], [(1_000, 0, true), (500, 0, false)]);
+        let _present = crowd("present");
+        expire(&presence, GRACE);
+        assert_eq!(
+            [next(), next(), next(), next()],
+            [(1_000, 0, true), (500, 500, true), (0, 1_000, true), (0, 0, false)]
+        );
     }
 }

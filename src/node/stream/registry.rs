@@ -175,6 +175,10 @@ impl StreamRegistry {
         Registration { registry: Arc::clone(self), id, record }
     }
 
+    pub(in crate::node) fn open(&self) -> usize {
+        self.lock().records.len()
+    }
+
     pub(super) fn count_resumed(&self, with_gap: bool) {
         let count = if with_gap { &self.resumed_with_gap } else { &self.resumed_without_gap };
         count.fetch_add(1, Ordering::Relaxed);

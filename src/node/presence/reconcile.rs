@@ -1,0 +1,137 @@
+//! Keeps the replicated state up to date with the members on this node.
+//!
+//! A node may have a million members. So all of this goes in batches, between which streams open and entries are applied.
+
+use std::mem;
+use std::time::Duration;
+
+use tokio::task::yield_now;
+use tokio::time::{Instant, Interval};
+use tracing::warn;
+
+use super::{BATCH_MAX, Change, Membership, WRITE_TIMEOUT};
+use crate::node::{Node, ticker};
+
+/// How often changes are reported.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// If reporting the changes of one interval takes longer, users queue who have connected, and aren't listed yet.
+const REPORTS_LAG_AFTER: Duration = Duration::from_secs(1);
+
+/// How often all members are compared with the state, even if it reports no difference: members that exceeded a limit may
+/// fit in now, and the state may have been replaced by a snapshot.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The same for each member, if that is longer: comparing one takes about a hundredth of this.
+const COMPARE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(250);
+
+impl Node {
+    pub(in crate::node) async fn report_presence(self) {
+        if !self.wait_until_serving().await {
+            return;
+        }
+        let (replica, presence) = (self.inner.consensus.replica(), &self.inner.presence);
+        let mut ticks = ticker(REPORT_INTERVAL);
+        let mut compared: Option<(u64, Instant)> = None;
+        let mut partial_leaves = 0;
+        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let now = Instant::now();
+            let (resets, topics, partly_left) = replica.read(|machine| {
+                let topics = compared.and_then(|(seen, _)| machine.topics_reset_since(seen));
+                let seen = mem::replace(&mut partial_leaves, machine.partial_leaves());
+                (machine.presence_resets(), topics, machine.partly_left_since(seen))
+            });
+            let with_data = partly_left.is_none();
+            presence.lock().report_data_again(partly_left.unwrap_or_default());
+            match compared.zip(topics) {
+                Some(((_, due), topics)) if now < due && !with_data => {
+                    compared = Some((resets, due));
+                    topics.into_iter().for_each(|topic| presence.lock().report_again(topic));
+                }
+                Some(_) | None => {
+                    let back_by = if compared.is_none() { self.back_after_start().await } else { now };
+                    let members = u32::try_from(presence.lock().members.len()).unwrap_or(u32::MAX);
+                    compared = Some((resets, now + COMPARE_INTERVAL.max(COMPARE_INTERVAL_PER_MEMBER * members)));
+                    self.find_unlisted_members(with_data, &mut ticks).await;
+                    self.find_absent_members(back_by, &mut ticks).await;
+                }
+            }
+            self.report_changes().await;
+        }
+    }
+
+    async fn report_changes(&self) {
+        let begun = Instant::now();
+        loop {
+            let (changes, has_more) = self.inner.presence.lock().take_changes();
+            let is_written = changes.is_empty() || self.report_or_keep(changes).await;
+            if has_more && begun.elapsed() >= REPORTS_LAG_AFTER {
+                self.inner.overload.expect_clients(WRITE_TIMEOUT);
+            }
+            if !(is_written && has_more) {
+                return;
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Returns whether the changes are in the state.
+    async fn report_or_keep(&self, changes: Vec<Change>) -> bool {
+        match self.report(&changes).await {
+            Ok(0) => self.inner.presence_reports.send_replace(()),
+            Ok(skipped) => warn!(passed_over = skipped, "presence limit reached, users not recorded"),
+            // Reported again at the next tick, which does no harm if it was written.
+            Err(_) => {
+                self.inner.presence.lock().changed.extend(changes.into_iter().map(|(membership, _)| membership));
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Marks the members with streams that the state doesn't list for this node. Their data usually isn't compared: for a user
+    /// with streams on several nodes, the last report wins.
+    async fn find_unlisted_members(&self, with_data: bool, ticks: &mut Interval) {
+        let (consensus, mut after) = (&self.inner.consensus, None);
+        loop {
+            let (mut page, last) = self.inner.presence.lock().with_streams_after(after);
+            consensus.replica().read(|machine| {
+                page.retain(|((topic, user), data)| {
+                    let listed = machine.presence_entry(topic, user, consensus.node());
+                    listed.is_none_or(|listed| with_data && listed != data.as_ref())
+                });
+            });
+            self.inner.presence.lock().changed.extend(page.into_iter().map(|(membership, _)| membership));
+            after = last;
+            if after.is_none() {
+                return;
+            }
+            self.between_steps(ticks).await;
+        }
+    }
+
+    /// Begins the grace period of the members that the state lists for this node, and that it doesn't know.
+    async fn find_absent_members(&self, back_by: Instant, ticks: &mut Interval) {
+        let (consensus, mut row) = (&self.inner.consensus, 0);
+        loop {
+            let (rows, listed): (Vec<u64>, Vec<Membership>) = consensus.replica().read(|machine| {
+                let page = machine.presence_entries_from(consensus.node(), row).take(BATCH_MAX);
+                page.map(|(next, topic, user)| (next, (topic.clone(), user.clone()))).unzip()
+            });
+            let Some(next) = rows.last() else { return };
+            row = *next;
+            let expires = back_by.max(Instant::now()) + self.inner.settings.presence_grace;
+            self.inner.presence.lock().add_absent(listed, expires);
+            self.between_steps(ticks).await;
+        }
+    }
+
+    /// A long comparison doesn't delay the reports.
+    async fn between_steps(&self, ticks: &mut Interval) {
+        tokio::select! {
+            biased;
+            _ = ticks.tick() => self.report_changes().await,
+            () = yield_now() => {}
+        }
+    }
+}
