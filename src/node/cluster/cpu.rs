@@ -1,5 +1,7 @@
 //! The CPU usage of this process.
 
+use std::sync::OnceLock;
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -23,9 +25,10 @@ impl CpuMeter {
     }
 }
 
-/// The cores that this process may use.
+/// The cores that this process may use. Asked once: that reads files, and each client that connects wants the cluster's status.
 pub(super) fn cores() -> u32 {
-    std::thread::available_parallelism().ok().and_then(|cores| u32::try_from(cores.get()).ok()).unwrap_or(1)
+    static CORES: OnceLock<u32> = OnceLock::new();
+    *CORES.get_or_init(|| available_parallelism().ok().and_then(|cores| u32::try_from(cores.get()).ok()).unwrap_or(1))
 }
 
 /// User and system time of this process.
