@@ -1,56 +1,49 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import {fileURLToPath} from 'node:url'
 
-import {Document} from '../browser/support/document.js'
 import {browse, skip} from '../browser/support/page.js'
-import {commandsOf, WITH_OUTBOX, withoutComposer} from './support/frameworks.js'
+import {commandsOf, signIn, WITH_OUTBOX, WITH_SERVER, withoutComposer} from './support/frameworks.js'
+import {KITS, withCopiedPackages} from './support/packages.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NO_TEMPLATES, NO_SDKS, NO_POSTGRES, NO_LARAVEL, NO_SYMFONY} = process.env
-
-/** Each framework for browsers, and the script of its template that checks types. */
-const FRONTENDS = {React: 'build', Vue: 'build', Svelte: 'check'}
+const {NODE_24_BIN, NO_NODE_24, NO_KITS, NO_TEMPLATES, NO_SDKS, NO_POSTGRES, NO_LARAVEL, NO_SYMFONY} = process.env
 
 /** Each framework for PHP, and the reason to skip it. */
 const PHP = {Laravel: NO_LARAVEL, Symfony: NO_SYMFONY}
 
-for (const [name, check] of Object.entries(FRONTENDS)) {
-  const {start, create, write, serve, publish} = commandsOf(name, 'serve', 'publish')
+const REACT = commandsOf('React', 'serve', 'publish')
 
-  test(`the guide for ${name} makes a live page, whose types are right`, {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
+test('the guide for React makes a live page, whose types are right', {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
+  const {start, create, write, serve, publish} = REACT
+  const workspace = await Workspace.create(t)
+  const broker = await workspace.startBroker(start)
+  const url = await workspace.serve(`${create}${write}${serve.trim()} -- --port 8000 --strictPort`, 'localhost')
+  const page = await browse(t, url)
+  await page.getByRole('status').getByText('live').waitFor()
+  await workspace.runInTerminal(publish).waitForSuccess()
+  await page.getByText('Hello from the backend').waitFor()
+  await checkWindows(page, () => restart(workspace, broker, start, page))
+  await workspace.runInTerminal('cd live && npm run build').waitForSuccess()
+})
+
+for (const name of WITH_SERVER) {
+  const {start, create, server, write, serve} = commandsOf(name, 'serve')
+
+  test(`the guide for ${name} makes a live page, whose tokens keep companies apart`, {skip: skip || NO_KITS || NO_NODE_24, timeout}, async (t) => {
     const workspace = await Workspace.create(t)
     const broker = await workspace.startBroker(start)
-    const url = await workspace.serve(`${create}${write}${serve.trim()} -- --port 8000 --strictPort`, 'localhost')
-    const page = await browse(t, url)
-    await page.getByRole('status').getByText('live').waitFor()
-    await workspace.runInTerminal(publish).waitForSuccess()
-    await page.getByText('Hello from the backend').waitFor()
-    await checkWindows(page, async () => {
-      await broker.close()
-      await page.getByRole('status').getByText('offline').waitFor()
-      await workspace.startBroker(start)
-    })
-    await workspace.runInTerminal(`cd live && npm run ${check}`).waitForSuccess()
+    const url = await workspace.serve(`PATH=${NODE_24_BIN}:$PATH\n${withCopiedPackages(create, KITS)}${server}${write}${serve}`)
+    const ada = await signIn(t, url, 'ada')
+    await checkWindows(ada, () => restart(workspace, broker, start, ada), ' ada')
+
+    const statusFor = async (cookie) => {
+      const token = await (await fetch(`${url}/${name === 'Vue' ? 'api/' : ''}token`, {headers: {cookie}})).text()
+      const headers = token ? {Authorization: `Bearer ${token}`} : {}
+      return (await fetch(`${workspace.brokerUrl}/topics/org:acme:chat/messages`, {headers})).status
+    }
+    assert.deepEqual(await Promise.all(['name=bob', 'name=eve', ''].map(statusFor)), [200, 404, 401])
   })
 }
-
-const [readme, section] = [Document.of('clients/ts/README.md'), 'Five minutes to a live page']
-const TUTORIAL = {...readme.codeBlocks(section, 'sh', 'start', 'create', 'publish'), ...readme.codeBlocks(section, 'ts', 'main')}
-
-test("the client's five-minute tutorial makes a live page", {skip: skip || NO_TEMPLATES, timeout}, async (t) => {
-  const {start, create, main, publish} = TUTORIAL
-  const workspace = await Workspace.create(t)
-  workspace.rename({'path/to': '..'})
-  await workspace.startBroker(start)
-  const pack = `npm pack --silent --ignore-scripts '${fileURLToPath(new URL('../../clients/ts', import.meta.url))}'\n`
-  // Answers yes when npm asks whether to install.
-  const project = `${pack}export npm_config_yes=true\n${create}cat >src/main.ts <<'END'\n${main}END\n`
-  const page = await browse(t, await workspace.serve(`${project}npm run dev -- --port 8000 --strictPort`, 'localhost'))
-  await page.getByText('Hello from a page').first().waitFor()
-  await workspace.runInTerminal(publish).waitForOutput('"text":"Hello from a terminal"')
-  await page.getByText('Hello from a terminal').waitFor()
-})
 
 for (const name of WITH_OUTBOX) {
   const {database, start, create, write, serve, rollBack} = commandsOf(name, 'serve')
@@ -88,13 +81,21 @@ for (const [name, missing] of Object.entries(PHP)) {
   })
 }
 
+/** Stops a broker until a page shows that it is offline. */
+async function restart(workspace, broker, start, page) {
+  await broker.close()
+  await page.getByRole('status').getByText('offline').waitFor()
+  await workspace.startBroker(start)
+}
+
 /**
  * Checks that two windows show each other's messages once and as text, across a restart of the broker.
  *
  * @param {import('playwright-core').Page} first
  * @param {() => Promise<void>} restart
+ * @param {string} suffix What the page shows after each message.
  */
-async function checkWindows(first, restart) {
+async function checkWindows(first, restart, suffix = '') {
   const [before, after] = ['Said <b>before</b> & früher', 'Said afterwards']
   await send(first, before)
   await first.getByText(before).waitFor()
@@ -105,7 +106,7 @@ async function checkWindows(first, restart) {
   await send(second, after)
   for (const page of [first, second]) {
     await page.getByText(after).waitFor()
-    assert.deepEqual((await page.locator('body').innerText()).match(/^Said .*/gm), [before, after])
+    assert.deepEqual((await page.locator('body').innerText()).match(/^Said .*/gm), [before + suffix, after + suffix])
   }
 }
 

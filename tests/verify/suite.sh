@@ -8,6 +8,7 @@ NODE_MIN=20
 PYTHON_MIN=3.11
 DOTNET_PREFIX=$TARGET/dotnet
 PYTHON_313_PREFIX=$TARGET/python
+NODE_24_PREFIX=$TARGET/node
 PIP=$TARGET/venv/pip/bin/pip
 H2SPEC=$TARGET/h2spec/h2spec
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
@@ -67,6 +68,12 @@ has_dotnet() {
 # Also sets PYTHON_313 to the one that `setup` has installed, or else to that on the PATH.
 has_python_313() {
   PYTHON_313=$(PATH=$PYTHON_313_PREFIX/bin:$PATH command -v python3.13) && export PYTHON_313 && "$PYTHON_313" --version &>/dev/null
+}
+
+# Also sets NODE_24_BIN to the folder of the one that `setup` has installed, or else of that on the PATH.
+has_node_24() {
+  NODE_24_BIN=$(dirname "$(PATH=$NODE_24_PREFIX/bin:$PATH command -v node)") && export NODE_24_BIN &&
+    PATH=$NODE_24_BIN NODE_MIN=24 has_node
 }
 
 has_pip() { [ -x "$PIP" ]; }

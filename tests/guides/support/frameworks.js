@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 
 import {Document} from '../../browser/support/document.js'
+import {browse} from '../../browser/support/page.js'
 
 /** The directories of Composer's projects that are empty in ours, and so not in Git. */
 const DIRECTORIES = {
@@ -13,6 +14,9 @@ const SESSION_BLOCKS = {Django: ['route', 'settings', 'startWithSessions'], Lara
 
 /** The guides that use the outbox, and so need PostgreSQL. */
 export const WITH_OUTBOX = ['Django', 'FastAPI']
+
+/** The guides whose framework has a server of its own: SvelteKit and Nuxt. */
+export const WITH_SERVER = ['Svelte', 'Vue']
 
 /**
  * All blocks of a guide.
@@ -28,6 +32,7 @@ export function commandsOf(name, ...last) {
     ...guide.codeBlocks('Create a database', 'sh', ...withOutbox('database')),
     ...guide.codeBlocks('Start a broker', 'sh', 'start'),
     ...guide.codeBlocks('Create the project', 'sh', 'create'),
+    ...guide.codeBlocks('Write the server', 'sh', ...(WITH_SERVER.includes(name) ? ['server'] : [])),
     ...guide.codeBlocks('Write the page', 'sh', 'write'),
     ...guide.codeBlocks('Run it', 'sh', ...last),
     ...guide.codeBlocks('Roll back', 'sh', ...withOutbox('rollBack')),
@@ -35,6 +40,15 @@ export function commandsOf(name, ...last) {
   }
   assert.deepEqual(guide.unusedBlocks(), [])
   return commands
+}
+
+/** Signs in, in a browser context of its own, and returns the page once it is live. */
+export async function signIn(t, url, name, context) {
+  const page = await browse(t, url, context)
+  await page.getByLabel('Name').fill(name)
+  await page.getByRole('button', {name: 'Sign in'}).click()
+  await page.getByRole('status').getByText('live').waitFor()
+  return page
 }
 
 /**

@@ -7,6 +7,8 @@ import {fileURLToPath} from 'node:url'
 
 const SUITE = fileURLToPath(new URL('..', import.meta.url))
 const TEMPLATES = join(SUITE, 'templates')
+/** SvelteKit and Nuxt, which need a newer Node.js than the other packages. */
+export const KITS = join(SUITE, 'kits')
 const CLIENT = join(SUITE, '../../clients/ts')
 const INSTALLED_CLIENT = 'node_modules/@repl-broker/client'
 
@@ -30,7 +32,7 @@ export const PYTHON_CLIENT = join(SUITE, '../../clients/python/src')
 export function withLockedPackages(commands) {
   if (process.env.NEWEST) return commands
   const template = /--template (\S+)/.exec(commands)?.[1]
-  return OFFLINE + replaceNpmInstalls(commands, (names) => linkPackages(SUITE, names) + (template ? linkTemplate(template) : ''))
+  return OFFLINE + replaceNpmInstalls(commands, SUITE, (names) => linkPackages(SUITE, names) + (template ? linkTemplate(template) : ''))
     .replace(/^npm create (?:--yes )?vite@latest (\S+) --/gm, `'${TEMPLATES}/node_modules/.bin/create-vite' $1`)
     .replace(/^python3 -m venv \.venv/gm, '$& --without-pip')
     .replace(/^(\.venv\/bin\/)?pip install/gm, `"$SDKS_VENV/bin/python" '${SUITE}support/link_packages.py' .venv`)
@@ -40,22 +42,23 @@ export function withLockedPackages(commands) {
  * Replaces `npm install` with copies, for a bundler that follows no link out of its project.
  *
  * @param {string} commands
+ * @param {string} project The folder that has them.
  */
-export function withCopiedPackages(commands) {
+export function withCopiedPackages(commands, project = SUITE) {
   // Hard links are faster, but need one file system.
-  const copy = `cp -al '${SUITE}node_modules' . 2>/dev/null || cp -a '${SUITE}node_modules' .\n`
-  return replaceNpmInstalls(commands, (names) => (names.length > 0 ? copy : ''))
+  const packages = join(project, 'node_modules')
+  const copy = `cp -al '${packages}' . 2>/dev/null || cp -a '${packages}' .\n`
+  return replaceNpmInstalls(commands, project, (names) => (names.length > 0 ? copy : ''))
 }
 
 /** `install` returns the commands for the packages of a registry. The lock file must have the versions that are named. */
-function replaceNpmInstalls(commands, install) {
+function replaceNpmInstalls(commands, project, install) {
   return commands.replace(/^npm install (?:--prefix \. )?((?:.*\\\n)*.*)\n/gm, (_, list) => {
     if (list.startsWith('git+')) return install([]) + COPY_CLIENT
-    if (list.endsWith('.tgz')) return `${install([])}mkdir -p ${INSTALLED_CLIENT}; tar -xf ${list} --strip-components 1 -C ${INSTALLED_CLIENT}\n`
-    const {devDependencies} = manifestOf(SUITE)
+    const {devDependencies} = manifestOf(project)
     return install(list.split(/[\s\\]+/).map((spec) => {
       const [, name, version] = /^(.[^@]*)(?:@(.*))?$/.exec(spec)
-      assert.ok(name in devDependencies, `tests/guides/package.json lacks ${name}`)
+      assert.ok(name in devDependencies, `${project} lacks ${name}`)
       if (version) assert.equal(version, devDependencies[name], `the version of ${name}`)
       return name
     }))

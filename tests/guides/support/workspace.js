@@ -114,7 +114,11 @@ export class Workspace {
     const url = `http://${host}:${this.#pagePort}`
     const terminal = this.runInTerminal(commands)
     await terminal.waitForOutput(url)
-    const response = await until('a web server', () => get(url))
+    const response = await until('a web server', async () => {
+      const response = await get(url)
+      // Nuxt answers 503 while it starts.
+      return response?.status !== 503 && response
+    })
     if (!response.ok) throw new Error(`${response.status} ${await response.text()}\n${terminal.output}`)
     return url
   }
