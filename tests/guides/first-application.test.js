@@ -1,0 +1,106 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+
+import {freePorts} from '../browser/support/broker.js'
+import {Document, substitute} from '../browser/support/document.js'
+import {browse, skip} from '../browser/support/page.js'
+import {runProxy, skipWithout} from '../browser/support/proxy.js'
+import {until} from '../browser/support/until.js'
+import {signIn} from './support/frameworks.js'
+import {HOST} from './support/site.js'
+import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
+
+const guide = Document.of('docs/first-application.md')
+const FILES = {
+  ...guide.codeBlocks('Create the project', 'sh', 'project'),
+  ...guide.codeBlocks('Name the topics', 'sh', 'topics', 'settings'),
+  ...guide.codeBlocks('Write the backend', 'sh', 'backend'),
+  ...guide.codeBlocks('Write the page', 'sh', 'page'),
+}
+const DEVELOPMENT = guide.codeBlocks('Run it', 'sh', 'broker', 'backend')
+const {ownTest} = guide.codeBlocks('Test it', 'sh', 'ownTest')
+const PRODUCTION = {...guide.codeBlocks('Deploy it', 'caddyfile', 'proxy'), ...guide.codeBlocks('Deploy it', 'sh', 'broker', 'backend')}
+assert.deepEqual(guide.unusedBlocks(), [])
+
+/** Keeps Caddy on loopback, with a certificate of its own that it installs nowhere. */
+const LOCAL_CADDY = '{\nadmin off\ndefault_bind 127.0.0.1\nlocal_certs\nskip_install_trust\nauto_https disable_redirects\n}\n'
+
+const missing = skip || process.env.NO_PACKAGES || skipWithout('openssl') || skipWithout('caddy')
+
+test('the first application works as pasted', {skip: missing, timeout}, async (t) => {
+  const workspace = await Workspace.create(t)
+  const site = `${HOST}:${await freePorts()}`
+  workspace.rename({'desk.example': site})
+  const inProject = (commands) => `cd desk\n${commands}`
+  await workspace.runInTerminal(Object.values(FILES).join('')).waitForSuccess()
+
+  /** Starts the broker and the backend, for the time of a subtest. */
+  async function start(t, commands) {
+    const broker = await workspace.startBroker(inProject(commands.broker))
+    const backend = workspace.runInTerminal(inProject(commands.backend))
+    t.after(() => Promise.all([broker.close(), backend.close()]))
+    await backend.waitForOutput(workspace.pageUrl)
+    return broker
+  }
+
+  await t.test('users see the tickets of their company, their own notifications, and nothing after a sign-out', async (t) => {
+    const broker = await start(t, DEVELOPMENT)
+    const [ada, bob, eve] = await Promise.all(['ada', 'bob', 'eve'].map((name) => signIn(t, workspace.pageUrl, name)))
+    await ada.getByText('Online: ada, bob', {exact: true}).waitFor()
+    await eve.getByText('Online: eve', {exact: true}).waitFor()
+    await add(ada, 'Printer <b>on fire</b>')
+    await bob.getByRole('button', {name: 'Close'}).click()
+    await ada.getByRole('alert').getByText('bob closed "Printer <b>on fire</b>"').waitFor()
+
+    await broker.close()
+    await bob.getByRole('status').getByText('offline').waitFor()
+    await add(ada, 'No broker')
+    const restarted = await workspace.startBroker(inProject(DEVELOPMENT.broker))
+    t.after(() => restarted.close())
+    for (const page of [ada, bob]) await shows(page, ['Printer <b>on fire</b> (closed)', 'No broker Close'])
+    assert.equal(await bob.getByRole('alert').textContent(), '')
+    await add(eve, 'Of Globex')
+    await shows(eve, ['Of Globex Close'])
+
+    const tab = await ada.context().newPage()
+    await tab.goto(workspace.pageUrl)
+    await tab.getByRole('button', {name: 'Sign out'}).click()
+    await ada.getByLabel('Name').waitFor()
+    await shows(ada, [])
+  })
+
+  await t.test('its test passes, and fails once tokens allow all companies', async () => {
+    // This variable would make that test report to this one's runner.
+    const run = (commands) => workspace.runInTerminal(inProject(`unset NODE_TEST_CONTEXT\n${commands}`)).waitForSuccess()
+    await run(ownTest)
+    await run(`sed -i.good "s/ticketsTopic(user.org), userTopic(user)/'org:**'/" app.js`)
+    await assert.rejects(run(ownTest), /Missing expected rejection/)
+    await run('mv app.js.good app.js')
+  })
+
+  await t.test('behind Caddy, a page has one origin, with TLS', async (t) => {
+    await start(t, PRODUCTION)
+    const ports = {7375: new URL(workspace.brokerUrl).port, 8000: new URL(workspace.pageUrl).port}
+    const probe = await browse(t, 'about:blank', {ignoreHTTPSErrors: true})
+    const isUp = () => probe.goto(`https://${site}/hub/livez`).then((response) => response.ok(), () => false)
+    await runProxy(t, 'caddy', LOCAL_CADDY + substitute(PRODUCTION.proxy, {...ports, 'desk.example': site}), isUp)
+    const ada = await signIn(t, `https://${site}`, 'ada', {ignoreHTTPSErrors: true})
+    const stream = ada.waitForRequest(/\/sse\?/)
+    await ada.reload()
+    assert.ok((await stream).url().startsWith(`https://${site}/hub/`))
+    await ada.getByRole('status').getByText('live').waitFor()
+    await add(ada, 'Deployed')
+    await ada.getByRole('button', {name: 'Close'}).click()
+    await ada.getByText('ada closed "Deployed"').waitFor()
+    assert.deepEqual((await ada.context().cookies()).map(({secure}) => secure), [true])
+  })
+})
+
+async function add(page, title) {
+  await page.getByLabel('Title').fill(title)
+  await Promise.all([page.waitForResponse((response) => response.status() === 204), page.getByRole('button', {name: 'Add'}).click()])
+}
+
+function shows(page, tickets) {
+  return until(`the tickets ${tickets}`, async () => (await page.getByRole('listitem').allTextContents()).join() === tickets.join())
+}
