@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import {execFileSync, spawn} from 'node:child_process'
+import {randomBytes} from 'node:crypto'
 import {once} from 'node:events'
 import {mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
@@ -65,7 +66,7 @@ const AUTH = {
 }
 const SESSION = Document.of('docs/sessions.md').codeBlocks('Try it', 'sh', 'start', 'publish')
 const TLS = Document.of('docs/security.md').codeBlocks('TLS for clients', 'sh', 'serve', 'request')
-const CONFIGURED = Document.of('docs/install.md').codeBlocks('Configure', 'sh', 'commands')
+const CONFIGURED = CONFIGURATION.codeBlocks('Check the settings', 'sh', 'commands')
 const TRIAGE = Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'status')
 const PRODUCTION = Document.of('docs/production.md').codeBlocks('Make the keys', 'sh', 'keys')
 const PRESENCE_PAGE = Document.of('docs/presence.md')
@@ -93,6 +94,8 @@ const EXAMPLES = {
 const ELSEWHERE = [
   ['docs/install.md', 'Install', 'sh', 'tests/packages'],
   ['docs/install.md', 'Packages', 'sh', 'tests/packages'],
+  ['docs/install.md', 'With npm or pip', 'sh', 'tests/packages'],
+  ['CONTRIBUTING.md', 'A release', 'sh', 'tests/packages'],
   ['docs/install.md', 'Install the client', 'sh', 'tests/packages'],
   ['docs/install.md', 'Install the Python package', 'sh', 'tests/packages'],
   ['docs/reverse-proxy.md', 'nginx', 'nginx', 'proxies.test.js'],
@@ -102,8 +105,6 @@ const ELSEWHERE = [
   ...['sh', 'js', 'sql', 'yaml', 'nginx', 'haproxy', 'caddyfile'].map((language) => ['docs/production.md', undefined, language, 'tests/guides']),
   ['docs/operations.md', "A message didn't arrive", 'sh', 'tests/it/users.rs'],
   ['CONTRIBUTING.md', '', 'sh', 'builds for minutes, and runs these tests'],
-  ['clients/ts/README.md', '', 'sh', 'clients/ts/tests/package.test.ts, with what is installed already'],
-  ['clients/ts/README.md', 'Five minutes to a live page', 'sh', 'tests/guides'],
   ['clients/ts/README.md', undefined, 'ts', 'clients/ts/tests/package.test.ts'],
   ['clients/ts/README.md', undefined, 'tsx', 'clients/ts/tests/package.test.ts'],
   ['clients/python/README.md', 'Start', 'sh', 'clients/python/tests/test_readme.py'],
@@ -114,6 +115,7 @@ const ELSEWHERE = [
   ['docs/testing.md', undefined, 'ts', 'clients/ts/tests/server-guide.test.ts'],
   ['docs/testing.md', undefined, 'python', 'clients/python/tests/test_testing.py'],
   ['docs/rights.md', undefined, 'sh', 'rights.test.js'],
+  ...['sh', 'caddyfile'].map((language) => ['docs/first-application.md', undefined, language, 'tests/guides']),
   ['docs/answers.md', undefined, 'sh', 'tests/guides'],
   ['docs/html.md', undefined, 'sh', 'tests/guides'],
   ['docs/offline.md', undefined, 'sh', 'tests/guides'],
@@ -225,15 +227,17 @@ test('the development Mercure hub prints an .env, and its secret also works on a
   assert.match(await terminal.run(`MERCURE_URL=http://127.0.0.1:${other}/.well-known/mercure\n${HUB.publish}`), /urn:uuid:/)
 })
 
-test('the TypeScript client snippet publishes and receives', async (t) => {
-  const node = await Broker.start(t)
-  await node.create('hello')
-  const client = spawn('node', ['--input-type=module'], {cwd: new URL('clients/ts', ROOT), stdio: ['pipe', 'pipe', 'inherit']})
+test('the TypeScript client snippet publishes and receives, with tokens', async (t) => {
+  const [port, env] = [await freePorts(), {REPL_TOKEN_SECRET: randomBytes(32).toString('hex')}]
+  shell(t, env).start(`repl --auto-create --listen 127.0.0.1:${port}`)
+  await until('a node', async () => (await fetch(`http://127.0.0.1:${port}/readyz`).catch(() => undefined))?.ok)
+  assert.equal((await fetch(`http://127.0.0.1:${port}/sse?topic=user:ada`)).status, 401)
+  const client = spawn('node', ['--input-type=module'], {cwd: new URL('clients/ts', ROOT), env: {...process.env, ...env}, stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => client.kill('SIGKILL'))
   let output = ''
   client.stdout.setEncoding('utf8').on('data', (text) => (output += text))
-  client.stdin.end(substitute(CLIENT_SNIPPET.program, {7375: node.port}))
-  await until('the message', () => output === 'Hello from a client\n')
+  client.stdin.end(substitute(CLIENT_SNIPPET.program, {7375: port}))
+  await until('the message', () => output === 'Your order is paid\n')
 })
 
 test('the commands to publish and subscribe do what their page says', async (t) => {
@@ -345,7 +349,7 @@ test('the commands for tokens do what their page says', async (t) => {
   assert.equal(opened.status, 200)
 
   await ada.run(adapt(AUTH.revoke))
-  const [, publish] = adapt(AUTH.write).trim().split('\n')
+  const publish = adapt(AUTH.write).trim().replace(/^.*\n/, '')
   assert.match(await bob.run(`${publish} || true`), /"code":"invalid-token"/)
 
   await ada.run(`export REPL_SERVER=${adapt('http://127.0.0.1:7375')}`)
@@ -373,9 +377,7 @@ test('the commands for presence do what its page says', async (t) => {
   const terminal = shell(t)
   await terminal.run(create)
   await terminal.run(read)
-  const [, shown] = members.split('# ')
-  const normalize = (text) => text.replace(/"since":"[^"]*"/, '"since":"…"').trim()
-  await until('a member', async () => normalize(await terminal.run(members)) === shown)
+  await until('a member', async () => (await terminal.run(members)).includes('"count":1,"members":[{"id":"ada"'))
   const watcher = shell(t)
   watcher.start(watch)
   await until('the member list', () => /event: repl.presence\n.*\ndata: .*"members":\[\{"id":"ada"/.test(watcher.output))

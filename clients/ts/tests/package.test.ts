@@ -173,9 +173,7 @@ describe('the README', () => {
       files[`/${n}`] = `<!doctype html><body></body><script type="module" src="/${n}.js"></script>`
     }
     const chromium = await Chromium.start(files)
-    const [chat, orders] = [await chromium.open('/0'), await chromium.open('/1')]
-    await chat.getByText('Say hello').click()
-    await chat.getByText('Hello', {exact: true}).waitFor()
+    const orders = await chromium.open('/0')
     await orders.getByText('Order 7 is paid.').waitFor()
     const client = createClient({url})
     onTestFinished(() => client.close())
@@ -185,7 +183,7 @@ describe('the README', () => {
       return orders.getByText('Order 7 is sent.').isVisible()
     })
 
-    const [ada, bob] = [await chromium.open('/2#Ada'), await chromium.open('/2#Bob')]
+    const [ada, bob] = [await chromium.open('/1#Ada'), await chromium.open('/1#Bob')]
     await until('the typing indicator', async () => {
       await ada.getByLabel('Message').press('a')
       return bob.getByText('Ada is typing.').isVisible()
