@@ -48,7 +48,7 @@ pub(crate) mod topic_settings;
 mod trace_context;
 mod user_id;
 
-pub(crate) use self::sorted_set::SortedSet;
+pub(crate) use self::sorted_set::{Offset, SortedSet};
 pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
 pub(crate) use ids::WriterSeq;

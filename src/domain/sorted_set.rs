@@ -76,6 +76,11 @@ impl<T: Clone + Ord, const LEAF_ITEMS: usize> SortedSet<T, LEAF_ITEMS> {
             .flat_map(move |leaf| self.items(leaf).get(self.part(leaf, &range)).unwrap_or_default())
     }
 
+    /// The number of items in a range. It takes a step for each leaf.
+    pub(crate) fn count(&self, range: &Range<Offset>) -> usize {
+        (range.start.leaf..=range.end.leaf).map(|leaf| self.part(leaf, range).len()).sum()
+    }
+
     /// Replaces an equal item.
     pub(crate) fn insert(&mut self, item: T) {
         let Some(last) = self.leaves.len().checked_sub(1) else { return self.refill([item].into_iter()) };
@@ -187,6 +192,7 @@ mod tests {
                 let range = set.partition_point(|item| *item < from)..set.partition_point(|item| *item < to);
                 let is_within = |item: &u8| (from..to).contains(item);
                 prop_assert!(set.range(range.clone()).rev().copied().eq(model.iter().rev().copied().filter(is_within)));
+                prop_assert_eq!(set.count(&range), model.iter().copied().filter(is_within).count());
                 prop_assert_eq!(set.get(range.start), model.range(from..).next());
                 match kind {
                     0 => earlier = (set.clone(), model.clone()),

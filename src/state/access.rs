@@ -7,10 +7,11 @@ use super::persist::expiring_map::{ExpiringMap, Item};
 use super::{Machine, Quotas};
 use crate::domain::{MemberData, Pattern, RevocationTarget, TicketId, Timestamp, TokenIdentity};
 
-/// Tickets that exist at the same time in the cluster. Each takes a few kilobytes at most.
+/// Tickets that exist at the same time in the cluster, unless the leader has another setting. Each takes a few kilobytes at most.
 pub const TICKETS_MAX: u64 = 50_000;
 
-/// Revocations in force at the same time. None is dropped before it expires: that would restore access.
+/// Revocations in force at the same time, unless the leader has another setting. None is dropped before it expires: that would
+/// restore access.
 pub const REVOCATIONS_MAX: u64 = 10_000;
 
 /// Temporary read access, for clients that can't send a token. It is revoked together with the token that created it.
@@ -113,11 +114,16 @@ impl Machine {
             return Err(Refusal::Revoked);
         }
         let is_new = self.access.tickets.get(&key).is_none();
-        if is_new && self.access.tickets.len() >= TICKETS_MAX {
+        let is_full = is_new && self.access.tickets.len() >= self.limits.tickets;
+        let displaced = self.access.tickets.giving_way_to(&ticket).copied().filter(|_| is_full && self.shares_places());
+        if is_full && displaced.is_none() {
             return Err(Refusal::TicketsFull);
         }
         if is_new && self.access.tickets.count_for_owner(&ticket) >= quotas.subject_tickets {
             return Err(Refusal::SubjectTicketsFull);
+        }
+        if let Some(displaced) = displaced {
+            self.access.tickets.remove(&displaced);
         }
         self.access.tickets.insert(Item { key, value: ticket, expires_at });
         Ok(Reply::TicketCreated)
@@ -126,7 +132,7 @@ impl Machine {
     pub(super) fn revoke(&mut self, key: RevocationTarget, until: Timestamp) -> Outcome {
         let known = self.access.revocations.get(&key).map(|known| known.expires_at);
         let needs_record = !matches!(key, RevocationTarget::Ticket(_));
-        if needs_record && known.is_none() && self.access.revocations.len() >= REVOCATIONS_MAX {
+        if needs_record && known.is_none() && self.access.revocations.len() >= self.limits.revocations {
             return Err(Refusal::RevocationsFull);
         }
         match &key {
@@ -160,11 +166,6 @@ impl Machine {
 
     pub(crate) fn revocation(&self, target: &RevocationTarget) -> Option<Revocation> {
         self.access.revocations.get(target).map(Revocation::from)
-    }
-
-    /// How many are in force: at most [`REVOCATIONS_MAX`].
-    pub(crate) fn revocation_count(&self) -> u64 {
-        self.access.revocations.len()
     }
 
     /// Oldest first.

@@ -91,6 +91,7 @@ impl Machine {
             | Command::Lift(_)
             | Command::Upgrade(_)
             | Command::ForgetKeys { .. }
+            | Command::SetLimits(_)
             | Command::DeleteTopic { .. }
             | Command::DeletePolicy { .. }
             | Command::CreateTicket { .. }
@@ -141,6 +142,7 @@ impl Machine {
                 self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
+            Command::SetLimits(limits) => self.set_limits(limits),
             Command::ForgetKeys { total_max } => {
                 self.topics.forget_keys(total_max, window);
                 Ok(Reply::Done)

@@ -19,7 +19,7 @@ use super::topics::policies::Policies;
 use super::topics::tombstones::{TOMBSTONES_MAX, Tombstones};
 use super::topics::topic::{Topic, TopicId, TopicInfo};
 use super::topics::topic_map::TopicMap;
-use super::{DedupWindow, FormatVersion, OutboxBatch, Part, Quotas};
+use super::{DedupWindow, FormatVersion, Limits, OutboxBatch, Part, Quotas};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{
     Cursor, Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, Timestamp, TopicName,
@@ -44,6 +44,7 @@ pub struct Machine {
     pub(super) outbox: Arc<OutboxBatch>,
     /// See [`Self::webhook_cursor`].
     pub(super) webhook: Option<(Epoch, Position)>,
+    pub(super) limits: Limits,
     /// This and the window are those of the last entry. Not a part of the state.
     pub(super) quotas: Quotas,
     pub(super) window: DedupWindow,
@@ -80,6 +81,7 @@ impl Machine {
             policies: Policies::starting_at(first_row_id),
             outbox: Arc::default(),
             webhook: None,
+            limits: Limits::default(),
             quotas: Quotas::default(),
             window: DedupWindow::default(),
             lost_changes: LostChanges::default(),

@@ -32,6 +32,8 @@
 
 mod access;
 mod apply;
+mod holders;
+mod limits;
 mod lines;
 pub(crate) mod log;
 mod machine;
@@ -45,6 +47,7 @@ pub(crate) mod topics;
 
 pub(crate) use access::Revocation;
 pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
+pub(crate) use limits::Limits;
 pub(crate) use lines::{Line, LineRefusal, Part};
 pub use log::codec::CodecError;
 pub use log::{DedupWindow, EncodedCommand, Event, FormatVersion, Published, Quotas};
@@ -59,6 +62,7 @@ pub(crate) use persist::restore::MachineBuilder;
 pub use persist::restore::{Inconsistency, RestoreError};
 pub use persist::rows;
 pub(crate) use persist::salvage::{LostTopic, Salvage};
+pub(crate) use presence::MemberLimit;
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,

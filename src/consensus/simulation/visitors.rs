@@ -9,8 +9,8 @@ use super::subscriber::retained;
 use super::world::Process;
 use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
 use crate::domain::{JsonText, MemberData, Pattern, Position, Selection, TopicName, UserId};
-use crate::state::PresenceEntry;
 use crate::state::log::Command;
+use crate::state::{Limits, PresenceEntry};
 
 const ROOMS: [&str; 2] = ["room:a", "room:b"];
 
@@ -24,6 +24,8 @@ pub(super) async fn come_and_go(mut client: Client, stop: CancellationToken) {
     let settings = SettingsChange { presence_log: Some(Some(name(LOG))), ..with_presence(true) };
     let (pattern, policy) = (Pattern::parse("room:*").expect("a pattern"), TopicPolicy { settings, auto_create: None });
     client.apply_all([Command::SetPolicy { pattern, policy }, set_presence(TopicName::hub(), true)]).await;
+    // Fewer than want a place, so that some give way.
+    client.apply_all([Command::SetLimits(Limits { members: 5, subscriptions: 3, ..Limits::default() })]).await;
     loop {
         let joined = (0..4).map(|_| any_entry(&mut client.rng)).filter(|entry| !entry.topic.is_hub()).collect();
         let node = client.any_node();

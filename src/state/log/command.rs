@@ -8,7 +8,7 @@ use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy
 use crate::domain::{
     Epoch, NewMessage, NodeId, Pattern, Position, RevocationTarget, TicketId, Timestamp, TopicName, UserId, WriterSeq,
 };
-use crate::state::{Line, OutboxRow, Part, PresenceEntry, Ticket};
+use crate::state::{Limits, Line, OutboxRow, Part, PresenceEntry, Ticket};
 
 /// A change of the state. [`super::encoding`] has its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +112,8 @@ pub(crate) enum Command {
     ForgetKeys {
         total_max: u64,
     },
+    /// Puts the leader's limits into force.
+    SetLimits(Limits),
 }
 
 impl Command {
@@ -144,7 +146,7 @@ impl Command {
             | Self::ClearPresence { .. }
             | Self::AllotNode => false,
             // The leader looks anew whether they are needed.
-            Self::Upgrade(_) | Self::ForgetKeys { .. } => false,
+            Self::Upgrade(_) | Self::ForgetKeys { .. } | Self::SetLimits(_) => false,
         }
     }
 

@@ -17,6 +17,7 @@ use super::format::Cause;
 use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply};
 use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{Ending, EndingChange, Expiry, RetentionChange, TopicName};
+use crate::state::Limits;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Tag {
@@ -40,6 +41,7 @@ enum Tag {
     JoinMissing,
     UpgradeTo11,
     PublishNumbered,
+    SetLimits,
 }
 
 /// The tags of format 9.
@@ -95,6 +97,8 @@ impl Command {
             Self::Upgrade(_) => Some(Cause::Upgrade),
             Self::PublishNumbered { .. } => Some(Cause::Numbered),
             Self::ForgetKeys { .. } => Some(Cause::KeyLimit),
+            Self::SetLimits(limits) if *limits == Limits::default() => Some(Cause::LimitReached),
+            Self::SetLimits(_) => Some(Cause::Limits),
         }
     }
 
@@ -143,6 +147,7 @@ impl Command {
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => append(bytes, &Tag::UpgradeTo10),
             Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo11),
             Self::ForgetKeys { total_max } => append(bytes, &(Tag::Of9(Tag9::ForgetKeys), total_max)),
+            Self::SetLimits(limits) => append(bytes, &(Tag::SetLimits, limits)),
         }
     }
 
@@ -222,6 +227,7 @@ impl Fields<'_> {
             Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
             Tag::UpgradeTo11 => Command::Upgrade(FormatVersion::WRITER_SEQ),
             Tag::Of9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
+            Tag::SetLimits => Command::SetLimits(self.next()?),
             Tag::Of9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
         })
     }

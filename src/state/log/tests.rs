@@ -7,7 +7,7 @@ use crate::domain::{
     EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, NodeId, Pattern, Retention, RevocationTarget,
     TopicName, UserId, WriterSeq,
 };
-use crate::state::{Line, LineRefusal, OutboxRow, PresenceEntry};
+use crate::state::{Limits, Line, LineRefusal, OutboxRow, PresenceEntry};
 
 const RETENTION: Retention = Retention { max_messages: 1, max_bytes: 2, max_age_seconds: 3 };
 
@@ -70,8 +70,10 @@ fn the_encoding_of_format_version_10_is_stable() {
 #[test]
 fn the_encoding_of_format_version_11_is_stable() {
     let (topic, messages, first) = (name("a"), vec![line().message], WriterSeq::new(7));
-    let expected: [(Command, &[u8]); 2] = [
+    let limits = Limits { members: 1, tickets: 2, revocations: 3, subscriptions: 4 };
+    let expected: [(Command, &[u8]); 3] = [
         (Command::Upgrade(FormatVersion::WRITER_SEQ), &[11, 18]),
+        (Command::SetLimits(limits), &[11, 20, 1, 2, 3, 4]),
         (
             Command::PublishNumbered { topic, messages, create: None, first },
             &[11, 19, 1, b'a', 1, 1, b'1', 2, b'{', b'}', 0, 0, 0, 7],

@@ -200,7 +200,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
                 RowKey::Member(number) => {
                     let member = self.take(MemberRow::decode)?;
                     members.add(number, &(&member.topic, &member.user))?;
-                    ensure(!member.nodes.is_empty(), Inconsistency::Presence)?;
+                    ensure(!member.nodes.as_slice().is_empty(), Inconsistency::Presence)?;
                     if let TopicRef::Existing(id) = member.topic {
                         with_members.insert(id);
                     } else {

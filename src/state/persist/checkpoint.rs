@@ -36,7 +36,7 @@ pub struct Checkpoint {
     tickets: Changes<TicketItem>,
     revocations: Changes<RevocationItem>,
     /// Presence: the users who read each topic.
-    members: Changes<MemberRow>,
+    members: Changes<Box<MemberRow>>,
     policies: Changes<PolicyRow>,
 }
 
@@ -151,7 +151,7 @@ impl Machine {
     pub(super) fn meta_additions(&self) -> MetaAdditions {
         let policies = PolicyCounters { count: self.policies.0.len() as u64, next: self.policies.0.next() };
         let summaries = Arc::clone(&self.tombstones.forgotten.summaries);
-        MetaAdditions { policies, summaries, outbox: self.outbox_batch(), webhook: self.webhook }
+        MetaAdditions { policies, summaries, outbox: self.outbox_batch(), webhook: self.webhook, limits: self.limits }
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::row_set::RowSet;
 use crate::domain::{Timestamp, lookup_hash};
+use crate::state::holders::Holders;
 use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 
 /// An item, as it is stored in its numbered row (key-value record) of the checkpoint store.
@@ -28,14 +29,14 @@ pub(in crate::state) struct ExpiringMap<K, V> {
     names: Names<V>,
     /// The hash of each name, and the row that has it.
     named: BTreeSet<(u64, u64)>,
-    /// Number of items by owner.
-    owned: BTreeMap<String, u64>,
+    /// Items without an owner are those of the empty name.
+    owned: Holders,
 }
 
 impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     pub(in crate::state) fn starting_at(next: u64, names: Names<V>) -> Self {
         let (rows, row_ids, due) = (RowSet::starting_at(next), BTreeMap::new(), BTreeSet::new());
-        Self { rows, row_ids, due, names, named: BTreeSet::new(), owned: BTreeMap::new() }
+        Self { rows, row_ids, due, names, named: BTreeSet::new(), owned: Holders::default() }
     }
 
     pub(in crate::state) fn get(&self, key: &K) -> Option<&Item<K, V>> {
@@ -48,7 +49,13 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
 
     /// How many items have the same owner as this one.
     pub(in crate::state) fn count_for_owner(&self, value: &V) -> u64 {
-        self.owner(value).and_then(|owner| self.owned.get(owner)).copied().unwrap_or(0)
+        self.owner(value).map_or(0, |owner| self.owned.count(owner) as u64)
+    }
+
+    /// The oldest item of the owner who [has to give way](Holders::giving_way_to) to this new one, if any.
+    pub(in crate::state) fn giving_way_to(&self, value: &V) -> Option<&K> {
+        let owner = self.owned.giving_way_to(self.owner(value).unwrap_or_default())?;
+        Some(&self.rows.get(self.owned.rows(owner).next()?)?.key)
     }
 
     /// When the first item expires.
@@ -103,9 +110,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
         self.row_ids.insert(item.key.clone(), row_id);
         self.due.insert((item.expires_at, row_id));
         self.named.extend((self.names)(&item.value).into_iter().flatten().map(|name| (lookup_hash(name), row_id)));
-        if let Some(owner) = self.owner(&item.value) {
-            *self.owned.entry(owner.to_owned()).or_default() += 1;
-        }
+        self.owned.insert(self.owner(&item.value).unwrap_or_default().into(), row_id);
     }
 
     fn remove_row(&mut self, row_id: u64) {
@@ -115,13 +120,6 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
         for name in (self.names)(&item.value).into_iter().flatten() {
             self.named.remove(&(lookup_hash(name), row_id));
         }
-        if let Some(owner) = self.owner(&item.value)
-            && let Some(count) = self.owned.get_mut(owner)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.owned.remove(owner);
-            }
-        }
+        self.owned.remove(self.owner(&item.value).unwrap_or_default(), row_id);
     }
 }

@@ -20,7 +20,7 @@ use crate::state::topics::policies::Policies;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
 use crate::state::topics::topic::{MessageMeta, TopicId};
 use crate::state::topics::unindexed::UnindexedTopics;
-use crate::state::{DedupWindow, FormatVersion, Machine, OutboxBatch, Quotas};
+use crate::state::{DedupWindow, FormatVersion, Limits, Machine, OutboxBatch, Quotas};
 
 /// Why the state machine can't be restored. The store is damaged, or was written by another version.
 #[derive(Debug, Error)]
@@ -111,6 +111,7 @@ pub(crate) struct MachineBuilder {
     policies: Policies,
     outbox: Arc<OutboxBatch>,
     webhook: Option<(Epoch, Position)>,
+    limits: Limits,
 }
 
 impl MachineBuilder {
@@ -183,7 +184,7 @@ impl MachineBuilder {
     }
 
     fn new(format: FormatVersion, meta: MetaRow, added: MetaAdditions, topics: TopicsBuilder) -> Self {
-        let MetaAdditions { policies, summaries, outbox, webhook } = added;
+        let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
         let forgotten = Forgotten { up_to: meta.tombstones_pruned_up_to, summaries };
         let tombstones = Tombstones::new(meta.next_tombstone, forgotten);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
@@ -202,15 +203,18 @@ impl MachineBuilder {
             policies,
             outbox,
             webhook,
+            limits,
         }
     }
 
     fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
-        let has_topic = match &row.topic {
-            TopicRef::Existing(id) => self.topics.get(*id).is_ok_and(|topic| topic.settings.presence),
-            TopicRef::Missing(_) => self.format >= FormatVersion::MISSING_TOPICS,
+        let (has_topic, is_of_hub) = match &row.topic {
+            TopicRef::Existing(id) => {
+                self.topics.get(*id).map(|topic| (topic.settings.presence, topic.name.is_hub())).unwrap_or_default()
+            }
+            TopicRef::Missing(_) => (self.format >= FormatVersion::MISSING_TOPICS, false),
         };
-        check(self.presence.restore(number, row) && has_topic, Inconsistency::Presence)
+        check(self.presence.restore(number, row, is_of_hub) && has_topic, Inconsistency::Presence)
     }
 
     /// Checks that no row is missing.
@@ -227,6 +231,7 @@ impl MachineBuilder {
             policies,
             outbox,
             webhook,
+            limits,
         } = self;
         let (topics, bytes) = topics.finish(&meta)?;
         let (found, expected) = (topics.len() as u64, meta.topics);
@@ -250,6 +255,7 @@ impl MachineBuilder {
             policies,
             outbox,
             webhook,
+            limits,
             quotas: Quotas::default(),
             window: DedupWindow::default(),
             lost_changes: LostChanges::default(),

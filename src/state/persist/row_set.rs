@@ -72,6 +72,20 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.changed_bytes += self.put(row_id, row);
     }
 
+    /// Changes a row in its place, if it exists.
+    pub(in crate::state) fn update(&mut self, row_id: u64, change: impl FnOnce(&mut T)) {
+        let Some(row) = self.rows.get_mut(&row_id) else { return };
+        let (old_digest, old_bytes) = measure(row);
+        change(row);
+        let (digest, bytes) = measure(row);
+        self.digest.remove(old_digest);
+        self.digest.add(digest);
+        self.changed_bytes += bytes;
+        if !self.changed.insert(row_id) {
+            self.changed_bytes -= old_bytes;
+        }
+    }
+
     pub(in crate::state) fn remove(&mut self, row_id: u64) -> Option<T> {
         let row = self.rows.remove(&row_id)?;
         let (digest, bytes) = measure(&row);

@@ -38,7 +38,7 @@ use crate::state::topics::forgotten::Summary;
 use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::tombstones::LastOffsets;
 use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
-use crate::state::{FormatVersion, OutboxBatch, PolicyRow};
+use crate::state::{FormatVersion, Limits, OutboxBatch, PolicyRow};
 
 /// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
 const SINGLE_RECORDS: u8 = 5;
@@ -277,16 +277,23 @@ pub(in crate::state) struct PolicyCounters {
 pub(in crate::state) struct MetaAdditions {
     /// Since version 7.
     pub(in crate::state) policies: PolicyCounters,
-    /// Since version 9, as is the rest.
+    /// Since version 9, as are the next two.
     pub(in crate::state) summaries: Arc<Vec<Summary>>,
     pub(in crate::state) outbox: Arc<OutboxBatch>,
     pub(in crate::state) webhook: Option<(Epoch, Position)>,
+    /// Since version 11.
+    pub(in crate::state) limits: Limits,
 }
 
 pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> Vec<u8> {
-    let MetaAdditions { policies, summaries, outbox, webhook } = added;
-    let newest = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
-    codec::extend_twice(codec::encode(version, row), policies, &newest)
+    let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
+    let (bytes, of_9) =
+        (codec::encode(version, row), (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook));
+    if *limits == Limits::default() {
+        codec::extend_twice(bytes, policies, &of_9)
+    } else {
+        codec::append(bytes, &(policies, of_9, limits))
+    }
 }
 
 pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaAdditions), CodecError> {
@@ -294,8 +301,11 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaA
         Some((&SINGLE_RECORDS, rest)) => (FormatVersion::FIRST, rest),
         _ => FormatVersion::take(bytes)?,
     };
-    let (row, policies, (summaries, outbox, webhook)) = codec::decode_extended_twice(rest)?;
-    Ok((format, row, MetaAdditions { policies, summaries: Arc::new(summaries), outbox: Arc::new(outbox), webhook }))
+    let (row, rest) = codec::take(rest)?;
+    let (policies, (summaries, outbox, webhook), limits) =
+        if rest.is_empty() { Default::default() } else { codec::decode_extended_twice(rest)? };
+    let (summaries, outbox) = (Arc::new(summaries), Arc::new(outbox));
+    Ok((format, row, MetaAdditions { policies, summaries, outbox, webhook, limits }))
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -101,13 +101,13 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) {
-        let Some(users) = self.presence.rosters.get(topic).map(BTreeMap::keys) else { return };
+        let users: Vec<_> = self.presence.rosters.members(topic, None).map(|(user, _)| user).collect();
         let change = |(members, user): (usize, &UserId)| {
             (topic.clone(), MemberChange { user: user.clone(), event, members, online: true })
         };
         let changes: Vec<_> = match event {
             MemberEvent::Joined => (1..).zip(users).map(change).collect(),
-            MemberEvent::Left => users.enumerate().rev().map(change).collect(),
+            MemberEvent::Left => users.into_iter().enumerate().rev().map(change).collect(),
         };
         self.log_presence(&changes, window, events);
     }

@@ -33,7 +33,7 @@ impl TopicRef {
     /// No topic has this id. In a row, a [`MissingTopic`] follows it.
     const NO_ID: TopicId = TopicId::new(0);
 
-    fn missing(name: &TopicName, presence_log: Option<TopicName>) -> Self {
+    pub(super) fn missing(name: &TopicName, presence_log: Option<TopicName>) -> Self {
         Self::Missing(Arc::new(MissingTopic { name: name.clone(), presence_log }))
     }
 
@@ -81,7 +81,7 @@ impl Machine {
             let name = &entry.topic;
             let new = || TopicRef::missing(name, self.new_topic(name, DefaultSettings::default()).presence_log);
             if let Some(topic) = self.with_presence(name).or_else(|| self.is_missing(name).then(new)) {
-                skipped += u64::from(!self.presence.join(topic, entry, node, self.time, &mut changes));
+                skipped += u64::from(self.join(topic, entry, node, &mut changes).is_err());
             }
         }
         self.emit_presence(changes, window, events);
@@ -97,11 +97,11 @@ impl Machine {
             match self.with_presence(name) {
                 None => self.remove_members(&missing, window, events),
                 Some(topic) if self.log_of(&topic) == self.log_of(&missing) => {
-                    self.presence.move_members(&missing, topic);
+                    self.presence.move_members(&missing, &topic);
                 }
                 Some(topic) => {
                     self.log_all_members(&missing, MemberEvent::Left, window, events);
-                    self.presence.move_members(&missing, topic.clone());
+                    self.presence.move_members(&missing, &topic);
                     self.log_all_members(&topic, MemberEvent::Joined, window, events);
                 }
             }
@@ -115,7 +115,7 @@ impl Machine {
             && self.new_topic(name, DefaultSettings::default()).presence
         {
             let missing = TopicRef::missing(name, topic.settings.presence_log.clone());
-            self.presence.move_members(&TopicRef::Existing(topic.id), missing);
+            self.presence.move_members(&TopicRef::Existing(topic.id), &missing);
         }
     }
 
@@ -149,18 +149,20 @@ impl Machine {
 impl Presence {
     /// The missing topic of this name, if it has members.
     fn missing(&self, name: &TopicName) -> Option<TopicRef> {
-        let (topic, _) = self.rosters.range(TopicRef::missing(name, None)..).next()?;
+        let topic = self.rosters.first_topic(|topic| match topic {
+            TopicRef::Existing(_) => true,
+            TopicRef::Missing(missing) => missing.name < *name,
+        })?;
         matches!(topic, TopicRef::Missing(missing) if missing.name == *name).then(|| topic.clone())
     }
 
     /// Nobody sees this: both have one name, and `to` has no members.
-    fn move_members(&mut self, from: &TopicRef, to: TopicRef) {
-        let Some(roster) = self.rosters.remove(from) else { return };
-        for row_id in roster.values() {
-            let mut row = self.rows.get(*row_id).expect("a member has a row").clone();
-            row.topic = to.clone();
-            self.rows.replace(*row_id, row);
+    fn move_members(&mut self, from: &TopicRef, to: &TopicRef) {
+        for row_id in self.rosters.row_ids(from) {
+            let user = self.rows.get(row_id).expect("a member has a row").user.clone();
+            self.remove_from_topic(row_id, from, &user);
+            self.index_by_topic(row_id, to, &user);
+            self.rows.update(row_id, |row| row.topic = to.clone());
         }
-        self.rosters.insert(to, roster);
     }
 }

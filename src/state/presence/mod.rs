@@ -5,19 +5,26 @@
 //! gone ([`super::log::Command::ClearPresence`]). So a user who moves from one node to another stays a member. Nothing
 //! here depends on time: timeouts are applied before a command is proposed.
 
+mod admission;
 mod log;
 mod missing;
+mod rosters;
+mod row;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::admission::MemberLimit;
+use self::admission::{Place, subscriber_of};
 pub(super) use self::log::LostChanges;
 use self::log::{MemberChange, MemberEvent};
 pub(super) use self::missing::TopicRef;
-use super::log::codec::{self, CodecError};
+use self::rosters::Rosters;
+pub(super) use self::row::MemberRow;
+use self::row::Nodes;
+use super::holders::Holders;
 use super::log::{Event, Outcome, Reply};
 use super::persist::row_set::RowSet;
 use super::topics::topic::TopicId;
@@ -27,11 +34,8 @@ use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp
 /// Every new presence subscriber receives the whole member list.
 pub const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
 
-/// For all topics together. A member takes about half a kilobyte without its data.
+/// For all topics together, unless the leader has another setting.
 pub const MEMBERS_MAX: usize = 200_000;
-
-/// For the Mercure hub's topic, whose members are subscriptions. It has no presence subscribers.
-const HUB_MEMBERS_MAX: usize = MEMBERS_MAX / 2;
 
 /// Topics that one user can be a member of, so that one user can't use up [`MEMBERS_MAX`].
 pub const MEMBERSHIPS_PER_USER_MAX: usize = 1_000;
@@ -89,24 +93,17 @@ pub struct UserStatus {
     pub topics: Vec<(TopicName, Timestamp, Vec<NodeId>)>,
 }
 
-/// A member of a topic, as stored in its row (key-value record) of a checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct MemberRow {
-    pub(super) topic: TopicRef,
-    pub(super) user: UserId,
-    since: Timestamp,
-    /// When the user came online, in any topic.
-    online_since: Timestamp,
-    data: Option<MemberData>,
-    pub(super) nodes: BTreeSet<NodeId>,
-}
-
 /// The members of all topics, numbered in the order of arrival.
 #[derive(Debug)]
 pub(super) struct Presence {
-    pub(super) rows: RowSet<MemberRow>,
-    rosters: BTreeMap<TopicRef, BTreeMap<UserId, u64>>,
-    users: BTreeMap<UserId, BTreeSet<u64>>,
+    /// Boxed, since the nodes of their tree stay half empty.
+    pub(super) rows: RowSet<Box<MemberRow>>,
+    rosters: Rosters,
+    users: Holders,
+    /// The members of missing topics, by user.
+    of_missing: Holders,
+    /// The members of the Mercure hub's topic, which are subscriptions, by subscriber.
+    subscribers: Holders,
     nodes: BTreeMap<NodeId, BTreeSet<u64>>,
     pub(super) version: u64,
     /// See [`Machine::presence_resets`]. Not part of the state.
@@ -117,6 +114,8 @@ pub(super) struct Presence {
     partial_leaves: u64,
     /// The rows of the last ones.
     partly_left: VecDeque<u64>,
+    /// The rows whose nodes may have different data for their member. Not part of the state.
+    disputed: BTreeSet<u64>,
 }
 
 /// The changes of one command.
@@ -133,139 +132,147 @@ struct Changes {
     log: Vec<(TopicRef, MemberChange)>,
 }
 
-impl MemberRow {
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let (topic, rest) = TopicRef::take(bytes)?;
-        let (user, since, online_since, data, nodes) = codec::decode_unversioned(rest)?;
-        Ok(Self { topic, user, since, online_since, data, nodes })
-    }
-
-    fn member(&self) -> PresentUser {
-        PresentUser { user: self.user.clone(), since: self.since, data: self.data.clone() }
-    }
-}
-
 impl Presence {
     pub(super) fn starting_at(next: u64, version: u64) -> Self {
-        let (rosters, users, nodes) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
             rows: RowSet::starting_at(next),
-            rosters,
-            users,
-            nodes,
+            rosters: Rosters::default(),
+            users: Holders::default(),
+            of_missing: Holders::default(),
+            subscribers: Holders::default(),
+            nodes: BTreeMap::new(),
             version,
             resets: 0,
             reset_topics: VecDeque::new(),
             partial_leaves: 0,
             partly_left: VecDeque::new(),
+            disputed: BTreeSet::new(),
         }
     }
 
     /// Adds a member from the store. `false` if it exists, has no nodes, or its row id is invalid.
-    pub(super) fn restore(&mut self, row_id: u64, row: MemberRow) -> bool {
-        let is_valid = self.row_id(&row.topic, &row.user).is_none() && !row.nodes.is_empty();
-        self.index(row_id, &row);
-        self.rows.restore(row_id, row) && is_valid
+    pub(super) fn restore(&mut self, row_id: u64, row: MemberRow, is_of_hub: bool) -> bool {
+        let nodes = row.nodes.as_slice().len();
+        if nodes == 0 || self.rosters.row_id(&row.topic, &row.user).is_some() || self.rows.get(row_id).is_some() {
+            return false;
+        }
+        self.disputed.extend((nodes > 1).then_some(row_id));
+        self.index(row_id, &row, is_of_hub);
+        self.rows.restore(row_id, Box::new(row))
     }
 
-    fn row_id(&self, topic: &TopicRef, user: &UserId) -> Option<u64> {
-        self.rosters.get(topic)?.get(user).copied()
+    pub(super) fn subscription_count(&self) -> usize {
+        self.subscribers.len()
+    }
+
+    fn is_online(&self, user: &UserId) -> bool {
+        self.users.count(user.as_str()) > 0
     }
 
     fn online_since(&self, user: &UserId) -> Option<Timestamp> {
-        let row_id = self.users.get(user)?.first()?;
-        Some(self.rows.get(*row_id)?.online_since)
+        Some(self.rows.get(self.users.rows(user.as_str()).next()?)?.online_since)
     }
 
-    /// Records that a user reads a topic through a node. `false` if a limit is reached.
-    fn join(
-        &mut self,
-        topic: TopicRef,
-        presence_entry: PresenceEntry,
-        node: NodeId,
-        now: Timestamp,
-        changes: &mut Changes,
-    ) -> bool {
-        let PresenceEntry { topic: name, user, data } = presence_entry;
-        if let Some(row_id) = self.row_id(&topic, &user) {
-            let Some(mut row) = self.rows.get(row_id).cloned() else { return true };
-            let is_new_here = row.nodes.insert(node);
-            let has_new_data = row.data != data;
-            if has_new_data {
-                row.data = data;
-                changes.topics.entry(topic).or_default().updated.push(row.member());
-            }
-            if is_new_here || has_new_data {
-                self.rows.replace(row_id, row);
-            }
-            self.nodes.entry(node).or_default().insert(row_id);
-            return true;
-        }
-        let user_memberships = self.users.get(&user).map_or(0, BTreeSet::len);
-        let members_max = if name.is_hub() { HUB_MEMBERS_MAX } else { MEMBERS_PER_TOPIC_MAX };
-        let members = self.rosters.get(&topic).map_or(0, BTreeMap::len);
-        let is_full = members >= members_max || self.rows.len() >= MEMBERS_MAX;
-        if is_full || user_memberships >= MEMBERSHIPS_PER_USER_MAX {
-            return false;
-        }
+    /// Adds a user who is no member of this topic.
+    fn add(&mut self, topic: TopicRef, entry: PresenceEntry, node: NodeId, now: Timestamp, changes: &mut Changes) {
+        let PresenceEntry { topic: name, user, data } = entry;
         let online_since = self.online_since(&user).unwrap_or_else(|| {
             changes.came_online.insert(user.clone());
             now
         });
-        let row = MemberRow { topic, user, since: now, online_since, data, nodes: BTreeSet::from([node]) };
+        let row = MemberRow { topic, user, since: now, online_since, data, nodes: Nodes::One(node) };
         changes.topics.entry(row.topic.clone()).or_default().joined.push(row.member());
-        self.index(self.rows.next(), &row);
+        self.index(self.rows.next(), &row, name.is_hub());
         changes.log.push(self.change(&row, MemberEvent::Joined));
-        self.rows.insert(row);
-        true
+        self.rows.insert(Box::new(row));
+    }
+
+    /// Records that a member reads through a node, with this data.
+    fn update(&mut self, row_id: u64, node: NodeId, data: Option<MemberData>, changes: &mut Changes) {
+        let Some(row) = self.rows.get(row_id) else { return };
+        if row.data == data && row.nodes.as_slice().contains(&node) {
+            return;
+        }
+        self.rows.update(row_id, |row| {
+            row.nodes.insert(node);
+            if row.data != data {
+                row.data = data;
+                changes.topics.entry(row.topic.clone()).or_default().updated.push(row.member());
+                self.disputed.extend((row.nodes.as_slice().len() > 1).then_some(row_id));
+            }
+        });
+        self.nodes.entry(node).or_default().insert(row_id);
     }
 
     /// Records that a user no longer reads a topic through a node.
     fn leave(&mut self, row_id: u64, node: NodeId, changes: &mut Changes) {
-        let Some(mut row) = self.rows.get(row_id).cloned() else { return };
-        if !row.nodes.remove(&node) {
-            return;
+        let nodes = self.rows.get(row_id).map(|row| row.nodes.as_slice());
+        let Some(others) = nodes.filter(|nodes| nodes.contains(&node)).map(|nodes| nodes.len() - 1) else { return };
+        if others == 0 {
+            return self.remove(row_id, changes);
         }
-        let is_gone = row.nodes.is_empty();
-        self.rows.replace(row_id, row);
-        if is_gone {
-            self.remove(row_id, changes);
-        } else {
+        self.rows.update(row_id, |row| row.nodes.remove(node));
+        self.remove_from_node(row_id, node);
+        let is_disputed = if others == 1 { self.disputed.remove(&row_id) } else { self.disputed.contains(&row_id) };
+        if is_disputed {
             self.partial_leaves += 1;
             if self.partly_left.len() == REMEMBERED_MAX {
                 self.partly_left.pop_front();
             }
             self.partly_left.push_back(row_id);
         }
-        remove_row_id(&mut self.nodes, &node, row_id);
     }
 
-    fn index(&mut self, row_id: u64, row: &MemberRow) {
-        self.rosters.entry(row.topic.clone()).or_default().insert(row.user.clone(), row_id);
-        self.users.entry(row.user.clone()).or_default().insert(row_id);
-        for node in &row.nodes {
+    fn index(&mut self, row_id: u64, MemberRow { topic, user, nodes, .. }: &MemberRow, is_of_hub: bool) {
+        self.index_by_topic(row_id, topic, user);
+        self.users.insert(user.to_shared(), row_id);
+        if is_of_hub {
+            self.subscribers.insert(subscriber_of(user).into(), row_id);
+        }
+        for node in nodes.as_slice() {
             self.nodes.entry(*node).or_default().insert(row_id);
         }
     }
 
+    fn index_by_topic(&mut self, row_id: u64, topic: &TopicRef, user: &UserId) {
+        self.rosters.insert(topic, user, row_id);
+        if matches!(topic, TopicRef::Missing(_)) {
+            self.of_missing.insert(user.to_shared(), row_id);
+        }
+    }
+
+    /// Removes a member, through whichever nodes they read.
     fn remove(&mut self, row_id: u64, changes: &mut Changes) {
         let Some(row) = self.rows.remove(row_id) else { return };
-        if let Some(roster) = self.rosters.get_mut(&row.topic) {
-            roster.remove(&row.user);
-            if roster.is_empty() {
-                self.rosters.remove(&row.topic);
+        self.remove_from_topic(row_id, &row.topic, &row.user);
+        self.users.remove(row.user.as_str(), row_id);
+        self.subscribers.remove(subscriber_of(&row.user), row_id);
+        row.nodes.as_slice().iter().for_each(|node| self.remove_from_node(row_id, *node));
+        self.disputed.remove(&row_id);
+        changes.log.push(self.change(&row, MemberEvent::Left));
+        let MemberRow { topic, user, data, .. } = *row;
+        changes.topics.entry(topic.clone()).or_default().left.push(user.clone());
+        changes.left_data.entry(topic).or_default().extend(data);
+        changes.left.insert(user);
+    }
+
+    fn remove_from_topic(&mut self, row_id: u64, topic: &TopicRef, user: &UserId) {
+        self.rosters.remove(topic, user, row_id);
+        self.of_missing.remove(user.as_str(), row_id);
+    }
+
+    fn remove_from_node(&mut self, row_id: u64, node: NodeId) {
+        if let Some(row_ids) = self.nodes.get_mut(&node) {
+            row_ids.remove(&row_id);
+            if row_ids.is_empty() {
+                self.nodes.remove(&node);
             }
         }
-        remove_row_id(&mut self.users, &row.user, row_id);
-        changes.log.push(self.change(&row, MemberEvent::Left));
-        changes.topics.entry(row.topic.clone()).or_default().left.push(row.user.clone());
-        changes.left_data.entry(row.topic).or_default().extend(row.data);
-        changes.left.insert(row.user);
     }
 
     /// The change that has just been made.
     fn change(&self, MemberRow { topic, user, .. }: &MemberRow, event: MemberEvent) -> (TopicRef, MemberChange) {
-        let (members, online) = (self.rosters.get(topic).map_or(0, BTreeMap::len), self.users.contains_key(user));
+        let (members, online) = (self.rosters.count(topic), self.is_online(user));
         (topic.clone(), MemberChange { user: user.clone(), event, members, online })
     }
 
@@ -285,16 +292,6 @@ impl Presence {
     }
 }
 
-/// Removes a row id from the set of a key, and the set when it is empty.
-fn remove_row_id<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, row_id: u64) {
-    if let Some(row_ids) = sets.get_mut(key) {
-        row_ids.remove(&row_id);
-        if row_ids.is_empty() {
-            sets.remove(key);
-        }
-    }
-}
-
 impl Machine {
     /// Applies a node's report. Joins come first, so that a user who switches topics stays online. The reply,
     /// `Attended`, counts the joins that were skipped because of a limit.
@@ -310,12 +307,10 @@ impl Machine {
         let mut skipped = 0;
         for presence_entry in joined {
             let Some(topic) = self.with_presence(&presence_entry.topic) else { continue };
-            if !self.presence.join(topic, presence_entry, node, self.time, &mut changes) {
-                skipped += 1;
-            }
+            skipped += u64::from(self.join(topic, presence_entry, node, &mut changes).is_err());
         }
         for (topic, user) in left {
-            let row_id = self.with_presence(&topic).and_then(|topic| self.presence.row_id(&topic, &user));
+            let row_id = self.with_presence(&topic).and_then(|topic| self.presence.rosters.row_id(&topic, &user));
             if let Some(row_id) = row_id {
                 self.presence.leave(row_id, node, &mut changes);
             }
@@ -323,6 +318,27 @@ impl Machine {
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, window, events);
         Ok(Reply::Attended { passed_over: skipped })
+    }
+
+    /// Records that a user reads a topic through a node.
+    fn join(
+        &mut self,
+        topic: TopicRef,
+        entry: PresenceEntry,
+        node: NodeId,
+        changes: &mut Changes,
+    ) -> Result<(), MemberLimit> {
+        if let Some(row_id) = self.presence.rosters.row_id(&topic, &entry.user) {
+            self.presence.update(row_id, node, entry.data, changes);
+            return Ok(());
+        }
+        let place = self.find_place(&topic, &entry.topic, &entry.user, 0)?;
+        self.presence.add(topic, entry, node, self.time, changes);
+        // Afterwards, so that a user who gives way to themselves stays online.
+        if let Place::Taken(row_id) = place {
+            self.presence.remove(row_id, changes);
+        }
+        Ok(())
     }
 
     /// Removes a node's subscribers. The reply, `Dismissed`, counts the members who left as a result.
@@ -350,14 +366,9 @@ impl Machine {
     }
 
     fn remove_members(&mut self, topic: &TopicRef, window: DedupWindow, events: &mut Vec<Event>) {
-        let row_ids: Vec<u64> =
-            self.presence.rosters.get(topic).into_iter().flatten().map(|(_, row_id)| *row_id).collect();
         let mut changes = Changes::default();
-        for row_id in row_ids {
-            let nodes = self.presence.rows.get(row_id).map(|row| row.nodes.clone()).unwrap_or_default();
-            for node in nodes {
-                self.presence.leave(row_id, node, &mut changes);
-            }
+        for row_id in self.presence.rosters.row_ids(topic) {
+            self.presence.remove(row_id, &mut changes);
         }
         self.emit_presence(changes, window, events);
     }
@@ -391,7 +402,7 @@ impl Machine {
                 events.push(Event::Presence { topic: topic.clone(), position, version, change: Arc::new(change) });
             }
         }
-        let is_online = |user: &UserId| self.presence.users.contains_key(user);
+        let is_online = |user: &UserId| self.presence.is_online(user);
         let came_online = changes.came_online.iter().filter(|user| is_online(user));
         let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.came_online.contains(user));
         for user in came_online.chain(gone).cloned().collect::<Vec<_>>() {
@@ -411,14 +422,13 @@ impl Machine {
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
         let topic = self.with_presence(topic)?;
-        let version = self.presence.version;
-        let Some(roster) = self.presence.rosters.get(&topic) else {
-            return Some(Roster { version, ..Roster::default() });
-        };
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let row_ids = roster.range::<UserId, _>((start, Bound::Unbounded)).map(|(_, row_id)| row_id).take(limit);
-        let members = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id)).map(MemberRow::member);
-        Some(Roster { version, count: roster.len(), members: members.collect() })
+        let Presence { rows, rosters, version, .. } = &self.presence;
+        let rows = rosters.members(&topic, after).take(limit).filter_map(|(_, row_id)| rows.get(row_id));
+        Some(Roster {
+            version: *version,
+            count: rosters.count(&topic),
+            members: rows.map(|row| row.member()).collect(),
+        })
     }
 
     #[must_use]
@@ -435,10 +445,10 @@ impl Machine {
     /// Where a user is online. `None` if offline.
     #[must_use]
     pub fn user_status(&self, user: &UserId) -> Option<UserStatus> {
-        let rows = self.presence.users.get(user)?.iter().filter_map(|row_id| self.presence.rows.get(*row_id));
+        let rows = self.presence.users.rows(user.as_str()).filter_map(|row_id| self.presence.rows.get(row_id));
         let topics = rows.filter_map(|row| {
             let name = self.name_of(&row.topic)?.clone();
-            Some((name, row.since, row.nodes.iter().copied().collect()))
+            Some((name, row.since, row.nodes.as_slice().to_vec()))
         });
         Some(UserStatus { since: self.presence.online_since(user)?, topics: topics.collect() })
     }
@@ -446,9 +456,9 @@ impl Machine {
     /// The data of a user who reads a topic through a node. `None` if the user isn't known to do so.
     #[must_use]
     pub fn presence_entry(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
-        let row_id = self.presence.row_id(&self.with_presence(topic)?, user)?;
+        let row_id = self.presence.rosters.row_id(&self.with_presence(topic)?, user)?;
         let row = self.presence.rows.get(row_id)?;
-        row.nodes.contains(&node).then_some(row.data.as_ref())
+        row.nodes.as_slice().contains(&node).then_some(row.data.as_ref())
     }
 
     /// The users who read topics through a node.
@@ -492,7 +502,7 @@ impl Machine {
         Some(last(&self.presence.reset_topics, self.presence.resets.checked_sub(resets)?)?.cloned().collect())
     }
 
-    /// Increases when a member leaves one node and stays on another, which then reports its own data for them again.
+    /// Increases when a member leaves one node and stays on another that may have other data for them, and reports that again.
     pub(crate) fn partial_leaves(&self) -> u64 {
         self.presence.partial_leaves
     }

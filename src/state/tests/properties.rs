@@ -17,7 +17,7 @@ use crate::domain::{
 };
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::{
-    DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Line, MEMBERS_PER_TOPIC_MAX,
+    DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Limits, Line, MEMBERS_PER_TOPIC_MAX,
     MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket, Wanted,
 };
 
@@ -108,6 +108,9 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (node(), prop::collection::vec(presence_entry(), 0..4))
             .prop_map(|(node, joined)| Command::JoinMissing { node, joined }),
         1 => node().prop_map(|node| Command::ClearPresence { node }),
+        1 => (1..5_u64, 1..3_u64, 1..3_u64).prop_map(|(members, tickets, revocations)| {
+            Command::SetLimits(Limits { members, tickets, revocations, ..Limits::default() })
+        }),
     ]
 }
 

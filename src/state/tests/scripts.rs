@@ -18,7 +18,7 @@ use crate::domain::{
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;
 use crate::state::{
-    DedupWindow, Event, FormatVersion, Found, Gap, HistoryRange, Line, MessageSource, Missed, OutboxRow, Page,
+    DedupWindow, Event, FormatVersion, Found, Gap, HistoryRange, Limits, Line, MessageSource, Missed, OutboxRow, Page,
     PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
 };
 
@@ -52,6 +52,7 @@ scripts! {
     messages_are_evicted_by_number
     messages_have_positions_and_seqs
     node_ids_are_never_used_again
+    nobody_fills_a_limit_for_the_others
     only_what_is_retained_is_written
     policies_set_defaults_for_new_topics
     quotas_limit_topics_and_tickets
@@ -172,6 +173,12 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         "lift" => Command::Lift(RevocationTarget::Subject(args.text()?)),
         "update-presence" | "join-missing" => update_presence(name, args)?,
         "clear-presence" => Command::ClearPresence { node: args.node()? },
+        "limits" => Command::SetLimits(Limits {
+            members: args.number("members")?,
+            tickets: args.number("tickets")?,
+            revocations: args.number("revocations")?,
+            subscriptions: args.number("subscriptions")?,
+        }),
         "allocate-node-id" => Command::AllotNode,
         "upgrade" => Command::Upgrade(FormatVersion::ADDED),
         "tick" => Command::Tick,

@@ -1,0 +1,112 @@
+//! Who holds the places that a limit counts, so that nobody fills it for the others.
+//!
+//! At the limit, a newcomer gets a place of whoever has the most, if that is at least two more than the newcomer has. So nobody
+//! loses their only place, and no two take a place from each other in turn (max-min fairness).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::domain::{Offset, SortedSet};
+
+/// Row ids by the name of their holder.
+#[derive(Debug, Default)]
+pub(super) struct Holders {
+    rows: SortedSet<(Arc<str>, u64)>,
+    len: usize,
+    /// Those who have several rows, by how many. Most have one, and take no memory here.
+    ranking: BTreeSet<(usize, Arc<str>)>,
+}
+
+impl Holders {
+    /// The rows of all.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn count(&self, holder: &str) -> usize {
+        self.rows.count(&self.range(holder))
+    }
+
+    /// Oldest first.
+    pub(super) fn rows(&self, holder: &str) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
+        self.rows.range(self.range(holder)).map(|(_, row_id)| *row_id)
+    }
+
+    /// Who has the most rows. Of several, the last by name.
+    pub(super) fn largest(&self) -> Option<&str> {
+        let with_one = || self.rows.range(self.rows.all()).next_back().map(|(holder, _)| &**holder);
+        self.ranking.last().map(|(_, holder)| &**holder).or_else(with_one)
+    }
+
+    /// Who has to give a place to this newcomer, if anybody.
+    pub(super) fn giving_way_to(&self, newcomer: &str) -> Option<&str> {
+        let (most, holder) = self.ranking.last()?;
+        (*most > self.count(newcomer) + 1).then_some(&**holder)
+    }
+
+    /// The row must be new.
+    pub(super) fn insert(&mut self, holder: Arc<str>, row_id: u64) {
+        let count = self.count(&holder);
+        self.rank(&holder, count, count + 1);
+        self.rows.insert((holder, row_id));
+        self.len += 1;
+    }
+
+    /// Does nothing unless the row is this holder's.
+    pub(super) fn remove(&mut self, holder: &str, row_id: u64) {
+        let at = self.rows.partition_point(|(other, id)| (&**other, *id) < (holder, row_id));
+        let Some(row) = self.rows.get(at).filter(|(other, id)| (&**other, *id) == (holder, row_id)).cloned() else {
+            return;
+        };
+        let count = self.count(holder);
+        self.rank(&row.0, count, count - 1);
+        self.rows.remove(&row);
+        self.len -= 1;
+    }
+
+    fn rank(&mut self, holder: &Arc<str>, before: usize, after: usize) {
+        if before > 1 {
+            self.ranking.remove(&(before, Arc::clone(holder)));
+        }
+        if after > 1 {
+            self.ranking.insert((after, Arc::clone(holder)));
+        }
+    }
+
+    fn range(&self, holder: &str) -> Range<Offset> {
+        let start = self.rows.partition_point(|(other, _)| &**other < holder);
+        start..self.rows.partition_point(|(other, _)| &**other <= holder)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn whoever_has_two_more_than_a_newcomer_gives_way(steps in prop::collection::vec(("[a-d]", 0..12_u64), 0..60)) {
+            let (mut holders, mut model) = (Holders::default(), BTreeMap::<u64, String>::new());
+            for (name, row_id) in steps {
+                if let Some(holder) = model.remove(&row_id) {
+                    holders.remove(&holder, row_id);
+                } else {
+                    holders.remove(&name, row_id);
+                    holders.insert(name.as_str().into(), row_id);
+                    model.insert(row_id, name.clone());
+                }
+                let rows = |name: &str| Vec::from_iter(model.iter().filter(|(_, holder)| *holder == name).map(|(id, _)| *id));
+                let largest = model.values().map(String::as_str).max_by_key(|holder| (rows(holder).len(), *holder));
+                prop_assert_eq!((holders.len(), holders.largest()), (model.len(), largest));
+                prop_assert_eq!(Vec::from_iter(holders.rows(&name)), rows(&name));
+                let giving_way = largest.filter(|holder| rows(holder).len() >= rows(&name).len() + 2);
+                prop_assert_eq!(holders.giving_way_to(&name), giving_way);
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Whether a user gets a place among the members, and who gives way if all are taken.
+//!
+//! Members of topics that don't exist give way first, since any reader can name such topics. Otherwise the rule of
+//! [holders](crate::state::holders) applies, among users and among the hub's subscribers. Whoever gives way loses their newest place.
+
+use thiserror::Error;
+
+use super::{MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, Presence, TopicRef};
+use crate::domain::{TopicName, UserId};
+use crate::state::Machine;
+use crate::state::holders::Holders;
+
+/// The limit that keeps a user from becoming a member.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum MemberLimit {
+    #[error("a user is a member of at most {} topics", MEMBERSHIPS_PER_USER_MAX)]
+    User,
+    #[error("a topic has at most {} members", MEMBERS_PER_TOPIC_MAX)]
+    Topic,
+    #[error("the cluster has as many members as --max-members allows")]
+    Cluster,
+    #[error("the hub lists as many subscriptions as --mercure-max-subscriptions allows")]
+    Hub,
+}
+
+/// Where a new member goes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Place {
+    Free,
+    /// That of the member with this row id.
+    Taken(u64),
+}
+
+impl Machine {
+    pub(crate) fn is_member(&self, name: &TopicName, user: &UserId) -> bool {
+        self.with_presence(name).is_some_and(|topic| self.presence.rosters.row_id(&topic, user).is_some())
+    }
+
+    /// What would refuse a user who is no member of this topic, after `pending` other joins of theirs.
+    pub(crate) fn member_limit(&self, name: &TopicName, user: &UserId, pending: usize) -> Option<MemberLimit> {
+        let topic = self.with_presence(name).unwrap_or_else(|| TopicRef::missing(name, None));
+        self.find_place(&topic, name, user, pending).err()
+    }
+
+    /// For a user who is no member of this topic.
+    pub(super) fn find_place(
+        &self,
+        topic: &TopicRef,
+        name: &TopicName,
+        user: &UserId,
+        pending: usize,
+    ) -> Result<Place, MemberLimit> {
+        let Presence { rosters, users, of_missing, subscribers, .. } = &self.presence;
+        let (usage, limits) = (self.usage(), self.limits);
+        let newest = |holders: &Holders, holder: Option<&str>| {
+            holders.rows(holder.filter(|_| self.shares_places())?).next_back().map(Place::Taken)
+        };
+        let of_largest = |holders: &Holders, newcomer: &str| newest(holders, holders.giving_way_to(newcomer));
+        if users.count(user.as_str()) + pending >= MEMBERSHIPS_PER_USER_MAX {
+            Err(MemberLimit::User)
+        } else if name.is_hub() && usage.subscriptions >= limits.subscriptions {
+            of_largest(subscribers, subscriber_of(user)).ok_or(MemberLimit::Hub)
+        } else if !name.is_hub() && rosters.count(topic) >= MEMBERS_PER_TOPIC_MAX {
+            Err(MemberLimit::Topic)
+        } else if usage.members < limits.members || name.is_hub() && self.shares_places() {
+            Ok(Place::Free)
+        } else {
+            let place = match topic {
+                TopicRef::Existing(_) => {
+                    newest(of_missing, of_missing.largest()).or_else(|| of_largest(users, user.as_str()))
+                }
+                TopicRef::Missing(_) => of_largest(of_missing, user.as_str()),
+            };
+            place.ok_or(MemberLimit::Cluster)
+        }
+    }
+}
+
+/// A member of the hub's topic is named after its subscriber, a slash, and the number of its selector.
+pub(super) fn subscriber_of(subscription: &UserId) -> &str {
+    subscription.as_str().split('/').next().unwrap_or_default()
+}

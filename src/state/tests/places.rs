@@ -1,0 +1,93 @@
+//! What a member costs, and who gives way at the limit of the hub. The scripts have the other limits.
+
+use super::replica::Replica;
+use super::{entry_at, name};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
+use crate::domain::{JsonText, LogIndex, MemberData, NodeId, TopicName, UserId};
+use crate::state::log::Command;
+use crate::state::{Limits, MEMBERSHIPS_PER_USER_MAX, Machine, MemberLimit, PresenceEntry};
+
+fn user(id: &str) -> UserId {
+    UserId::parse(id).expect("a user")
+}
+
+fn entry(topic: TopicName, id: &str) -> PresenceEntry {
+    PresenceEntry { topic, user: user(id), data: None }
+}
+
+fn create(name: TopicName) -> Command {
+    let settings = SettingsChange { presence: Some(true), ..SettingsChange::default() };
+    Command::CreateTopic { name, settings, default: DefaultSettings::default() }
+}
+
+fn join(node: u64, joined: impl IntoIterator<Item = PresenceEntry>) -> Command {
+    Command::UpdatePresence { node: NodeId::new(node), joined: joined.into_iter().collect(), left: Vec::new() }
+}
+
+fn apply(machine: &mut Machine, commands: impl IntoIterator<Item = Command>) {
+    let outcomes = machine.apply_entry(LogIndex::new(1), entry_at(0, commands.into_iter().collect()), &mut Vec::new());
+    assert!(outcomes.iter().all(Result::is_ok));
+}
+
+#[test]
+fn the_only_member_of_a_topic_takes_at_most_300_bytes() {
+    const MEMBERS: i64 = 10_000;
+    let topics = || (0..MEMBERS).map(|number| name(&format!("user:{}", number * 7_919 % MEMBERS)));
+    let mut machine = Machine::new();
+    apply(&mut machine, topics().map(create));
+    let allocated = allocation_counter::measure(|| {
+        apply(&mut machine, [join(1, topics().map(|topic| entry(topic.clone(), topic.as_str())))]);
+    });
+    assert_eq!(machine.member_count(), 10_000);
+    assert!(allocated.bytes_current <= 300 * MEMBERS, "{} bytes each", allocated.bytes_current / MEMBERS);
+}
+
+#[test]
+fn a_member_who_moves_is_reported_again_only_if_their_nodes_have_different_data() {
+    let data = MemberData::new(JsonText::parse("1").expect("JSON")).ok();
+    let [ada, bob] = ["ada", "bob"].map(|id| entry(name("room"), id));
+    let other_bob = PresenceEntry { data, ..bob.clone() };
+    let mut machine = Machine::new();
+    apply(&mut machine, [create(name("room")), join(1, [ada.clone(), bob]), join(2, [ada, other_bob])]);
+    apply(&mut machine, [Command::ClearPresence { node: NodeId::new(2) }]);
+    assert_eq!(machine.partly_left_since(0), Some(vec![(name("room"), user("bob"))]));
+}
+
+#[test]
+fn a_users_own_limit_counts_the_joins_that_are_yet_to_be_written() {
+    let mut machine = Machine::new();
+    apply(&mut machine, [create(name("room")), join(1, [entry(name("room"), "ada")])]);
+    let limit = |pending| machine.member_limit(&name("missing"), &user("ada"), pending);
+    assert_eq!(limit(MEMBERSHIPS_PER_USER_MAX - 2), None);
+    assert_eq!(limit(MEMBERSHIPS_PER_USER_MAX - 1), Some(MemberLimit::User));
+}
+
+#[test]
+fn the_subscriber_with_the_most_gives_way_and_subscriptions_take_no_places_of_members() {
+    let subscribe = |ids: &[&str]| join(1, ids.iter().map(|id| entry(TopicName::hub(), id)));
+    let limits = Limits { members: 1, subscriptions: 3, ..Limits::default() };
+    let mut replica = Replica::default();
+    let start = [Command::SetLimits(limits), create(TopicName::hub()), create(name("room"))];
+    replica.apply(&entry_at(0, start.into()));
+    replica.apply(&entry_at(0, vec![subscribe(&["a/0", "a/1", "a/2", "a/3"])]));
+    replica.checkpoint();
+    replica.restart();
+    replica.apply(&entry_at(0, vec![join(1, [entry(name("room"), "ada")]), subscribe(&["b/0", "b/1", "c/0", "d/0"])]));
+    let listed = replica.machine.roster(&TopicName::hub(), None, usize::MAX).expect("it has presence").members;
+    assert_eq!(Vec::from_iter(listed.iter().map(|member| member.user.as_str())), ["a/0", "b/0", "c/0"]);
+    assert_eq!(replica.machine.usage(), Limits { members: 1, tickets: 0, revocations: 0, subscriptions: 3 });
+}
+
+#[test]
+fn before_their_format_the_limits_refuse_as_those_of_older_releases() {
+    let mut machine = Machine::new();
+    // No command can do this, and the defaults take long to reach.
+    machine.limits = Limits { members: 3, ..Limits::default() };
+    let joined = ["a", "b"].map(|room| entry(name(room), "eve")).into();
+    apply(&mut machine, [create(TopicName::hub()), create(name("room"))]);
+    apply(&mut machine, [Command::JoinMissing { node: NodeId::new(1), joined }]);
+    assert!(!machine.needs_to_share_places());
+    apply(&mut machine, [join(1, [entry(TopicName::hub(), "a/0"), entry(name("room"), "ada")])]);
+    assert_eq!((machine.member_count(), machine.online_since(&user("ada"))), (3, None));
+    assert!(machine.needs_to_share_places());
+}
