@@ -215,12 +215,36 @@ groups:
           summary: '80 % of the topics are used: raise `--max-topics`, or let topics expire'
           runbook: docs/operations.md#topics-run-out
 
+      - alert: ReplMembersRunOut
+        expr: max(repl_health_finding{code="member_limit"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '80 % of the places for members are used: raise `--max-members`'
+          runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
+
+      - alert: ReplTicketsRunOut
+        expr: max(repl_health_finding{code="ticket_limit"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '80 % of the tickets are used: raise `--max-tickets`'
+          runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
+
+      - alert: ReplSubscriptionsRunOut
+        expr: max(repl_health_finding{code="subscription_limit"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '80 % of the places for subscriptions of the hub are used: raise `--mercure-max-subscriptions`'
+          runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
+
       - alert: ReplRevocationsRunOut
         expr: max(repl_health_finding{code="revocation_limit"})
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: 'half of the revocations are used: lower `--token-life-max`'
+          summary: 'half of the revocations are used: lower `--token-life-max`, or raise `--max-revocations`'
           runbook: docs/operations.md#revocations-run-out
 
       - alert: ReplSettingsDiffer

@@ -41,6 +41,9 @@ pub(crate) enum FindingCode {
     ConnectionLimit,
     LimitReached,
     TopicLimit,
+    MemberLimit,
+    TicketLimit,
+    SubscriptionLimit,
     RevocationLimit,
     IssuerUnreachable,
     AuthUnreachable,
@@ -89,6 +92,9 @@ impl FindingCode {
             Self::ConnectionLimit => "connections-are-turned-away",
             Self::LimitReached => "a-limit-keeps-refusing",
             Self::TopicLimit => "topics-run-out",
+            Self::MemberLimit | Self::TicketLimit | Self::SubscriptionLimit => {
+                "members-tickets-or-subscriptions-run-out"
+            }
             Self::RevocationLimit => "revocations-run-out",
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::AuthResponseInvalid => "the-auth-url-gives-an-invalid-response",
@@ -264,22 +270,42 @@ impl Finding {
         Self { cause: Some(clients.join("; ")), ..Self::new(FindingCode::LimitReached, Some(node), text, advice) }
     }
 
-    /// `None` below 80 % of the limit.
     pub(crate) fn topic_limit(count: u64, max: u64) -> Option<Self> {
-        (count >= max - max / 5).then(|| {
-            let text = format!("The cluster has {count} of at most {max} topics. At the limit, new ones are refused.");
-            let advice = "Raise `--max-topics` on all nodes if they have the memory, or let idle topics expire.";
-            Self::new(FindingCode::TopicLimit, None, text, advice)
-        })
+        let advice = "Raise `--max-topics` on all nodes if they have the memory, or let idle topics expire.";
+        Self::near_limit(FindingCode::TopicLimit, count, max, "topics. At the limit, new ones are refused", advice)
+    }
+
+    pub(crate) fn member_limit(count: u64, max: u64) -> Option<Self> {
+        let what = "members. At the limit, users are missing from presence";
+        let advice = "Raise `--max-members` on all nodes if they have the memory, or give fewer topics presence.";
+        Self::near_limit(FindingCode::MemberLimit, count, max, what, advice)
+    }
+
+    pub(crate) fn ticket_limit(count: u64, max: u64) -> Option<Self> {
+        let what = "tickets. At the limit, new ones are refused, or replace older ones";
+        let advice = "Raise `--max-tickets` on all nodes if they have the memory, or give tickets a shorter life.";
+        Self::near_limit(FindingCode::TicketLimit, count, max, what, advice)
+    }
+
+    pub(crate) fn subscription_limit(count: u64, max: u64) -> Option<Self> {
+        let what = "subscriptions of the Mercure hub. At the limit, not all are listed";
+        let advice = "Raise `--mercure-max-subscriptions` on all nodes if they have the memory.";
+        Self::near_limit(FindingCode::SubscriptionLimit, count, max, what, advice)
+    }
+
+    /// `None` below 80 % of the limit.
+    fn near_limit(code: FindingCode, count: u64, max: u64, what: &str, advice: &str) -> Option<Self> {
+        let text = || format!("The cluster has {count} of at most {max} {what}.");
+        (count >= max - max / 5).then(|| Self::new(code, None, text(), advice))
     }
 
     /// `None` while fewer than half are in force. That early, since the remedy only shortens later revocations.
     pub(crate) fn revocation_limit(count: u64, max: u64) -> Option<Self> {
-        (count >= max / 2).then(|| {
+        (count >= max.div_ceil(2)).then(|| {
             let text =
                 format!("{count} of at most {max} revocations are in force. At the limit, nobody else can be revoked.");
             let advice =
-                "Each lasts for `--token-life-max` and a minute. Lower that setting to the life of your tokens.";
+                "Each lasts for `--token-life-max` and a minute. Lower that to the life of your tokens, or raise `--max-revocations`.";
             Self::new(FindingCode::RevocationLimit, None, text, advice)
         })
     }
@@ -435,6 +461,9 @@ impl Finding {
             | FindingCode::PublishesRefused
             | FindingCode::TotalLimit
             | FindingCode::TopicLimit
+            | FindingCode::MemberLimit
+            | FindingCode::TicketLimit
+            | FindingCode::SubscriptionLimit
             | FindingCode::RevocationLimit
             | FindingCode::WebhookMessagesLost
             | FindingCode::PresenceLogLost

@@ -1,4 +1,4 @@
-//! Keeps the state within the limits that need a command: idempotency keys, and tombstones.
+//! Keeps the state within the limits that need a command: idempotency keys, tombstones, and the leader's [limits](super::limits).
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ impl Node {
         let (consensus, mut ticks) = (&self.inner.consensus, ticker(INTERVAL));
         loop {
             ticks.tick().await;
+            self.apply_limits().await;
             let keys_max = self.inner.settings.keys_max;
             while consensus.is_leader()
                 && let Some(command) = consensus.replica().read(|machine| machine.housekeeping(keys_max))

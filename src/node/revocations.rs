@@ -31,6 +31,8 @@ impl Node {
         until: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
+        // A new leader may not have done so yet.
+        self.apply_limits().await;
         let until = self.inner.consensus.clock().to_log_time(until);
         self.write(&Command::Revoke { whom: target, until }, deadline).await.map(|_| ())
     }

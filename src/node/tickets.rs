@@ -21,6 +21,8 @@ impl Node {
         expires_at: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
+        // A new leader may not have done so yet.
+        self.apply_limits().await;
         // Log time (the leader's timestamps on entries) may differ from this machine's clock.
         let ticket = Ticket { bearer: self.with_log_time(&ticket.bearer), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);

@@ -1,15 +1,17 @@
 //! Writing the changes of a node's members to the log.
 
+use std::collections::BTreeMap;
 use std::sync::Once;
 
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::{Change, Membership, WRITE_TIMEOUT};
+use crate::domain::{TopicName, UserId};
 use crate::node::Node;
 use crate::node::write::WriteError;
 use crate::state::log::{Command, Reply};
-use crate::state::{Machine, PresenceEntry};
+use crate::state::{Machine, MemberLimit, PresenceEntry};
 
 /// The changes that the replicated state lacks.
 #[derive(Default)]
@@ -18,13 +20,46 @@ struct Report {
     /// In topics that don't exist.
     joined_missing: Vec<PresenceEntry>,
     left: Vec<Membership>,
+    admission: Admission,
+}
+
+/// Checks joins against the limits before they are written. Those that don't fit are tried again after each comparison.
+#[derive(Default)]
+struct Admission {
+    /// The new memberships of each user.
+    admitted: BTreeMap<UserId, usize>,
+    /// By limit: the first that it has refused, and how many.
+    refused: BTreeMap<MemberLimit, (TopicName, UserId, u64)>,
+}
+
+impl Admission {
+    fn admits(&mut self, machine: &Machine, topic: &TopicName, user: &UserId) -> bool {
+        if machine.is_member(topic, user) {
+            return true;
+        }
+        let admitted = self.admitted.entry(user.clone()).or_default();
+        let limit = machine.member_limit(topic, user, *admitted);
+        match limit {
+            None => *admitted += 1,
+            Some(limit) => self.refused.entry(limit).or_insert_with(|| (topic.clone(), user.clone(), 0)).2 += 1,
+        }
+        limit.is_none()
+    }
+
+    fn log_refusals(&self) {
+        for (limit, (topic, user, count)) in &self.refused {
+            warn!(user = user.as_str(), topic = topic.as_str(), passed_over = count, "left out of presence: {limit}");
+        }
+    }
 }
 
 impl Node {
     /// Writes the changes missing from the replicated state. Returns the number of users skipped because of a limit.
     pub(super) async fn report(&self, changes: &[Change]) -> Result<u64, WriteError> {
         let (node, replica) = (self.inner.consensus.node(), self.inner.consensus.replica());
-        let Report { joined, joined_missing, left } = replica.read(|machine| self.not_in_state(machine, changes));
+        let Report { joined, joined_missing, left, admission } =
+            replica.read(|machine| self.not_in_state(machine, changes));
+        admission.log_refusals();
         let mut skipped = 0;
         // Before the leaves, so that a user who switches topics stays online.
         if !joined_missing.is_empty() {
@@ -42,11 +77,13 @@ impl Node {
             let known = machine.presence_entry(topic, user, self.inner.consensus.node());
             match data {
                 Some(data) if known != Some(data.as_ref()) => {
-                    let entry = || PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() };
-                    if machine.has_topic(topic) {
-                        report.joined.extend(machine.has_presence(topic).then(entry));
-                    } else if self.inner.settings.new_topics.give_presence(machine, topic) {
-                        report.joined_missing.push(entry());
+                    let (has_presence, joined) = if machine.has_topic(topic) {
+                        (machine.has_presence(topic), &mut report.joined)
+                    } else {
+                        (self.inner.settings.new_topics.give_presence(machine, topic), &mut report.joined_missing)
+                    };
+                    if has_presence && report.admission.admits(machine, topic, user) {
+                        joined.push(PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() });
                     }
                 }
                 None if known.is_some() => report.left.push((topic.clone(), user.clone())),
