@@ -66,6 +66,14 @@ impl Users {
         self.visits.stop("the visits end").await;
         let only_residents = async || users(testbed).await.filter(|users| *users == self.residents);
         within(LEAVES_TIME_MAX, "all visitors leave", poll_until(only_residents)).await;
+        if testbed.world.tiny_limits {
+            let (client, url) = (&testbed.cluster.client, testbed.cluster.url(0));
+            let only_in_rooms = async || {
+                let in_rooms = members(client, url).await?.len() as u64;
+                (client.metric(url, "repl_presence_members ").await? == in_rooms).then_some(())
+            };
+            within(LEAVES_TIME_MAX, "squatters and subscribers leave", poll_until(only_in_rooms)).await;
+        }
         let mut nodes = BTreeMap::new();
         for url in testbed.cluster.urls() {
             let presence = async || read(&testbed.cluster.client, &url).await;

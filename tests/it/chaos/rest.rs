@@ -154,7 +154,8 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
     }
     let findings = honesty::findings(caller, node.url()).await;
     let has_set_aside = testbed.cluster.nodes.iter().any(|node| set_aside_bytes(node) > 0);
-    let is_expected = |code: &String| code == SET_ASIDE && has_set_aside || code == WEBHOOK_LOSS;
+    let is_of_limit = |code: &str| testbed.world.tiny_limits && super::limits::LASTING_FINDINGS.contains(&code);
+    let is_expected = |code: &String| code == SET_ASIDE && has_set_aside || code == WEBHOOK_LOSS || is_of_limit(code);
     findings.as_ref().is_none_or(|codes| !codes.iter().all(is_expected)).then(|| format!("the findings {findings:?}"))
 }
 

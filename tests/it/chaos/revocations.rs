@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use super::breach::Breach;
 use super::caller::{Call, Caller};
 use super::event_source::EventSource;
+use super::limits;
 use super::scene::{Actor, pass, user_token};
 use super::situation::Situation;
 use super::topics::{self, position, text};
@@ -34,7 +35,7 @@ async fn revoke(caller: &mut Caller, user: &str) {
     reader.token = Some(user_token(user));
     let revoke = async {
         live.await.ok()?;
-        caller.insist(&Call::post("/revocations", &json!({ "subject": user })), &[204]).await;
+        limits::insist_on_revocation(caller, &Call::post("/revocations", &json!({ "subject": user }))).await;
         let secret = Call::post(&format!("/topics/{TOPIC}"), &json!({ "value": user }));
         Some(text(&caller.insist(&secret, &[201]).await.json()["id"]))
     };

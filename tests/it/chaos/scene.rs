@@ -64,7 +64,11 @@ impl<T: Send + 'static> Actor<T> {
 
 /// The token of the application's backend and its operator, if the nodes ask for tokens.
 pub(super) fn backend_token(world: &World) -> Option<String> {
-    let rights = json!({ "publish": ["**"], "subscribe": ["**"], "manage": ["**"], "admin": true, "service": true });
+    let mut rights =
+        json!({ "publish": ["**"], "subscribe": ["**"], "manage": ["**"], "admin": true, "service": true });
+    if world.tiny_limits {
+        rights["lift"] = true.into();
+    }
     world.has(Feature::Revocations).then(|| token("backend", &rights))
 }
 
