@@ -138,14 +138,14 @@ test('the menu of a phone works by keyboard, and without scripts', {skip}, async
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/docs`, {...PHONE, javaScriptEnabled: false})
   assert.equal(await page.getByRole('searchbox').count(), 0)
-  for (const stops of [['Skip to content', 'repl', 'Console', 'Manual', 'Menu'], ['Overview', 'Quick start', 'Publish and subscribe']]) {
+  for (const stops of [['Skip to content', 'repl', 'Console', 'Manual', 'Menu'], ['Overview', 'Quick start', 'Concepts']]) {
     for (const name of stops) {
       await page.keyboard.press('Tab')
       assert.equal(await page.locator(':focus').textContent(), name)
     }
     await page.keyboard.press('Enter')
   }
-  await page.getByRole('heading', {level: 1, name: 'Publish and subscribe'}).waitFor()
+  await page.getByRole('heading', {level: 1, name: 'Concepts'}).waitFor()
 })
 
 test('a link to a section that has moved leads to its new page', {skip}, async (t) => {
