@@ -34,7 +34,7 @@ fn every_alert_has_a_section_in_the_operations_guide() {
     let headings: BTreeSet<String> = read("docs/operations.md")
         .lines()
         .filter_map(|line| line.strip_prefix("## "))
-        .map(|heading| heading.to_lowercase().replace(' ', "-"))
+        .map(|heading| heading.to_lowercase().replace(',', "").replace(' ', "-"))
         .collect();
     let alerts = read("deploy/prometheus/alerts.yml");
     let runbooks: Vec<_> = alerts.lines().filter_map(|line| line.split_once("docs/operations.md#")).collect();
