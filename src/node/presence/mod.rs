@@ -173,6 +173,11 @@ impl LocalMembers {
             member.streams.remove(at);
         }
         match member.streams.last() {
+            // Nothing is worth waiting for: a client of the hub that reconnects is a new subscriber.
+            None if membership.0.is_hub() => {
+                self.members.remove(&membership);
+                self.changed.insert(membership);
+            }
             None => self.begin_grace(membership, expires),
             Some(newest) if *newest != member.data => {
                 member.data.clone_from(newest);
@@ -384,6 +389,13 @@ mod tests {
             after = last;
         }
         assert_eq!(found, [990, 990, 500]);
+    }
+
+    #[tokio::test]
+    async fn a_subscription_of_the_hub_ends_even_while_nobody_expires() {
+        let presence = LocalPresence::default();
+        drop(presence.join(presence_user("ada"), vec![TopicName::hub()], Duration::ZERO));
+        assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
     }
 
     #[tokio::test(start_paused = true)]

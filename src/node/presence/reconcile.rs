@@ -33,7 +33,7 @@ impl Node {
         let (replica, presence) = (self.inner.consensus.replica(), &self.inner.presence);
         let mut ticks = ticker(REPORT_INTERVAL);
         let mut compared: Option<(u64, Instant)> = None;
-        let mut partial_leaves = 0;
+        let (mut partial_leaves, mut outages) = (0, 0);
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let now = Instant::now();
             let (resets, topics, partly_left) = replica.read(|machine| {
@@ -43,8 +43,10 @@ impl Node {
             });
             let with_data = partly_left.is_none();
             presence.lock().report_data_again(partly_left.unwrap_or_default());
+            // The leader may have begun to remove this node's members, which the state doesn't signal.
+            let had_outage = mem::replace(&mut outages, presence.lock().outages) != outages;
             match compared.zip(topics) {
-                Some(((_, due), topics)) if now < due && !with_data => {
+                Some(((_, due), topics)) if now < due && !with_data && !had_outage => {
                     compared = Some((resets, due));
                     topics.into_iter().for_each(|topic| presence.lock().report_again(topic));
                 }
