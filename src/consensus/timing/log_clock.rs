@@ -90,11 +90,11 @@ impl LogClock {
         self.readings().offset()
     }
 
-    /// The same for another node's clock, if that is known.
-    pub(crate) fn offset_of(&self, node: NodeId) -> Option<ClockOffset> {
-        let log = self.now();
-        let started = self.clocks.lock().expect(LOCK).others.get(&node).copied()?;
-        Some(ClockOffset::between(started.plus(monotonic()), log))
+    /// The same for the other nodes' clocks that are known.
+    pub(crate) fn other_offsets(&self) -> BTreeMap<NodeId, ClockOffset> {
+        let (log, now) = (self.now(), monotonic());
+        let clocks = self.clocks.lock().expect(LOCK);
+        clocks.others.iter().map(|(node, started)| (*node, ClockOffset::between(started.plus(now), log))).collect()
     }
 
     /// Notes the time that another node has just sent, unless its version sends none.

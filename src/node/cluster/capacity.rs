@@ -123,12 +123,10 @@ impl Node {
             && consensus.replica().read(|machine| machine.exceeds_total(parts, total_max))
         {
             Some(NoRoom::Total(total_max))
-        } else if written > capacity.certain_until.load(Ordering::Relaxed) {
+        } else {
             self.full_disks(written)
                 .inspect(|_| capacity.refused_bytes.store(bytes, Ordering::Relaxed))
                 .map(NoRoom::Disks)
-        } else {
-            None
         };
         let are_duplicates =
             |machine: &Machine| parts.iter().all(|(topic, messages)| machine.has_keys(topic, messages));
@@ -225,6 +223,9 @@ impl Node {
 
     /// The voters whose disks are at the watermark once the log has `written` this much, if too few others are up.
     fn full_disks(&self, written: u64) -> Option<Vec<NodeId>> {
+        if written <= self.inner.capacity.certain_until.load(Ordering::Relaxed) {
+            return None;
+        }
         let view = self.cluster();
         let is_full = |node: NodeId| self.measured(node).is_some_and(|measured| written > full_at(measured));
         let up = view.voters().filter(|node| node.state.is_reachable()).map(|node| node.id);

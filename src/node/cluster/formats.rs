@@ -103,7 +103,7 @@ impl Node {
     /// Asks a node that isn't polled yet for its newest format, and records that.
     async fn learn_format(self, node: NodeId, address: String) -> Option<u8> {
         let peer = self.inner.consensus.peers().connect(&address, Some(node), Channel::Status);
-        let StatusReply { format, .. } = peer.ask(&GetStatus, POLL_TIMEOUT).await.ok()?;
+        let StatusReply { format, .. } = peer.ask(&GetStatus::default(), POLL_TIMEOUT).await.ok()?;
         let newest = format.unwrap_or(FormatVersion::FIRST.get());
         self.inner.peer_health.record_format(node, newest);
         Some(newest)

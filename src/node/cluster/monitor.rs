@@ -21,7 +21,7 @@ use crate::health::{
 };
 use crate::node::{ClusterView, Fault, Node, NodeState, NodeView, Role, ticker};
 use crate::rpc::{Channel, Endpoint};
-use crate::state::{Machine, REVOCATIONS_MAX};
+use crate::state::Machine;
 use crate::storage::lacks_descriptors;
 use crate::text::with_causes;
 
@@ -38,18 +38,24 @@ const REMOVED_NODE_WARNING_TTL: Duration = Duration::from_secs(300);
 /// The longest that an unreachable peer can delay the exit of a failed node.
 const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The health data that a node sends to its peers. Sent as JSON, so that later versions can add fields.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The health data that a node [sends](super::report) to its peers. Sent as JSON, so that later versions can add fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(in crate::node) struct HealthReport {
     /// It is not in contact with a leader.
-    leaderless: bool,
+    pub(super) leaderless: bool,
+    /// It [serves requests](Node::readiness). Older versions don't say.
+    pub(super) ready: bool,
+    /// It has [turned clients away](crate::node::overload) that have yet to return.
+    pub(in crate::node) overloaded: bool,
+    /// Clients are on their way to it who don't count as present yet.
+    pub(in crate::node) expects_clients: bool,
     /// The term in which it is the leader without being able to commit.
     pub(super) stalled_term: Option<u64>,
     /// Problems that it has detected.
-    findings: Vec<Finding>,
+    pub(super) findings: Vec<Finding>,
     /// `None` while it replays its log.
-    counters: Option<Counters>,
+    pub(super) counters: Option<Counters>,
     /// The newest format version of each other node, by its id.
     pub(in crate::node) formats: BTreeMap<u64, u8>,
     /// Its [times of upgrades](super::upgrade::UpgradeTimes): to format 10, and to the newest that it reads.
@@ -59,9 +65,12 @@ pub(in crate::node) struct HealthReport {
     /// See [`Node::return_times_after_restart`].
     pub(in crate::node) return_times: BTreeMap<u64, Duration>,
     /// See [`NodeSettings::shared`](crate::node::NodeSettings::shared).
-    settings: BTreeMap<String, String>,
+    pub(super) settings: BTreeMap<String, String>,
     /// The digest of the policies that it declares, if any.
     pub(in crate::node) policies: Option<[u8; 8]>,
+    /// Identifies what rarely changes in a report that was received. Older versions send none.
+    #[serde(skip)]
+    pub(super) digest: Option<[u8; 8]>,
 }
 
 #[derive(Debug, Default)]
@@ -158,10 +167,6 @@ impl Node {
         Finding::topic_limit(count as u64, self.inner.settings.quotas.topics)
     }
 
-    fn revocations_finding(&self) -> Option<Finding> {
-        Finding::revocation_limit(self.inner.consensus.replica().read(Machine::revocation_count), REVOCATIONS_MAX)
-    }
-
     pub(super) fn own_report(&self) -> HealthReport {
         let consensus = &self.inner.consensus;
         let findings = [
@@ -173,12 +178,12 @@ impl Node {
             self.backup_finding(),
             self.presence_log_finding(),
             self.topics_finding(),
-            self.revocations_finding(),
             self.settings_finding(),
             self.policies_finding(),
         ];
         let findings = findings.into_iter().flatten().chain(self.store_findings()).chain(self.capacity_findings());
-        let disk = self.own_disk();
+        let findings = findings.chain(self.limit_findings());
+        let (disk, ready) = (self.own_disk(), self.readiness().is_ok());
         let formats = self.reported_formats().into_iter().map(|(node, format)| (node.get(), format)).collect();
         let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
         let (return_times, upgraded_at) = (self.return_times_after_restart(), self.upgraded_at());
@@ -186,6 +191,9 @@ impl Node {
         let returned = state.returned.values().map(|(_, finding)| finding);
         HealthReport {
             leaderless: !has_leader_contact && state.leaderless_samples >= LEADERLESS_SAMPLES,
+            ready,
+            overloaded: self.inner.overload.is_overloaded(),
+            expects_clients: self.inner.overload.expects_clients(),
             stalled_term,
             findings: state.server_findings.iter().chain(returned).cloned().chain(findings).collect(),
             counters: state.counters.clone(),
@@ -196,6 +204,7 @@ impl Node {
             return_times,
             settings: self.inner.settings.shared.clone(),
             policies: self.inner.declarations.digest,
+            digest: None,
         }
     }
 
@@ -307,6 +316,7 @@ impl Node {
                 id: node.id,
                 url: node.client_url,
                 is_voter: node.role != Role::Learner,
+                is_ephemeral: self.is_ephemeral(node.id),
                 is_draining: node.state == NodeState::Draining,
                 down_reason: (!node.state.is_reachable()).then(|| self.inner.peer_health.down_reason(node.id)),
                 has_leader_contact: !report.leaderless,

@@ -8,12 +8,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::capacity::Measured;
 use super::cpu::{CpuMeter, cores};
 use super::monitor::HealthReport;
+use super::report::Asker;
 use super::wire::{GetStatus, StatusReply};
 use crate::consensus::call::AskError;
 use crate::consensus::{ClusterNode, Role};
@@ -22,7 +24,6 @@ use crate::health::DownReason;
 use crate::node::{Node, ticker};
 use crate::rpc::{CallError, Channel, ConnectError, NotSent, Refusal};
 use crate::state::FormatVersion;
-use crate::task;
 use crate::text::with_causes;
 
 /// How often the other nodes are asked.
@@ -304,7 +305,7 @@ impl Node {
         let leader = members.iter().find(|(.., role)| *role == Role::Leader).map(|(id, ..)| *id);
         let peers = self.inner.peer_health.peers().clone();
         let (replies, now) = (&peers.nodes, peers.now());
-        let own = self.status();
+        let (own, offsets) = (self.status(), consensus.clock().other_offsets());
         let view = |(id, member, role): (NodeId, ClusterNode, Role)| {
             let (status, state) = if id == consensus.node() {
                 (Some(own.clone()), if own.draining { NodeState::Draining } else { NodeState::Up })
@@ -332,7 +333,7 @@ impl Node {
                 clock_offset: if id == consensus.node() {
                     Some(consensus.clock().offset())
                 } else {
-                    current.and_then(|_| consensus.clock().offset_of(id))
+                    current.and_then(|_| offsets.get(&id).copied())
                 },
                 version: status.map(|status| status.version).unwrap_or_default(),
             }
@@ -366,16 +367,23 @@ impl Node {
         }
     }
 
-    pub(crate) fn status_reply(&self) -> StatusReply {
+    pub(crate) fn status_reply(&self, request: &GetStatus) -> StatusReply {
         let status = self.status();
-        let report = serde_json::to_string(&self.own_report()).expect("the report serializes to JSON");
-        StatusReply { time: Some(Timestamp::now()), format: Some(status.format), report: Some(report), status }
+        let (report, readings) = self.own_report().split(request.asker);
+        StatusReply {
+            time: Some(Timestamp::now()),
+            format: Some(status.format),
+            report: Some(report),
+            readings,
+            status,
+        }
     }
 
     /// Asks the other nodes for their status until this one stops.
     pub(in crate::node) async fn poll_peers(self) {
         let mut ticks = ticker(FAST_POLL_INTERVAL);
         let mut polled: Option<Instant> = None;
+        let mut open_polls = BTreeMap::<NodeId, JoinHandle<()>>::new();
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let (consensus, health) = (&self.inner.consensus, &self.inner.peer_health);
             let now = Instant::now();
@@ -391,13 +399,15 @@ impl Node {
             peers.nodes.retain(|id, _| is_member(*id));
             consensus.clock().retain(is_member);
             last_contact.retain(is_member);
+            open_polls.retain(|_, poll| !poll.is_finished());
             for (id, member, _) in members.into_iter().filter(|(id, ..)| *id != consensus.node()) {
                 let reply = peers.nodes.entry(id).or_insert_with(|| LastReply::new(now, None));
                 // `stalled_term` is set by a leader that can't commit.
                 let is_stalled = reply.down_reason.is_none()
                     && reply.report.as_ref().is_some_and(|report| report.stalled_term.is_some());
-                if poll_all || reply.status.is_none() || is_stalled {
-                    task::spawn(&self.inner.tasks, self.clone().poll_peer(id, member));
+                // Further requests would only slow down a node that has yet to answer one.
+                if poll_all || (reply.status.is_none() || is_stalled) && !open_polls.contains_key(&id) {
+                    open_polls.insert(id, self.inner.tasks.spawn(self.clone().poll_peer(id, member)));
                 }
             }
         }
@@ -409,14 +419,16 @@ impl Node {
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
         let (health, own) = (&self.inner.peer_health, self.cursor().position);
         let (newest, written_bytes) = (health.peers().newest().max(own), consensus.written_bytes());
-        let response = async { peer.queue(&GetStatus, POLL_TIMEOUT).await?.response_with_rtt().await };
-        let (StatusReply { status, time, format, report }, round_trip) = match response.await {
+        let known = health.report(id);
+        let asker = Some(Asker { node: consensus.node(), known: known.as_ref().and_then(|report| report.digest) });
+        let response = async { peer.queue(&GetStatus { asker }, POLL_TIMEOUT).await?.response_with_rtt().await };
+        let (StatusReply { status, time, format, report, readings }, round_trip) = match response.await {
             Ok(response) => response,
             Err(AskError::Call(error)) => return health.record_down_reason(id, down_reason(&error)),
             Err(AskError::Undecodable(_)) => return,
         };
         consensus.clock().record_time(id, time);
-        let report = report.and_then(|json| serde_json::from_str(&json).ok()).map(Arc::new);
+        let report = report.and_then(|json| HealthReport::join(&json, readings, known.as_deref())).map(Arc::new);
         let status = Some(Status { format: format.unwrap_or_default(), ..status });
         let reply = LastReply { report, newest, written_bytes, ..LastReply::new(Instant::now(), status) };
         health.peers().nodes.insert(id, reply);
@@ -496,8 +508,8 @@ mod tests {
         let status = Status { position, cpu: Some(0.5), cores: 2, connections: 3, version, draining: true, format: 4 };
         let (time, report) = (Some(Timestamp::from_millis(1_000)), Some("{}".to_owned()));
         check_encoding(
-            &GetStatus,
-            &StatusReply { status, time, format: Some(4), report },
+            &GetStatus::default(),
+            &StatusReply { status, time, format: Some(4), report, readings: None },
             11,
             ["", "0901000000000000e03f020303312e3001e80704027b7d"],
         );

@@ -1,0 +1,118 @@
+//! Sends a node's [health report](HealthReport) to the others, so that its cost doesn't grow with the cluster.
+//!
+//! Most of a report rarely changes, and some of that lists all nodes. So an asker names the digest of what it has, and gets
+//! that part only if it differs. The rest are a few numbers, the *readings*. Older versions name nothing, and get everything.
+
+use std::mem;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::capacity::Disk;
+use super::monitor::HealthReport;
+use crate::domain::NodeId;
+use crate::health::Counters;
+
+/// A node that asks for a report.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Asker {
+    pub(super) node: NodeId,
+    /// The [digest](HealthReport::digest) of the last report that it got from the receiver.
+    pub(super) known: Option<[u8; 8]>,
+}
+
+/// The part of a report that changes all the time. Not JSON: another field goes at the end of the reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Readings {
+    /// Of the other part.
+    digest: Option<[u8; 8]>,
+    counters: Option<Counters>,
+    disk: Option<Disk>,
+    /// The asker's own, if there is one.
+    return_time: Option<(u64, Duration)>,
+}
+
+impl HealthReport {
+    /// What to send: JSON, which is empty if the asker has it already, and the readings.
+    pub(super) fn split(mut self, asker: Option<Asker>) -> (String, Option<Readings>) {
+        let to_json = |report: &Self| serde_json::to_string(report).expect("the report serializes to JSON");
+        let Some(Asker { node, known }) = asker else { return (to_json(&self), None) };
+        let (counters, disk) = (self.counters.take(), self.disk.take());
+        let return_time = mem::take(&mut self.return_times).remove_entry(&node.get());
+        let json = to_json(&self);
+        let digest = Sha256::digest(&json).first_chunk().copied();
+        (if known == digest { String::new() } else { json }, Some(Readings { digest, counters, disk, return_time }))
+    }
+
+    /// The opposite of [`Self::split`]. `known` is the report whose digest the asker named. `None` if it can't be read.
+    pub(super) fn join(json: &str, readings: Option<Readings>, known: Option<&Self>) -> Option<Self> {
+        let report = if json.is_empty() { known?.clone() } else { serde_json::from_str(json).ok()? };
+        let Some(Readings { digest, counters, disk, return_time }) = readings else { return Some(report) };
+        Some(Self { digest, counters, disk, return_times: return_time.into_iter().collect(), ..report })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::wire::encode;
+
+    const NODE: NodeId = NodeId::new(2);
+
+    /// Of a cluster with so many other nodes, at this uptime.
+    fn report(nodes: u64, uptime_ms: u64) -> HealthReport {
+        HealthReport {
+            counters: Some(Counters { uptime_ms, ..Counters::default() }),
+            disk: Some(Disk::default()),
+            formats: (1..=nodes).map(|node| (node, 10)).collect(),
+            return_times: (1..=nodes).map(|node| (node, Duration::from_secs(node))).collect(),
+            ..HealthReport::default()
+        }
+    }
+
+    /// What arrives, and how many bytes it took.
+    fn poll(report: HealthReport, known: Option<&HealthReport>) -> (HealthReport, usize) {
+        let (json, readings) = report.split(Some(Asker { node: NODE, known: known.and_then(|known| known.digest) }));
+        let bytes = encode(&(&json, &readings)).len();
+        (HealthReport::join(&json, readings, known).expect("a report"), bytes)
+    }
+
+    #[test]
+    fn a_repeated_report_is_as_small_among_thirty_nodes_as_among_three() {
+        let bytes = [2, 29].map(|nodes| {
+            let (first, _) = poll(report(nodes, 1), None);
+            let (second, bytes) = poll(report(nodes, 2), Some(&first));
+            assert_eq!((second.formats, second.disk), (first.formats, Some(Disk::default())));
+            assert_eq!(second.counters.expect("counters").uptime_ms, 2);
+            assert_eq!(second.return_times, [(2, Duration::from_secs(2))].into());
+            bytes
+        });
+        assert!(bytes[0] == bytes[1] && bytes[0] < 50, "{bytes:?}");
+    }
+
+    #[test]
+    fn a_change_arrives_with_the_next_poll() {
+        let (first, _) = poll(report(2, 1), None);
+        let (second, _) = poll(HealthReport { stalled_term: Some(7), ..report(3, 2) }, Some(&first));
+        assert_eq!((second.stalled_term, second.formats.len()), (Some(7), 3));
+    }
+
+    #[test]
+    fn older_versions_get_and_send_everything_as_json() {
+        let (json, readings) = report(3, 1).split(None);
+        assert!(readings.is_none());
+        let (known, _) = poll(report(2, 9), None);
+        let whole = HealthReport::join(&json, None, Some(&known)).expect("a report");
+        assert_eq!((whole.digest, whole.return_times.len(), whole.disk), (None, 3, Some(Disk::default())));
+        assert_eq!(whole.counters.expect("counters").uptime_ms, 1);
+    }
+
+    #[test]
+    fn the_encodings_of_an_asker_and_of_readings_are_stable() {
+        assert_eq!(encode(&Asker { node: NODE, known: Some([7; 8]) })[..], [2, 1, 7, 7, 7, 7, 7, 7, 7, 7]);
+        let readings = report(2, 5).split(Some(Asker { node: NODE, known: None })).1.expect("readings");
+        let expected = [&[0, 1, 5][..], &[0; 11], &[1, 0, 0, 0], &[1, 2, 2, 0]].concat();
+        assert_eq!(encode(&Readings { digest: None, ..readings })[..], expected[..]);
+    }
+}
