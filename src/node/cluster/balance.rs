@@ -9,6 +9,7 @@
 use std::cmp::Ordering;
 
 use super::status::{ClusterView, NodeState, NodeView};
+use crate::domain::NodeId;
 use crate::node::Node;
 
 /// Differences in CPU usage (0 to 1) below this are ignored.
@@ -31,7 +32,7 @@ impl Node {
     /// If this node has more than its share of streams, sends the excess to nodes that have less. They move within
     /// [`NodeSettings::move_window`](crate::node::NodeSettings::move_window).
     pub(super) fn rebalance_streams(&self) {
-        if let Some(Excess { share, nodes }) = excess(&self.cluster()) {
+        if let Some(Excess { share, nodes }) = excess(&self.cluster(), |_| true) {
             self.inner.migrations.begin(nodes, share, self.inner.settings.move_window);
         }
     }
@@ -70,21 +71,21 @@ fn per_core(node: &NodeView) -> f64 {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of connections are far below 2^52")]
-fn to_f64(count: u64) -> f64 {
+pub(in crate::node) fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
 /// The streams that a node has beyond its share.
 #[derive(Debug, PartialEq)]
-struct Excess {
+pub(super) struct Excess {
     /// Their fraction of all its streams.
-    share: f64,
+    pub(super) share: f64,
     /// The URLs of the nodes that have less than their share.
-    nodes: Vec<String>,
+    pub(super) nodes: Vec<String>,
 }
 
-/// The excess of the local node. Fair shares are proportional to cores.
-fn excess(view: &ClusterView) -> Option<Excess> {
+/// The excess of the local node, if a node that `may_take` it has room. Fair shares are proportional to cores.
+pub(super) fn excess(view: &ClusterView, may_take: impl Fn(NodeId) -> bool) -> Option<Excess> {
     let (own, others): (Vec<&NodeView>, Vec<_>) =
         view.nodes.iter().filter(|node| node.state == NodeState::Up).partition(|node| node.id == view.node);
     let own = *own.first()?;
@@ -96,8 +97,9 @@ fn excess(view: &ClusterView) -> Option<Excess> {
     if surplus <= CONNECTIONS_DIFFERENCE_MIN.max(CONNECTIONS_TOLERANCE * fair) {
         return None;
     }
-    let underloaded = others.iter().filter(|node| per_core(node) < fair);
-    Some(Excess { share: surplus / per_core(own), nodes: underloaded.map(|node| node.client_url.clone()).collect() })
+    let underloaded = others.iter().filter(|node| per_core(node) < fair && may_take(node.id));
+    let nodes: Vec<String> = underloaded.map(|node| node.client_url.clone()).collect();
+    (!nodes.is_empty()).then(|| Excess { share: surplus / per_core(own), nodes })
 }
 
 #[cfg(test)]
@@ -105,7 +107,6 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::domain::NodeId;
     use crate::node::cluster::status::testing::node;
 
     /// Nodes that are up, from connections, cores and CPU usage.
@@ -157,7 +158,7 @@ mod tests {
         let view =
             ClusterView { cluster: Uuid::nil(), node: NodeId::new(1), leader: None, term: 1, nodes: nodes(loads) };
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is from 0 to 100")]
-        excess(&view).map(|Excess { share, nodes }| ((share * 100.0).round() as u32, nodes))
+        excess(&view, |_| true).map(|Excess { share, nodes }| ((share * 100.0).round() as u32, nodes))
     }
 
     #[test]

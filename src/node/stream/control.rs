@@ -149,9 +149,18 @@ impl Stream {
         if migration.is_for_members() && !self.is_member() {
             return false;
         }
+        // Nobody has asked for it, so it must cost no client its stream.
+        if migration.is_draw() && (self.ending.deadline().is_some() || !self.can_be_reopened()) {
+            return false;
+        }
         let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
         self.ending = Ending::Moving { deadline: migration.end() };
+        if let (Some(presence), Some(end)) = (&mut self.presence, self.ending.deadline())
+            && migration.is_draw()
+        {
+            presence.await_return_from(end);
+        }
         self.reset_timer();
         true
     }
