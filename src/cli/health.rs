@@ -1,5 +1,6 @@
 //! The health report in a `/cluster` response, for the commands that show it.
 
+use super::output::pluralize;
 use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
 use crate::domain::{ClockOffset, NodeId};
 use crate::health::{DownReason, Finding, Health, Observations, ObservedNode};
@@ -12,7 +13,11 @@ pub(super) fn of(cluster: &ClusterBody) -> Health {
 /// The cluster in one line.
 pub(super) fn headline(cluster: &ClusterBody) -> String {
     let (up, voters) = (cluster.voters_up(), cluster.voters().count());
-    format!("cluster {}, term {}: {up} of {voters} voters are up", cluster.cluster, cluster.term)
+    let ephemeral = match cluster.nodes.iter().filter(|node| node.ephemeral && node.responds()).count() {
+        0 => String::new(),
+        count => format!(", and {}", pluralize(count, "ephemeral node")),
+    };
+    format!("cluster {}, term {}: {up} of {voters} voters are up{ephemeral}", cluster.cluster, cluster.term)
 }
 
 /// The summary, and a line for each finding (detected problem).

@@ -6,7 +6,7 @@
 
 mod table;
 
-pub(super) use table::state;
+pub(super) use table::{role, state};
 
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};

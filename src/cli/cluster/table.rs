@@ -20,7 +20,7 @@ fn rows(cluster: &ClusterBody) -> Vec<[String; HEADINGS.len()]> {
     let row = |node: &NodeBody| {
         [
             node.id.to_string(),
-            node.role.to_string(),
+            role(node),
             state(node),
             cell(node.lag),
             // Out of date if the node doesn't respond, in which case it has no lag.
@@ -31,6 +31,11 @@ fn rows(cluster: &ClusterBody) -> Vec<[String; HEADINGS.len()]> {
         ]
     };
     columns::rows(HEADINGS, cluster.nodes.iter().map(row))
+}
+
+/// A node's role. An ephemeral one is always a learner.
+pub(in crate::cli) fn role(node: &NodeBody) -> String {
+    if node.ephemeral { "ephemeral".to_owned() } else { node.role.to_string() }
 }
 
 /// A node's state, and how long it has been down.
@@ -127,6 +132,14 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
         );
         let ages = [0, 59, 60, 7_199, 86_399, 200_000].map(age);
         assert_eq!(ages, ["0 s", "59 s", "1 min", "1 h", "23 h", "2 d"]);
+    }
+
+    #[test]
+    fn ephemeral_nodes_are_named_and_counted() {
+        let mut cluster = health::tests::cluster(Some(1), &[("leader", "up"), ("learner", "up"), ("learner", "down")]);
+        cluster.nodes[1..].iter_mut().for_each(|node| node.ephemeral = true);
+        assert_eq!(rows(&cluster)[2][..3], ["2", "ephemeral", "up"]);
+        assert!(summary(&cluster).starts_with("cluster c, term 3: 1 of 1 voters are up, and 1 ephemeral node\n"));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::api::Open;
 use crate::api::cluster::{NodeBody, RoleBody, StateBody};
 use crate::api::feed::Sample;
 use crate::api::topics::TopicBody;
-use crate::cli::cluster::state;
+use crate::cli::cluster::{role, state};
 use crate::health::Counters;
 
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(super) struct Load {
 pub(super) struct Node {
     pub(super) id: u64,
     pub(super) role: Open<RoleBody>,
+    /// The role as text, which tells ephemeral nodes from other learners.
+    pub(super) kind: String,
     pub(super) state: Open<StateBody>,
     /// The state as text, with how long the node has been down.
     pub(super) health: String,
@@ -106,6 +108,7 @@ impl Load {
             Node {
                 id: node.id,
                 role: node.role.clone(),
+                kind: role(node),
                 state: node.state.clone(),
                 health: state(node),
                 since_contact_ms: node.silent_ms,
@@ -149,7 +152,7 @@ impl Load {
         let nodes: Vec<Value> = self
             .nodes()
             .into_iter()
-            .map(|Node { id, role, state, health: _, since_contact_ms, lag, cpu, connections, rate, url }| {
+            .map(|Node { id, role, state, since_contact_ms, lag, cpu, connections, rate, url, .. }| {
                 json!({
                     "id": id, "role": role, "state": state, "silentMs": since_contact_ms, "lag": lag, "cpu": cpu,
                     "connections": connections,

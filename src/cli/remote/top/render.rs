@@ -1,7 +1,7 @@
 //! Renders the load as text, for the live screen or a pipe.
 
 use super::load::{Load, Node, Sort, Topic};
-use crate::api::cluster::StateBody;
+use crate::api::cluster::{RoleBody, StateBody};
 use crate::cli::columns::{self, cell};
 use crate::cli::health;
 use crate::cli::output::pluralize;
@@ -9,6 +9,9 @@ use crate::health::Severity;
 
 const BOLD: &str = "\x1b[1m";
 const REVERSE: &str = "\x1b[7m";
+
+/// Nodes take a third of the screen, but at least so many lines: all voters, and one for the others.
+const NODE_LINES_MIN: usize = 6;
 
 /// The state of the live screen.
 #[derive(Debug, Default)]
@@ -34,7 +37,8 @@ pub(super) fn screen(load: Option<&Load>, view: &View, (width, height): (usize, 
 fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<String> {
     let mut lines = Vec::from(summary(load));
     lines.push(String::new());
-    let nodes = load.nodes();
+    let mut nodes = load.nodes();
+    let others = fold(&mut nodes, NODE_LINES_MIN.max(height / 3));
     for (number, line) in columns::aligned(&node_rows(&nodes)).lines().enumerate() {
         let style = match number.checked_sub(1).and_then(|number| nodes.get(number)) {
             None => REVERSE,
@@ -43,6 +47,7 @@ fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<Stri
         };
         lines.push(styled(style, line, width));
     }
+    lines.extend(others.map(|line| styled("", &line, width)));
     let health = health::of(&load.now.cluster);
     let style = if health.status == Severity::Critical { REVERSE } else { "" };
     lines.extend(health::lines(&health).flat_map(|line| wrapped(&line, width)).map(|line| styled(style, &line, width)));
@@ -55,6 +60,20 @@ fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<Stri
         lines.push(styled(if number == 0 { REVERSE } else { "" }, line, width));
     }
     lines
+}
+
+/// If the nodes need more lines than this, keeps the voters and then those that are not up. Returns a line for the others.
+fn fold(nodes: &mut Vec<Node>, lines: usize) -> Option<String> {
+    if nodes.len() <= lines {
+        return None;
+    }
+    nodes.sort_by_key(|node| (node.role == RoleBody::Learner, node.state == StateBody::Up));
+    let others = nodes.split_off(lines - 1);
+    let up = others.iter().filter(|node| node.state == StateBody::Up).count();
+    let connections: u64 = others.iter().filter_map(|node| node.connections).sum();
+    let lag = cell(others.iter().filter_map(|node| node.lag).max());
+    let cpu = percent(others.iter().filter_map(|node| node.cpu).reduce(f64::max));
+    Some(format!("and {} more: {up} up, {connections} connections, lag up to {lag}, load up to {cpu}", others.len()))
 }
 
 fn help(load: &Load, sort: Sort) -> String {
@@ -107,10 +126,10 @@ fn node_rows(nodes: &[Node]) -> Vec<[String; 8]> {
     let row = |node: &Node| {
         [
             node.id.to_string(),
-            node.role.to_string(),
+            node.kind.clone(),
             node.health.clone(),
             cell(node.lag),
-            cell(node.cpu.map(|cpu| format!("{:.0} %", cpu * 100.0))),
+            percent(node.cpu),
             cell(node.connections),
             rate(node.rate),
             node.url.clone(),
@@ -126,6 +145,10 @@ fn topic_rows(topics: &[Topic]) -> Vec<[String; 5]> {
         [rate(*per_second), messages.to_string(), bytes.to_string(), subscribers.to_string(), name.clone()]
     };
     columns::rows(["MSGS/S", "MESSAGES", "BYTES", "SUBS (NODE)", "TOPIC"], topics.iter().map(row))
+}
+
+fn percent(share: Option<f64>) -> String {
+    cell(share.map(|share| format!("{:.0} %", share * 100.0)))
 }
 
 /// A rate, with a decimal place if it is below 10.
@@ -175,6 +198,20 @@ mod tests {
             "2 topics, by rate   q quit   ↑ ↓ scroll   ← → sort",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn thirty_nodes_leave_room_for_the_topics() {
+        let mut nodes = [("learner", "up"); 30];
+        (nodes[0], nodes[20], nodes[25]) = (("leader", "up"), ("learner", "draining"), ("follower", "up"));
+        let mut load = load();
+        load.now.cluster = health::tests::cluster(Some(1), &nodes);
+        let lines: Vec<String> =
+            screen(Some(&load), &View::default(), (80, 24)).iter().map(|line| plain(line)).collect();
+        let ids: Vec<_> = lines[5..11].iter().filter_map(|line| line.split(' ').next()).collect();
+        assert_eq!(ids, ["1", "26", "21", "2", "3", "4"]);
+        assert_eq!(lines[11], "and 24 more: 24 up, 288 connections, lag up to 0, load up to -");
+        assert!(lines.iter().any(|line| line.ends_with("  b")), "{lines:?}");
     }
 
     #[test]
