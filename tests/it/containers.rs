@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use repl::config::{SETTINGS, Settings, duration};
-use serde_json::Value;
+use repl::config::{Fallback, SETTINGS, Settings, duration};
+use serde_json::{Value, json};
 
 use crate::cli::repl;
 use crate::cluster::Cluster;
@@ -61,7 +61,9 @@ fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
 }
 
 fn drain_window() -> Duration {
-    Settings::default().drain_window
+    let longest = SETTINGS.iter().find(|setting| setting.field == "drain_window_max").expect("a setting");
+    let Fallback::Value(longest) = longest.fallback else { panic!("it has a default") };
+    duration(longest).expect("a time").max(Settings::default().drain_window)
 }
 
 /// The default ports for clients and for nodes.
@@ -231,4 +233,43 @@ fn the_pods_of_the_stateful_set_find_each_other() {
         let key = file.strip_prefix(mounted["secrets"]).expect("it is mounted there").trim_start_matches('/');
         assert!(manifest.contains(&format!("--from-literal={key}=")), "the file says how to create {key}");
     }
+}
+
+#[test]
+fn ephemeral_pods_are_like_the_voters_and_keep_nothing() {
+    let documents = yaml("deploy/kubernetes/repl.yaml");
+    let [set, deployment, scaler, budget] =
+        ["StatefulSet", "Deployment", "HorizontalPodAutoscaler", "PodDisruptionBudget"]
+            .map(|kind| documents.iter().find(|document| document["kind"] == kind).expect("one of each kind"));
+    let [voter, pod] = [set, deployment].map(|owner| &owner["spec"]["template"]["spec"]);
+    for key in ["securityContext", "terminationGracePeriodSeconds", "enableServiceLinks"] {
+        assert_eq!(pod[key], voter[key], "{key}");
+    }
+    for key in ["image", "ports", "livenessProbe", "readinessProbe", "lifecycle", "securityContext", "volumeMounts"] {
+        assert_eq!(pod["containers"][0][key], voter["containers"][0][key], "{key}");
+    }
+    assert_eq!(pod["volumes"], json!([voter["volumes"][0], { "name": "data", "emptyDir": {} }]));
+
+    let [of_voter, own] = [voter, pod].map(|pod| {
+        let given = list(pod, "/containers/0/env").iter().filter(|variable| variable.get("value").is_some());
+        let value = |variable: &Value| text(variable, "/value").replace("$(POD_IP)", "10.0.0.7");
+        variables(given.map(|variable| (text(variable, "/name").to_owned(), value(variable))))
+    });
+    check(&own);
+    let names: BTreeSet<&str> = own.keys().chain(of_voter.keys()).map(String::as_str).collect();
+    let differing: Vec<_> = names.into_iter().filter(|name| own.get(*name) != of_voter.get(*name)).collect();
+    assert_eq!(differing, ["REPL_ADVERTISE", "REPL_ADVERTISE_PEER", "REPL_BOOTSTRAP_EXPECT", "REPL_EPHEMERAL"]);
+
+    // The Services select them, and the budget of the voters doesn't.
+    let labels = &deployment["spec"]["template"]["metadata"]["labels"];
+    assert_eq!(labels, &deployment["spec"]["selector"]["matchLabels"]);
+    assert_eq!(labels["app"], set["spec"]["template"]["metadata"]["labels"]["app"]);
+    assert_eq!(text(budget, "/spec/selector/matchExpressions/0/operator"), "DoesNotExist");
+    assert!(labels.get(text(budget, "/spec/selector/matchExpressions/0/key")).is_some());
+
+    assert_eq!(text(scaler, "/spec/scaleTargetRef/name"), text(deployment, "/metadata/name"));
+    assert!(deployment["spec"].get("replicas").is_none(), "`kubectl apply` would undo the autoscaler's work");
+    let nodes =
+        [&set["spec"]["replicas"], &scaler["spec"]["maxReplicas"]].map(|count| count.as_u64().expect("a number"));
+    assert_eq!(nodes.iter().sum::<u64>(), 30);
 }
