@@ -95,7 +95,7 @@ NODES ?= 30
 
 scaling: ## Grow a cluster from 3 nodes to 30 and back under load, and show what that took and lost (2 minutes)
 	$(if $(PROGRAM),REPL_SCALING_PROGRAM=$(abspath $(PROGRAM))) REPL_SCALING_NODES=$(NODES) \
-		$(CARGO_TEST) --test it scaling::a_cluster_grows -- --nocapture
+		$(if $(PROGRAM),$(CARGO_TEST),$(CARGO) test --release --locked) --test it scaling::a_cluster_grows -- --nocapture
 
 upgrade: test-upgrade ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
 

@@ -356,7 +356,7 @@ impl Node {
         self.log().lines().last().unwrap_or_default().to_owned()
     }
 
-    fn pid(&self) -> Pid {
+    pub(crate) fn pid(&self) -> Pid {
         Pid::from_child(self.child.as_ref().expect("it runs"))
     }
 
