@@ -5,9 +5,9 @@ import {machine} from 'node:os'
 import {dirname, join} from 'node:path'
 import test from 'node:test'
 
-import {REPL_BINARY} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
-import {ROOT, checkClient, checkBinary, checkPythonClient, newClone, newFolder, newProject, read, serve, sh} from './support.js'
+import {testInstallers} from './installers.js'
+import {ROOT, checkClient, checkBinary, checkPythonClient, makePackages, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
 const {NO_DPKG, NO_GROFF, NO_PYTHON} = process.env
 const {version} = JSON.parse(read(ROOT, 'package.json'))
@@ -21,7 +21,7 @@ const prefix = join(unpack(ARCHIVE), ARCHIVE.replace('.tar.gz', ''))
 
 test('every file has its checksum', () => {
   const files = readdirSync(release).filter((file) => file !== 'SHA256SUMS')
-  assert.deepEqual(files.filter((file) => !file.endsWith('.deb')).sort(), [IMAGE, ARCHIVE, CLIENT, ...(NO_PYTHON ? [] : [WHEEL])])
+  assert.deepEqual(files.filter((file) => !/\.deb$|^repl.broker.cli-/.test(file)).sort(), [IMAGE, ARCHIVE, CLIENT, ...(NO_PYTHON ? [] : [WHEEL])])
   assert.deepEqual(sh(release, 'sha256sum --check SHA256SUMS').match(/^[^:\n]+/gm).sort(), files.sort())
 })
 
@@ -108,6 +108,8 @@ test('the wheel installs a Python client that receives a message', {skip: NO_PYT
   checkPythonClient(`pip install ${join(release, WHEEL)}`)
 })
 
+testInstallers(release)
+
 test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => {
   const url = 'https://example.org/owner/repl'
   const clone = newClone()
@@ -117,18 +119,8 @@ test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => 
   assert.ok(sh(named, `tar -xOf ${IMAGE} ./Dockerfile`).includes(`image.source="${url}"`))
   assert.equal(JSON.parse(sh(named, `tar -xOf ${CLIENT} package/package.json`)).repository.url, `git+${url}.git`)
   assert.ok(sh(named, `tar -xOf ${CLIENT} package/README.md`).includes(`](${url}/blob/HEAD/docs/presence.md)`))
+  assert.ok(sh(named, `tar -xOf repl-broker-cli-${version}.tgz package/build.txt`).includes(`--git ${url} repl`))
 })
-
-/**
- * Makes a release, with the quickest compression, and returns its folder.
- *
- * @param {string} checkout
- */
-function makePackages(checkout) {
-  const folder = newFolder()
-  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0', GZIP: '-1'})
-  return folder
-}
 
 /**
  * Unpacks a file of the release, and returns where.

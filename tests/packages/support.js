@@ -14,10 +14,10 @@ export const ROOT = fileURLToPath(new URL('../../', import.meta.url))
 const SCRATCH = mkdtempSync(join(tmpdir(), 'repl-packages-'))
 process.on('exit', () => rmSync(SCRATCH, {recursive: true}))
 
-/** pip gets the dependencies that the client is tested with, and this backend to build it. */
+/** pip gets the dependencies that the client is tested with, and these tools to build the wheels. */
 const VERSIONS = join(SCRATCH, 'versions.txt')
 const tested = readFileSync(join(ROOT, 'clients/python/requirements.txt'), 'utf8').match(/^\w\S*==\S+/gm)
-writeFileSync(VERSIONS, process.env.NEWEST ? '' : [...tested, 'flit_core==4.2.0'].join('\n'))
+writeFileSync(VERSIONS, process.env.NEWEST ? '' : [...tested, 'flit_core==4.2.0', 'wheel==0.48.0'].join('\n'))
 const PIP_SETTINGS = {PIP_CONSTRAINT: VERSIONS, PIP_BUILD_CONSTRAINT: VERSIONS, PIP_COMPILE: 'false'}
 
 /** Variables with which a test broker finds the program. */
@@ -48,6 +48,18 @@ export function newClone() {
     git init --quiet && git add --all --force
     git -c user.name=test -c user.email=test@example.org commit --quiet --no-gpg-sign --message test`, {ROOT})
   return clone
+}
+
+/**
+ * Makes a release, with the quickest compression, and returns its folder.
+ *
+ * @param {string} checkout
+ * @param {string} [variables] For make.
+ */
+export function makePackages(checkout, variables = '') {
+  const folder = newFolder()
+  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder} ${variables}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0', GZIP: '-1'})
+  return folder
 }
 
 /** An empty npm project. */
@@ -86,13 +98,15 @@ export function checkBinary(binary, url) {
  * Asserts that the client in a project is complete, starts a broker, publishes a message, and receives it.
  *
  * @param {string} project
+ * @param {Record<string, string>} [env] The variables of the client's process.
  */
-export function checkClient(project) {
+export function checkClient(project, env = WITH_PROGRAM) {
   const installed = join(project, 'node_modules/@repl-broker/client')
   assert.equal(read(installed, 'LICENSE'), read(ROOT, 'LICENSE'))
   assert.match(read(installed, 'README.md'), /^# @repl-broker\/client\n/)
   for (const file of read(installed, 'package.json').match(/\.\/dist\/[^"]+/g)) assert.ok(read(installed, file), file)
   assert.equal(sh(project, 'ls node_modules'), '@repl-broker\n', 'it has no dependencies')
+  assert.doesNotMatch(read(installed, 'package.json'), /@repl-broker\/cli\b/)
 
   const script = `
     import {createClient} from '@repl-broker/client'
@@ -105,15 +119,16 @@ export function checkClient(project) {
     console.log((await received).value)
     client.close()`
   writeFileSync(join(project, 'main.js'), script)
-  assert.equal(execFileSync('node', ['main.js'], {cwd: project, env: WITH_PROGRAM, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}), 'hello\n')
+  assert.equal(execFileSync('node', ['main.js'], {cwd: project, env, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}), 'hello\n')
 }
 
 /**
  * Asserts that a command installs a Python client that is complete, starts a broker, publishes a message, and receives it.
  *
  * @param {string} install Its `pip` installs into a new virtual environment.
+ * @param {Record<string, string>} [env] The variables of the client's process.
  */
-export function checkPythonClient(install) {
+export function checkPythonClient(install, env = WITH_PROGRAM) {
   const project = newFolder()
   sh(project, `python3 -m venv --without-pip venv; pip() { "$PIP" --python venv "$@"; }; ${install}`)
   const licence = sh(project, 'cd venv/lib/*/site-packages; cat repl_broker/py.typed repl_broker-*/licenses/LICENSE')
@@ -125,6 +140,6 @@ with start_broker(args=["--auto-create"]) as broker:
     client = Client(broker.url, token=sign_token(broker.secret, publish="news", subscribe="news"))
     client.publish("news", "hello")
     print(next(client.subscribe("news", after="earliest")).value)`
-  const options = {cwd: project, env: WITH_PROGRAM, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}
+  const options = {cwd: project, env, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}
   assert.equal(execFileSync(join(project, 'venv/bin/python'), ['-c', script], options), 'hello\n')
 }
