@@ -15,6 +15,7 @@ export const LONG_TIMEOUT_ENV = {REPL_PUBLISH_TIMEOUT: '1m'}
 
 /** A node: a real process, whose ports and data directory survive restarts. */
 export class Broker {
+  program = REPL_BINARY
   #dir = mkdtempSync(join(tmpdir(), 'repl-browser-'))
   #args
   #process
@@ -50,7 +51,7 @@ export class Broker {
   /** Starts the process without waiting. */
   spawn() {
     const log = openSync(join(this.#dir, 'log'), 'a')
-    this.#process = spawn(REPL_BINARY, this.#args, {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['ignore', 'ignore', log]})
+    this.#process = spawn(this.program, this.#args, {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['ignore', 'ignore', log]})
   }
 
   /** Starts the process, and waits until the node is ready. */
@@ -84,7 +85,7 @@ export class Broker {
   /** Runs a `repl cluster` command on this node. */
   async clusterCommand(...command) {
     const args = ['cluster', ...command, '--data-dir', join(this.#dir, 'data')]
-    const child = spawn(REPL_BINARY, args, {stdio: ['ignore', 'ignore', 'pipe']})
+    const child = spawn(this.program, args, {stdio: ['ignore', 'ignore', 'pipe']})
     let stderr = ''
     child.stderr.setEncoding('utf8').on('data', (text) => (stderr += text))
     const [code] = await once(child, 'close')

@@ -11,8 +11,9 @@
 
 mod api;
 
+use std::env;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -33,7 +34,7 @@ async fn the_data_directory_of_a_released_build_opens_without_data_loss() {
     for commit in RELEASED {
         let (expected, key) = (expected(commit), hub::KeyFile::new());
         let mut cluster = Cluster::without_nodes(&arguments(&expected, &key));
-        let node = cluster.prepare(&[]);
+        let node = prepare(&mut cluster);
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(file(commit, "node.tar.gz")).arg("-C").arg(cluster.path(""));
         assert!(tar.status().expect("tar is installed").success());
@@ -48,7 +49,7 @@ async fn the_backup_of_a_released_build_is_fully_restored() {
     for commit in RELEASED {
         let (expected, key) = (expected(commit), hub::KeyFile::new());
         let mut cluster = Cluster::without_nodes(&arguments(&expected, &key));
-        let node = cluster.prepare(&[]);
+        let node = prepare(&mut cluster);
         let backup = file(commit, "backup.repl");
         let args = ["backup", "restore", backup.to_str().expect("UTF-8")];
         let (code, text) = cluster.nodes[node].run(&args).await;
@@ -57,6 +58,15 @@ async fn the_backup_of_a_released_build_is_fully_restored() {
         let served = served(&cluster.client, cluster.url(node), &expected).await;
         check(commit, &without_epoch(expected), &without_epoch(served));
     }
+}
+
+/// Adds a node that runs this build, or the one that `make arm64` names.
+fn prepare(cluster: &mut Cluster) -> usize {
+    let node = cluster.prepare(&[]);
+    if let Some(program) = env::var_os("REPL_CROSS_PROGRAM") {
+        cluster.nodes[node].set_program(Path::new(&program));
+    }
+    node
 }
 
 fn expected(commit: &str) -> Value {
