@@ -20,6 +20,7 @@ const FILES = {
 const DEVELOPMENT = guide.codeBlocks('Run it', 'sh', 'broker', 'backend')
 const {ownTest} = guide.codeBlocks('Test it', 'sh', 'ownTest')
 const PRODUCTION = {...guide.codeBlocks('Deploy it', 'caddyfile', 'proxy'), ...guide.codeBlocks('Deploy it', 'sh', 'broker', 'backend')}
+const {oneFile} = guide.codeBlocks('With another framework', 'sh', 'oneFile')
 assert.deepEqual(guide.unusedBlocks(), [])
 
 /** Keeps Caddy on loopback, with a certificate of its own that it installs nowhere. */
@@ -78,7 +79,9 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
     await run('mv app.js.good app.js')
   })
 
-  await t.test('behind Caddy, a page has one origin, with TLS', async (t) => {
+  await t.test('behind Caddy, a page has one origin with TLS, and needs no bundler', async (t) => {
+    const unbundle = "mv repl.js public; sed 's|@repl-broker/client|/repl.js|' page.js >public/page.js"
+    await workspace.runInTerminal(inProject(oneFile + unbundle)).waitForSuccess()
     await start(t, PRODUCTION)
     const ports = {7375: new URL(workspace.brokerUrl).port, 8000: new URL(workspace.pageUrl).port}
     const probe = await browse(t, 'about:blank', {ignoreHTTPSErrors: true})

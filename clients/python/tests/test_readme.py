@@ -64,6 +64,7 @@ def terminal(tmp_path_factory):
 PRINTS = {
     "Start": "Hello from Python\n",
     "Publish": "False\nTrue\n[1, 2, 3]\ntopic-ended\n",
+    "In a web route": "1\n",
     "Many topics at once": "[1, 1, 1]\n",
     "Subscribe": "orders:1 {'total': 12}\nup to date\n",
     "The answer of a model": "False\n",
