@@ -276,7 +276,7 @@ impl Finding {
     }
 
     pub(crate) fn member_limit(count: u64, max: u64) -> Option<Self> {
-        let what = "members. At the limit, users are missing from presence";
+        let what = "presence members. At the limit, users who are online may not be listed";
         let advice = "Raise `--max-members` on all nodes if they have the memory, or give fewer topics presence.";
         Self::near_limit(FindingCode::MemberLimit, count, max, what, advice)
     }

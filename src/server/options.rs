@@ -136,6 +136,10 @@ fn shared_settings(config: &Config) -> BTreeMap<String, String> {
         ("--sender", sorted(&config.sender)),
         ("--webhook-match", sorted(&config.webhook_match)),
         ("--outbox-url-file", config.outbox_url_file.is_some().to_string()),
+        ("--max-members", config.max_members.to_string()),
+        ("--max-tickets", config.max_tickets.to_string()),
+        ("--max-revocations", config.max_revocations.to_string()),
+        ("--mercure-max-subscriptions", config.mercure_max_subscriptions.to_string()),
     ];
     shared.into_iter().map(|(flag, value)| (flag.to_owned(), value)).collect()
 }

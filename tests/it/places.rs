@@ -28,6 +28,7 @@ async fn readers_of_missing_rooms_give_way_at_the_leaders_limit() {
     cluster.add(&["--presence", "room:*", "--max-members", "1", "--join", &first, "--learner"]).await;
     let (client, urls) = (&cluster.client, cluster.urls());
     wait_for_usage(&cluster, "members", 0, 5).await;
+    cluster.nodes[0].wait_for_log("Nodes 1 and 2 differ in `--max-members`").await;
     let _eve = Subscriber::live(client, &urls[1], &format!("/sse?as=eve{}", rooms(9))).await;
     health::at(&cluster, 1).wait_for_fault("member_limit", "warning", "5 of at most 5", "--max-members").await;
 
