@@ -33,7 +33,8 @@ pub(super) fn command() -> Command {
         .subcommand(
             Command::new("add")
                 .about("Show how to start another node, which then joins by itself")
-                .arg(switch("learner", "Start it as a learner, without a vote")),
+                .arg(switch("learner", "Start it as a learner, without a vote"))
+                .arg(switch("ephemeral", "Start it as a node that comes and goes by itself")),
         )
         .subcommand(
             Command::new("promote").about("Give a learner a vote").arg(node("Id of the learner").required(true)),
@@ -70,7 +71,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let is_set = |name: &str| matches.try_get_one::<bool>(name).ok().flatten().is_some_and(|set| *set);
     let status = || admin.get("/cluster")?.read::<ClusterBody>();
     let (document, text) = match (name, node()) {
-        ("add", _) => table::how_to_join(&status()?, is_set("learner")),
+        ("add", _) => table::how_to_join(&status()?, ["ephemeral", "learner"].into_iter().find(|flag| is_set(flag))),
         ("verify", _) => {
             let response = admin.verify()?;
             let verdict = table::verdict(&response.read()?);

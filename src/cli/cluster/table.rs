@@ -49,7 +49,9 @@ pub(in crate::cli) fn state(node: &NodeBody) -> String {
 fn summary(cluster: &ClusterBody) -> String {
     let health = health::of(cluster);
     let about = [health::headline(cluster)].into_iter().chain(cluster.format.as_ref().map(ToString::to_string));
-    about.chain(health::lines(&health)).map(|line| line + "\n").collect()
+    let removal = "The leader removes an ephemeral node that stays down for --ephemeral-timeout.".to_owned();
+    let removal = cluster.nodes.iter().any(|node| node.ephemeral && node.state == StateBody::Down).then_some(removal);
+    about.chain(health::lines(&health)).chain(removal).map(|line| line + "\n").collect()
 }
 
 fn age(seconds: u64) -> String {
@@ -89,21 +91,23 @@ pub(super) fn verdict(
 }
 
 /// How to start another node of this cluster, and whether it will vote.
-pub(super) fn how_to_join(cluster: &ClusterBody, learner: bool) -> (Value, String) {
+pub(super) fn how_to_join(cluster: &ClusterBody, flag: Option<&str>) -> (Value, String) {
     let own = cluster.nodes.iter().find(|node| node.id == cluster.node);
     let peer = own.map(|node| cell(node.peer_addr.as_ref())).unwrap_or_default();
     let voters = cluster.voters().count();
-    let role = match (learner, voters) {
-        (true, _) => "It will be a learner until `repl cluster promote` gives it a vote.",
-        (false, ..5) => "It will vote once it has caught up.",
-        (false, _) => "It will be a learner until a voter is removed, since the cluster has the maximum of 5.",
+    let role = match (flag, voters) {
+        (Some("ephemeral"), _) => "It will never vote, and will leave the cluster when it is stopped.",
+        (Some(_), _) => "It will be a learner until `repl cluster promote` gives it a vote.",
+        (None, ..5) => "It will vote once it has caught up.",
+        (None, _) => "It will be a learner until a voter is removed, since the cluster has the maximum of 5.",
     };
-    let line = format!("repl --join {peer}{}", if learner { " --learner" } else { "" });
+    let line = format!("repl --join {peer}{}", flag.map(|flag| format!(" --{flag}")).unwrap_or_default());
     let text = format!(
         "Start the node with an empty data directory and, if the others have one, the same --cluster-secret-file:\n\n  \
-         {line}\n\n{role} You can always start the node like this: --join has no effect once it has joined.\n"
+         {line}\n\n{role} You can always start the node like this: --join has no effect once it has joined.\n\
+         On the machine of another node, also give it a --listen and a --data-dir of its own.\n"
     );
-    (json!({ "command": line, "votes": !learner && voters < 5 }), text)
+    (json!({ "command": line, "votes": flag.is_none() && voters < 5 }), text)
 }
 
 #[cfg(test)]
@@ -140,6 +144,7 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
         cluster.nodes[1..].iter_mut().for_each(|node| node.ephemeral = true);
         assert_eq!(rows(&cluster)[2][..3], ["2", "ephemeral", "up"]);
         assert!(summary(&cluster).starts_with("cluster c, term 3: 1 of 1 voters are up, and 1 ephemeral node\n"));
+        assert!(summary(&cluster).ends_with("that stays down for --ephemeral-timeout.\n"));
     }
 
     #[test]
@@ -154,12 +159,14 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
 
     #[test]
     fn the_command_for_another_node_is_shown() {
-        let (document, text) = how_to_join(&cluster(&["up"]), false);
+        let (document, text) = how_to_join(&cluster(&["up"]), None);
         assert!(text.contains("  repl --join a:7376\n\nIt will vote"));
         assert_eq!(document, json!({ "command": "repl --join a:7376", "votes": true }));
-        let (_, text) = how_to_join(&cluster(&["up"]), true);
+        let (_, text) = how_to_join(&cluster(&["up"]), Some("learner"));
         assert!(text.contains("  repl --join a:7376 --learner\n\nIt will be a learner"));
-        let (document, text) = how_to_join(&cluster(&["up"; 5]), false);
+        let (_, text) = how_to_join(&cluster(&["up"]), Some("ephemeral"));
+        assert!(text.contains("  repl --join a:7376 --ephemeral\n\nIt will never vote"));
+        let (document, text) = how_to_join(&cluster(&["up"; 5]), None);
         assert!(document["votes"] == false && text.contains("until a voter is removed"));
     }
 }
