@@ -19,10 +19,10 @@ use super::world::World;
 use crate::cluster::{DEADLINE, Node, POLL_INTERVAL, within};
 
 /// The silence after which the leader removes one.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Each node meets these in turn, and begins with another one.
-const FATES: [Fate; 5] = [Fate::Hang(4000), Fate::Stop, Fate::LoseDisk, Fate::Hang(500), Fate::Kill];
+const FATES: [Fate; 5] = [Fate::Hang(5000), Fate::Stop, Fate::LoseDisk, Fate::Hang(500), Fate::Kill];
 
 const NODES: usize = 2;
 
