@@ -95,7 +95,7 @@ export function clusterView() {
       TILES.forEach(([, {metric}, format, more], n) => tiles[n].show(format(load[metric]), more(sample)))
       range.update(series, load)
       diagram.update(cluster, members, load.messages > 0)
-      nodes.show(members)
+      nodes.show([...members.filter(({ephemeral}) => !ephemeral), ...members.filter(({ephemeral}) => ephemeral)])
       events.show(series.events.toReversed(), ({at, id}) => `${at} ${id}`)
     },
   }

@@ -39,7 +39,7 @@ export function streamsView() {
   const streams = streamsTable({name: 'Actions', kind: 'actions', cell: ({user}) => user && revokeButton(user)})
   const query = () => Object.fromEntries(Object.entries(filters).filter(([, value]) => value))
   const list = pages('streams', PAGE, () => ['/cluster/streams', query()], (page) => {
-    setChildren(missing, page.unanswered.map((id) => `Node ${id} didn't answer, so its streams are missing.`).join(' '))
+    setChildren(missing, missingText(page.unanswered))
     streams.show(page.streams, sample.now, Object.keys(query()).length > 0 ? 'No stream matches.' : 'No streams are open.')
   })
 
@@ -69,6 +69,12 @@ export function streamsView() {
       list.refresh()
     },
   }
+}
+
+/** @param {number[]} nodes Those that didn't answer. @returns {string} */
+function missingText(nodes) {
+  if (nodes.length > 1) return `Nodes ${nodes.join(', ')} didn't answer, so their streams are missing.`
+  return nodes.length > 0 ? `Node ${nodes[0]} didn't answer, so its streams are missing.` : ''
 }
 
 /** A table of streams on any nodes. @param {import('./table.js').Column[]} moreColumns */

@@ -193,6 +193,21 @@ async function expectBanner(page, {colour, icon, title}, ...sentences) {
   })
 }
 
+test('many ephemeral nodes stay readable, and one that is gone is no alarm', {skip}, async (t) => {
+  const voter = await Broker.start(t, '--bootstrap')
+  const [gone] = await Promise.all(Array.from({length: 9}, () => Broker.start(t, '--ephemeral', '--join', voter.peer)))
+  const page = await open(t, voter)
+  await untilEqual('all in the diagram', () => page.locator('.topology .ephemeral').count(), 9)
+  const heights = await page.locator('.topology .name').evaluateAll((names) => names.map((name) => name.getBoundingClientRect().height))
+  assert.ok(Math.min(...heights) >= 12, `${heights}`)
+  assert.ok(await page.locator('.table').evaluate((table) => table.scrollHeight > table.clientHeight), 'the list scrolls')
+
+  await gone.kill()
+  await page.locator('.topology .down.absent').waitFor()
+  await expectBanner(page, GREEN, 'Healthy. No redundancy.')
+  await checkAccessibility(page, 'ten nodes')
+})
+
 function expectEvent(page, event) {
   return page.locator('.events').getByText(event).first().waitFor()
 }
