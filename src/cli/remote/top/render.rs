@@ -35,7 +35,7 @@ pub(super) fn screen(load: Option<&Load>, view: &View, (width, height): (usize, 
 }
 
 fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<String> {
-    let mut lines = Vec::from(summary(load));
+    let mut lines = Vec::from(summary(load).map(|line| styled("", &line, width)));
     lines.push(String::new());
     let mut nodes = load.nodes();
     let others = fold(&mut nodes, NODE_LINES_MIN.max(height / 3));
@@ -220,7 +220,7 @@ mod tests {
         for height in 1..20 {
             let lines = screen(Some(&load()), &view, (20, height));
             assert_eq!(lines.len(), height);
-            assert!(lines.iter().skip(1).all(|line| plain(line).chars().count() <= 80), "{lines:?}");
+            assert!(lines.iter().skip(1).all(|line| plain(line).chars().count() <= 20), "{lines:?}");
             assert_eq!(plain(lines.last().expect("a line")), "connection lost");
         }
         let lines = screen(Some(&load()), &view, (80, 20));
