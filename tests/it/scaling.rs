@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::time::{Instant, interval, sleep, timeout, timeout_at};
+use tokio::time::{Instant, interval, timeout, timeout_at};
 
 use crate::cluster::{
     Client, Cluster, DEADLINE, Message, Node, ReservedAddress, STABLE_LEADER, Subscriber, Subscription, poll_until,
@@ -31,8 +31,8 @@ const USERS_PER_READER: usize = 10;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
-/// For how long the traffic of an idle node is counted.
-const IDLE_TIME: Duration = Duration::from_secs(5);
+/// The traffic of an idle node is counted until it has sent this much to each other one: about five rounds of polls.
+const SAMPLE_BYTES_PER_NODE: u64 = 2_000;
 
 /// IPv4, and TCP with timestamps.
 const HEADER_BYTES: u64 = 52;
@@ -66,7 +66,7 @@ async fn a_cluster_grows_and_shrinks_under_load() {
     };
     let has_drawn = under_load(&client, voters, &mut messages, grow).await;
     let left_on_voters = wait_until("a voter responds", async || on_voters(&client, &voters[0]).await).await;
-    let idle_bytes = bytes_per_second_to_peers(&cluster.nodes[VOTERS]).await;
+    let idle_bytes = bytes_per_second_to_peers(&cluster.nodes[VOTERS], size as u64).await;
 
     let shrink = async {
         let (killed, stopped) = cluster.nodes[VOTERS..].split_at_mut((size - VOTERS) / 2);
@@ -101,7 +101,7 @@ async fn a_cluster_grows_and_shrinks_under_load() {
         VOTERS * share,
     );
     assert_eq!([commands, lost, doubled, leaves, dead, findings], [0; 6]);
-    assert!((1..=IDLE_BYTES_PER_SECOND_MAX).contains(&idle_bytes), "{idle_bytes}");
+    assert!(idle_bytes <= IDLE_BYTES_PER_SECOND_MAX, "{idle_bytes}");
 }
 
 #[tokio::test]
@@ -235,7 +235,7 @@ async fn leaves(client: &Client, node: &str, users: usize) -> usize {
 }
 
 /// What a node sends to other nodes, by the kernel's counters of its sockets.
-async fn bytes_per_second_to_peers(node: &Node) -> u64 {
+async fn bytes_per_second_to_peers(node: &Node, nodes: u64) -> u64 {
     let (process, clients) =
         (format!("pid={},", node.pid().as_raw_nonzero()), node.url().trim_start_matches("http://"));
     let sent = || {
@@ -251,6 +251,11 @@ async fn bytes_per_second_to_peers(node: &Node) -> u64 {
         counters.sum::<u64>()
     };
     let (began, before) = (Instant::now(), sent());
-    sleep(IDLE_TIME).await;
-    sent().saturating_sub(before) * 1_000 / u64::try_from(began.elapsed().as_millis()).expect("some seconds")
+    // `ss` reads the descriptors of all processes, so it runs rarely.
+    let mut readings = interval(Duration::from_secs(1));
+    let bytes = wait_until("the node has sent enough for a sample", async || {
+        readings.tick().await;
+        Some(sent().saturating_sub(before)).filter(|bytes| *bytes >= nodes * SAMPLE_BYTES_PER_NODE)
+    });
+    bytes.await * 1_000 / u64::try_from(began.elapsed().as_millis()).expect("some seconds")
 }
