@@ -135,6 +135,8 @@ impl Run {
         self.users.iter().for_each(Users::close_visitors_pages);
         self.others.iter().for_each(|(_, actor)| actor.tell_to_stop());
         let ends = self.load.stop(&mut history).await;
+        // An ephemeral node may have been killed during the planned stop of a voter.
+        history.unanswered.retain(|attempt| caller.scene.nodes.contains(&attempt.node));
         if let Some(receiver) = &testbed.receiver {
             history.subscribers.push(receiver.catch_up(&topics, *ends.last().expect("a topic")).await);
         }
