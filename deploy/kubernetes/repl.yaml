@@ -6,6 +6,7 @@
 #   kubectl apply --filename deploy/kubernetes/repl.yaml
 #
 # Ephemeral nodes come and go with the load, and need no command. If three nodes are enough, delete the last two documents.
+# Before you restore, recover or start over, delete the Deployment `repl-ephemeral`: its pods would answer for the old cluster.
 #
 # To add voters, run `kubectl scale statefulset repl --replicas 5`. Before scaling down, remove the nodes with the highest
 # numbers: `kubectl exec repl-0 -- repl cluster remove <NODE>`. Scaling down deletes their volumes, so that the pods can
