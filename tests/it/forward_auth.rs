@@ -176,8 +176,11 @@ async fn nobody_leaves_while_sessions_queue_for_the_application_at_another_node(
         };
         assert!(join_all((0..100).map(open)).await.iter().all(|response| response.text.contains("retry:")));
     };
-    wave().await;
-    site.cluster.nodes[0].wait_for_log("telling some to return later").await;
+    wait_until("sessions are turned away", async || {
+        wave().await;
+        site.cluster.nodes[0].log().contains("telling some to return later").then_some(())
+    })
+    .await;
     drop(stream);
     wave().await;
     wave().await;
