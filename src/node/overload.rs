@@ -4,7 +4,8 @@
 //! behind them all, and clients would time out just before their turn. So each new stream takes a token from a bucket, which
 //! is refilled only as often as an empty task passes through that queue. A busy machine thereby opens fewer streams a second.
 //!
-//! Those who are turned away form a *line*, which is only a time: each of them makes it longer, and is told to wait for it.
+//! Those who are turned away form a *line*, which is only a time. Each of them adds what a stream has lately taken, and is told
+//! to wait for it.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ const REFILL_PER_THREAD: u32 = 500;
 const REFILL_PAUSE: Duration = Duration::from_millis(10);
 
 /// The longest line. Clients beyond it may be turned away again.
-const LINE_MAX: Duration = Duration::from_secs(30);
+const LINE_MAX: Duration = Duration::from_secs(120);
 
 /// How long after the end of the line a node counts as overloaded: the usual `retry` delay comes on top of the wait.
 const OVERLOAD_ENDS_AFTER: Duration = Duration::from_secs(3);
@@ -46,13 +47,17 @@ pub(super) struct Overload {
 #[derive(Debug)]
 struct State {
     tokens: u32,
+    /// When the bucket was last full, and the tokens that were taken since.
+    full_at: Instant,
+    taken: u32,
     line_ends: Option<Instant>,
     clients_due_until: Instant,
 }
 
 impl Overload {
     pub(super) fn new(threads: usize) -> Self {
-        let state = State { tokens: STREAMS_AT_ONCE, line_ends: None, clients_due_until: Instant::now() };
+        let now = Instant::now();
+        let state = State { tokens: STREAMS_AT_ONCE, full_at: now, taken: 0, line_ends: None, clients_due_until: now };
         Self { threads: u32::try_from(threads).unwrap_or(1), state: state.into(), token_taken: Notify::new() }
     }
 
@@ -74,7 +79,12 @@ impl Overload {
     fn take_token(&self) -> bool {
         self.token_taken.notify_one();
         let mut state = self.state.lock();
-        state.tokens.checked_sub(1).map(|left| state.tokens = left).is_some()
+        if state.tokens == STREAMS_AT_ONCE {
+            (state.full_at, state.taken) = (Instant::now(), 0);
+        }
+        let Some(left) = state.tokens.checked_sub(1) else { return false };
+        (state.tokens, state.taken) = (left, state.taken.saturating_add(1));
+        true
     }
 
     /// Returns whether the bucket is full.
@@ -88,7 +98,9 @@ impl Overload {
         let (now, mut state) = (Instant::now(), self.state.lock());
         let is_first = !state.is_overloaded();
         let before = state.line_ends.map_or(Duration::ZERO, |end| end.duration_since(now));
-        let line = (before + STREAM_COST / self.threads).min(LINE_MAX);
+        // With tokens left, something else is slow, such as the auth URL.
+        let measured = (now - state.full_at).checked_div(state.taken).filter(|_| state.tokens == 0);
+        let line = (before + measured.unwrap_or_default().max(STREAM_COST / self.threads)).min(LINE_MAX);
         state.line_ends = Some(now + line);
         drop(state);
         self.expect_clients(line + RETURN_SHORT);
@@ -153,10 +165,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_line_goes_by_how_fast_streams_were_opened() {
+        let overload = Overload::new(2);
+        advance(LINE_MAX).await;
+        while overload.take_token() {}
+        advance(Duration::from_secs(10)).await;
+        let last = (0..20_000).fold(Duration::ZERO, |_, _| overload.turn_away());
+        assert!((10..=20).contains(&last.as_secs()), "{last:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_more_clients_are_turned_away_the_longer_they_wait() {
         let overload = Overload::new(2);
         assert!(!overload.is_overloaded() && !overload.expects_clients());
-        for (clients, line) in [(1, STREAM_COST / 2), (49_999, Duration::from_secs(10)), (150_000, LINE_MAX)] {
+        for (clients, line) in [(1, STREAM_COST / 2), (49_999, Duration::from_secs(10)), (550_001, LINE_MAX)] {
             let last = (0..clients).fold(Duration::ZERO, |_, _| overload.turn_away());
             assert!((line / 2..=line).contains(&last), "{last:?}");
         }

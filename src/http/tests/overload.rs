@@ -56,7 +56,7 @@ async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publish
         assert_eq!(refused.headers()["access-control-allow-origin"], page[0].1, "and without this");
         let text = read_to_end(refused.into_body()).await;
         let retry_ms = text.lines().find_map(|line| line.strip_prefix("retry: ")?.parse().ok());
-        assert!(retry_ms.is_some_and(|ms: u64| (4_000..=33_000).contains(&ms)), "{text}");
+        assert!(retry_ms.is_some_and(|ms: u64| (4_000..=123_000).contains(&ms)), "{text}");
     }
     let raw = api.get_raw("/topics/t/sse?format=raw", None).await;
     let seconds = raw.headers()["retry-after"].to_str().expect("ASCII").parse();
