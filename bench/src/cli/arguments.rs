@@ -153,6 +153,7 @@ pub(super) fn command() -> Command {
             rate("group-rate", "10", "Messages per second to groups"),
             count("keep-alive", "15", "Seconds between the heartbeats of a stream"),
             seconds("seconds", "30", "Seconds to measure the load on three nodes, and on two"),
+            flag("failover-only", "Leave out the rolling restart"),
             seconds("settle", "75", "Seconds to go on after the last restart, so that users can be seen to leave"),
             seconds("patience", "600", "Seconds to wait for all users to arrive, or to return"),
             Arg::new("flag")

@@ -169,6 +169,7 @@ pub(crate) fn parse() -> Invocation {
             group_rate: one(matches, "group-rate"),
             keep_alive_seconds: one(matches, "keep-alive"),
             seconds: one(matches, "seconds"),
+            failover_only: matches.get_flag("failover-only"),
             settle_seconds: one(matches, "settle"),
             patience_seconds: one(matches, "patience"),
         }),

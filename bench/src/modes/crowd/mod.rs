@@ -31,6 +31,8 @@ pub(crate) struct Options {
     pub(crate) keep_alive_seconds: usize,
     /// How long the load is measured on three nodes, and on two.
     pub(crate) seconds: f64,
+    /// Whether the rolling restart is left out.
+    pub(crate) failover_only: bool,
     /// How long the run goes on after the last restart.
     pub(crate) settle_seconds: f64,
     /// Timeout of each wait for the crowd.

@@ -67,7 +67,7 @@ impl<'a> Run<'a> {
     }
 
     pub(super) async fn measure(mut self) -> Result<Measurement> {
-        let Options { rate, group_rate, seconds, settle_seconds, .. } = *self.options;
+        let Options { rate, group_rate, seconds, settle_seconds, failover_only, .. } = *self.options;
         self.phase("topics are created", NO_ELECTION, async |run| run.create_topics().await).await?;
         self.phase("users arrive", NO_ELECTION, async |run| run.arrive().await).await?;
         self.backend.start(self.backend_threads.handle(), rate, group_rate);
@@ -80,7 +80,7 @@ impl<'a> Run<'a> {
         let calm = self.calm("two nodes", seconds).await?;
         self.phase("the node returns", NO_ELECTION, async |run| run.start_again(victim, killed).await).await?;
 
-        for node in 0..NODES {
+        for node in (0..NODES).filter(|_| !failover_only) {
             let leads = self.fleet.leader().await? == Some(node);
             let (role, elections) = if leads { (", the leader", ONE_ELECTION) } else { ("", NO_ELECTION) };
             self.phase(&format!("restart {}{role}", node + 1), elections, async |run| run.restart(node).await).await?;
