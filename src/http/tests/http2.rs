@@ -264,6 +264,23 @@ async fn a_connection_that_outlasts_the_drain_timeout_is_told_its_last_request()
 }
 
 #[tokio::test]
+async fn a_connection_goes_on_after_many_requests_were_cancelled_before_the_node_read_them() {
+    let server = Server::with(Limits::default()).await;
+    let mut client = silent_client(&server).await;
+    let request =
+        |stream: u8| [&b"\0\0\x15\x01\x05\0\0\0"[..], &[stream], b"\x82\x86\x04\x06/livez\x01\x09localhost"].concat();
+    let cancel = |stream: u8| vec![0, 0, 4, 3, 0, 0, 0, 0, stream, 0, 0, 0, 8];
+    let cancelled = (3..200).step_by(2).flat_map(|stream| [request(stream), cancel(stream)]);
+    let frames: Vec<u8> = cancelled.chain([request(201)]).flatten().collect();
+    client.0.write_all(&frames).await.expect("written");
+    let mut read = Vec::new();
+    // The end of the header of a frame for the last request.
+    while !read.ends_with(&[1, 4, 0, 0, 0, 201]) {
+        read.push(client.0.read_u8().await.expect("the connection is open"));
+    }
+}
+
+#[tokio::test]
 async fn a_client_that_goes_on_sending_after_its_error_can_read_the_goaway() {
     let server = Server::with(Limits::default()).await;
     let mut client = silent_client(&server).await;

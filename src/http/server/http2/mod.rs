@@ -68,6 +68,8 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
     let mut socket = SharedSocket::new(socket);
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
+        // Behind a proxy, all clients of a connection may give up on a busy node at once. Beyond this, `h2` closes it.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).expect("a small constant"))
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
