@@ -99,8 +99,12 @@ impl Multiplexer {
     async fn connect(&self) -> Result<SendRequest<Bytes>> {
         let tcp = TcpStream::connect(self.server).await.context("can't connect")?;
         let socket = self.client.socket(tcp, 0).await.context("no handshake")?;
-        // All clients may give up at once. Frames for a request that `h2` has forgotten would count against the server.
-        let handshake = http2::like_chrome().max_concurrent_reset_streams(2 * Self::REQUESTS_MAX).handshake(socket);
+        let handshake = http2::like_chrome()
+            // Requests pile up during a slow handshake, and are sent before the server has said how many it takes.
+            .initial_max_send_streams(Self::REQUESTS_MAX)
+            // All clients may give up at once. Frames for a request that `h2` has forgotten would count against the server.
+            .max_concurrent_reset_streams(2 * Self::REQUESTS_MAX)
+            .handshake(socket);
         let (sender, connection) = handshake.await.context("can't start HTTP/2")?;
         tokio::spawn(connection);
         Ok(sender)
