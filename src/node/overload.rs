@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::Node;
-use super::presence::grace::RETURN_SHORT;
+use super::presence::grace::{RETURN_LONG, RETURN_SHORT};
 
 /// So many streams may come, or be sent to other nodes, at once: all that a node has with the default `--max-connections`.
 pub(super) const STREAMS_AT_ONCE: u32 = 10_000;
@@ -103,7 +103,8 @@ impl Overload {
         let line = (before + measured.unwrap_or_default().max(STREAM_COST / self.threads)).min(LINE_MAX);
         state.line_ends = Some(now + line);
         drop(state);
-        self.expect_clients(line + RETURN_SHORT);
+        // In a storm, a client has failed at every node, and may try the dead one between two of its longest backoffs.
+        self.expect_clients(line + if measured.is_some() { RETURN_LONG } else { RETURN_SHORT });
         if is_first {
             warn!("more clients are coming than this node can take at once, telling some to return later");
         }
@@ -172,6 +173,17 @@ mod tests {
         advance(Duration::from_secs(10)).await;
         let last = (0..20_000).fold(Duration::ZERO, |_, _| overload.turn_away());
         assert!((10..=20).contains(&last.as_secs()), "{last:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_storm_clients_have_time_for_several_backoffs() {
+        let overload = Overload::new(2);
+        while overload.take_token() {}
+        overload.turn_away();
+        advance(3 * RETURN_SHORT).await;
+        assert!(overload.expects_clients());
+        advance(2 * RETURN_SHORT).await;
+        assert!(!overload.expects_clients());
     }
 
     #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ pub(in crate::node) const RETURN_SHORT: Duration = Duration::from_secs(15);
 
 /// The return time if a node is silent, or after an outage of [`DOWN_AFTER`]. `repl sub` notices silence after 45 s, and may
 /// try the same node for 10 s. The Python client may back off, wait 30 s for a silent node, and back off again.
-const RETURN_LONG: Duration = Duration::from_secs(60);
+pub(in crate::node) const RETURN_LONG: Duration = Duration::from_secs(60);
 
 /// Streams that end this soon after an outage count as lost in it: a node that was suspended has yet to read its sockets.
 const OUTAGE_SETTLES_AFTER: Duration = Duration::from_secs(1);
