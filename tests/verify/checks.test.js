@@ -257,12 +257,12 @@ test('a repeated step runs beside a busy process for each core, and Ctrl-C ends 
   assert.ok(!existsSync(join(cwd, 'target/repeat/2')))
 })
 
-test('every test binary and every suite has a step, or is part of make macos', () => {
+test('every test binary and every suite has a step, or is part of make macos or make arm64', () => {
   const {packages} = JSON.parse(execFileSync('cargo', ['metadata', '--no-deps', '--format-version', '1'], {cwd: ROOT}))
   const binaries = packages.flatMap(({targets}) => targets).filter(({kind}) => kind.includes('test'))
   const suites = readdirSync(join(ROOT, 'tests')).filter((name) => existsSync(join(ROOT, 'tests', name, 'run')))
   const make = (...targets) => execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8', env: ENV})
-  const commands = make('macos', ...make('verify').match(/tests\/verify\/all (.*)/)[1].split(/ +/))
+  const commands = make('macos', 'arm64', ...make('verify').match(/tests\/verify\/all (.*)/)[1].split(/ +/))
   const expected = [...binaries.map(({name}) => `--test ${name} `), ...suites.map((name) => `tests/${name}/run`)]
   assert.deepEqual(expected.filter((text) => !commands.includes(text)), [])
 })
