@@ -94,11 +94,18 @@ describe('a cluster of three', () => {
       const writer = await discover(nodes[0] as Broker)
       for (const topic of TOPICS) await createTopic(writer, topic, {maxMessages: 1_000_000})
       const page = await openScript('tests/portable/page.ts')
-      const learned = page.waitForEvent('requestfinished', (request) => request.url().endsWith('/cluster'))
       await page.evaluate(
         ({url, topics}) => {
           const {createClient} = globalThis as unknown as {createClient: (options: object) => Client}
-          const client = createClient({url})
+          const client = createClient({
+            url,
+            // Playwright can't tell: Chromium may report a `no-store` response that was read to its end as aborted.
+            async fetch(url, init) {
+              const response = await fetch(url, init)
+              if (`${url}`.endsWith('/cluster')) Object.assign(globalThis, {cluster: await response.clone().text()})
+              return response
+            },
+          })
           const seen: {messages: Message[]; states: ConnectionState[]; gaps: unknown[]} = {
             messages: [],
             states: [],
@@ -113,8 +120,7 @@ describe('a cluster of three', () => {
         // One address is enough: the client learns the others.
         {url: nodes[0]?.url, topics: TOPICS},
       )
-      await learned
-      await page.waitForFunction("client.state.kind === 'live'")
+      await page.waitForFunction("globalThis.cluster && client.state.kind === 'live'")
 
       const publishers = [0, 1, 2, 3].map((name) => new Publisher(writer, TOPICS, name))
       const waitForMessage = (id: string) =>
