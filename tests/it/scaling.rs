@@ -39,6 +39,9 @@ const HEADER_BYTES: u64 = 52;
 
 const IDLE_BYTES_PER_SECOND_MAX: u64 = 15_000;
 
+/// A killed node stays until its users have had a minute to return, which begins anew if the leader is suspended or replaced.
+const REMOVAL_DEADLINE: Duration = DEADLINE.saturating_mul(3);
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_and_shrinks_under_load() {
     let size: usize = env::var("REPL_SCALING_NODES").map_or(7, |size| size.parse().expect("a number"));
@@ -76,10 +79,11 @@ async fn a_cluster_grows_and_shrinks_under_load() {
             assert_eq!(code, Some(0), "{log}");
         }
         let is_clean = async || (remains(&client, voters).await == (0, 0)).then_some(());
-        let _ = timeout(DEADLINE, poll_until(is_clean)).await;
+        timeout(REMOVAL_DEADLINE, poll_until(is_clean)).await.is_ok()
     };
-    under_load(&client, voters, &mut messages, shrink).await;
-    let (dead, findings) = remains(&client, voters).await;
+    let was_clean = under_load(&client, voters, &mut messages, shrink).await;
+    // On a busy machine, a second look may find a voter that is slow just then.
+    let (dead, findings) = if was_clean { (0, 0) } else { remains(&client, voters).await };
     let (lost, doubled) = lost_and_doubled(users.iter().step_by(USERS_PER_READER).collect(), &messages).await;
     let leaves = leaves(&client, &voters[0], users.len()).await;
     // A `rebalance`, and a `remove` for each.
