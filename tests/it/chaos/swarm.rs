@@ -13,6 +13,7 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use super::breach::Breach;
+use super::fault::Fault;
 use super::journal::Entries;
 use super::situation::Situation;
 use super::testbed::Testbed;
@@ -22,8 +23,11 @@ use super::{logs, print_progress, run};
 /// A world waits for most of its time.
 const WORLDS_PER_CORE: usize = 3;
 
-/// With both, a search ends within 22 minutes. A large multitude takes six on a small share of a core.
+/// How long a search begins worlds: usually, and while a situation has not occurred.
 const SEARCH_TIME: Duration = Duration::from_secs(12 * 60);
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(20 * 60);
+
+/// A large multitude takes six minutes on a small share of a core.
 const WORLD_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The worlds of a search have the seeds from its own times this.
@@ -45,11 +49,11 @@ pub(super) struct Verdict {
 
 #[derive(Default)]
 struct Tally {
-    begun: u64,
+    begun: Vec<World>,
     acknowledged: usize,
     situations: BTreeMap<Situation, usize>,
     /// By the name of a rule: the numbers of the worlds that had a breach of it, counted from 1.
-    breaches: BTreeMap<String, Vec<u64>>,
+    breaches: BTreeMap<String, Vec<usize>>,
     failures: Vec<String>,
 }
 
@@ -57,8 +61,8 @@ pub(super) fn swarm(plan: &Plan, program: &Path) -> Verdict {
     let (tally, begun) = (Mutex::new(Tally::default()), Instant::now());
     let next = || tally.lock().expect("no panic").next(plan, begun.elapsed());
     let work = || {
-        while let Some((number, seed)) = next() {
-            let (world, runtime) = (World::draw(seed), Builder::new_current_thread().enable_all().build());
+        while let Some((number, world)) = next() {
+            let runtime = Builder::new_current_thread().enable_all().build();
             let (entries, failure) = runtime.expect("a runtime").block_on(visit(world, program));
             tally.lock().expect("no panic").add(number, entries, failure);
         }
@@ -113,20 +117,30 @@ pub(super) fn failure(testbed: &mut Testbed) -> Option<String> {
 }
 
 impl Tally {
-    /// The number and the seed of the next world.
-    fn next(&mut self, plan: &Plan, elapsed: Duration) -> Option<(u64, u64)> {
-        let seed = match plan {
-            Plan::Worlds(seeds) => *seeds.get(usize::try_from(self.begun).ok()?)?,
+    /// The next world, and its number.
+    fn next(&mut self, plan: &Plan, elapsed: Duration) -> Option<(usize, World)> {
+        let world = match plan {
+            Plan::Worlds(seeds) => World::draw(*seeds.get(self.begun.len())?),
             Plan::Search { seed, worlds_min } => {
-                let goes_on = elapsed < SEARCH_TIME && (self.begun < *worlds_min || !self.missing().is_empty());
-                goes_on.then_some(seed * WORLDS_PER_SEARCH + self.begun)?
+                let has_searched = self.begun.len() as u64 >= *worlds_min || elapsed >= SEARCH_TIME;
+                if has_searched && (self.missing().is_empty() || elapsed >= SEARCH_TIME_MAX) {
+                    return None;
+                }
+                self.draw_from(self.begun.last().map_or(seed * WORLDS_PER_SEARCH, |last| last.seed + 1))?
             }
         };
-        self.begun += 1;
-        Some((self.begun, seed))
+        self.begun.push(world.clone());
+        Some((self.begun.len(), world))
     }
 
-    fn add(&mut self, number: u64, entries: Entries, failure: Option<String>) {
+    /// Until each kind of fault was drawn, skips the worlds that bring no new one. By chance alone, that can take dozens.
+    fn draw_from(&self, seed: u64) -> Option<World> {
+        let is_new = |fault| !self.begun.iter().flat_map(World::faults).any(|drawn| drawn == fault);
+        let has_all = !Fault::ALL.into_iter().any(is_new);
+        (seed..seed + WORLDS_PER_SEARCH).map(World::draw).find(|world| has_all || world.faults().any(is_new))
+    }
+
+    fn add(&mut self, number: usize, entries: Entries, failure: Option<String>) {
         self.acknowledged += entries.acknowledged;
         for (situation, count) in entries.situations {
             *self.situations.entry(situation).or_default() += count;
@@ -153,7 +167,7 @@ impl Tally {
             lines.push(format!("  BREACH  {name}, in {} worlds, first in number {}", worlds.len(), worlds[0]));
         }
         let Self { begun, acknowledged, failures, .. } = self;
-        let seconds = elapsed.as_secs();
+        let (begun, seconds) = (begun.len(), elapsed.as_secs());
         lines.push(format!("{begun} worlds, {acknowledged} messages, {seconds} s: {} failures", failures.len()));
         lines.join("\n")
     }
