@@ -30,6 +30,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Result;
+use mimalloc::MiMalloc;
 use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
@@ -37,6 +38,10 @@ use self::modes::{
     costs, crowd, delivery, failover, fanout, idle, latency, many_topics, outbox, publish, replay, resume, scale,
     slowloris, storage, targets, topics, users,
 };
+
+/// With glibc's, allocating is a quarter of what a crowd costs the load.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
     let invocation = cli::parse();

@@ -1,8 +1,10 @@
 //! An HTTP/2 connection that many clients share.
+//!
+//! Requests fail with plain errors. Those of `anyhow` may record a backtrace, and a dead node fails a million at once.
 
+use std::io::{Error, Result};
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result};
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::SendRequest;
@@ -47,7 +49,7 @@ impl Multiplexer {
     pub(crate) const REQUESTS_MAX: usize = 240;
 
     /// `client` must be one for HTTP/2.
-    pub(crate) fn new(client: &Client, server: SocketAddr) -> Result<Self> {
+    pub(crate) fn new(client: &Client, server: SocketAddr) -> anyhow::Result<Self> {
         let mut headers = HeaderMap::new();
         for (name, value) in client.headers.lines().filter_map(|line| line.split_once(": ")) {
             headers.append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);
@@ -58,11 +60,12 @@ impl Multiplexer {
     /// Returns once the head of the response has arrived.
     pub(crate) async fn send(&self, call: &Call) -> Result<Response<RecvStream>> {
         let mut sender = self.sender().await?;
-        let (response, mut body) = sender.send_request(self.request(call)?, call.body.is_empty())?;
+        let request = self.request(call).map_err(Error::other)?;
+        let (response, mut body) = sender.send_request(request, call.body.is_empty()).map_err(Error::other)?;
         if !call.body.is_empty() {
-            body.send_data(call.body.clone(), true)?;
+            body.send_data(call.body.clone(), true).map_err(Error::other)?;
         }
-        Ok(response.await?)
+        response.await.map_err(Error::other)
     }
 
     /// Returns the whole response.
@@ -75,7 +78,7 @@ impl Multiplexer {
         Ok(Response::from_parts(head, body))
     }
 
-    fn request(&self, call: &Call) -> Result<Request<()>> {
+    fn request(&self, call: &Call) -> http::Result<Request<()>> {
         let uri = format!("https://{}{}", self.server, call.path);
         let mut request = Request::builder().method(call.method.clone()).uri(uri).body(())?;
         request.headers_mut().clone_from(&self.headers);
@@ -97,15 +100,15 @@ impl Multiplexer {
     }
 
     async fn connect(&self) -> Result<SendRequest<Bytes>> {
-        let tcp = TcpStream::connect(self.server).await.context("can't connect")?;
-        let socket = self.client.socket(tcp, 0).await.context("no handshake")?;
+        let tcp = TcpStream::connect(self.server).await?;
+        let socket = self.client.socket(tcp, 0).await?;
         let handshake = http2::like_chrome()
             // Requests pile up during a slow handshake, and are sent before the server has said how many it takes.
             .initial_max_send_streams(Self::REQUESTS_MAX)
             // All clients may give up at once. Frames for a request that `h2` has forgotten would count against the server.
             .max_concurrent_reset_streams(2 * Self::REQUESTS_MAX)
             .handshake(socket);
-        let (sender, connection) = handshake.await.context("can't start HTTP/2")?;
+        let (sender, connection) = handshake.await.map_err(Error::other)?;
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -113,7 +116,7 @@ impl Multiplexer {
 
 /// The next bytes of a body, or `None` at its end.
 pub(crate) async fn next_chunk(body: &mut RecvStream) -> Result<Option<Bytes>> {
-    let Some(chunk) = body.data().await.transpose()? else { return Ok(None) };
-    body.flow_control().release_capacity(chunk.len())?;
+    let Some(chunk) = body.data().await.transpose().map_err(Error::other)? else { return Ok(None) };
+    body.flow_control().release_capacity(chunk.len()).map_err(Error::other)?;
     Ok(Some(chunk))
 }

@@ -165,7 +165,7 @@ impl Backend {
                     let reason = format!("{}: {}", response.status(), String::from_utf8_lossy(response.body()));
                     (reason, retry_after(&response).unwrap_or_default())
                 }
-                Ok(Err(error)) => (format!("{error:#}"), Duration::ZERO),
+                Ok(Err(error)) => (error.to_string(), Duration::ZERO),
                 Err(_) => ("no response".to_owned(), Duration::ZERO),
             };
             let at = Instant::now();

@@ -9,6 +9,7 @@ mod events;
 mod nodes;
 mod presence;
 mod protocol;
+mod throttle;
 mod topics;
 mod user;
 
@@ -24,6 +25,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::backend::{Backend, Refusal};
 pub(crate) use self::protocol::Protocol;
+use self::throttle::Throttle;
 pub(crate) use self::topics::Topics;
 use self::user::User;
 use super::sequence::{DeliveryErrors, SequenceChecker};
@@ -32,7 +34,7 @@ use crate::wire::{Client, Multiplexer, Transport};
 
 pub(crate) const NODES: usize = 3;
 
-/// Users who open their first stream at the same time. Later streams wait for nobody.
+/// Users who open their first stream at the same time. Later streams wait for no response.
 const ARRIVING_MAX: usize = 1_000;
 
 /// A connection to each node.
@@ -53,6 +55,7 @@ pub(crate) struct Crowd {
     /// By node: the streams that have caught up, and have not begun to move.
     live: [AtomicUsize; NODES],
     attempts: Mutex<Attempts>,
+    throttle: Arc<Throttle>,
 }
 
 /// How many requests for a stream were sent, and how those have ended that have.
@@ -82,12 +85,14 @@ impl Crowd {
             behind_cursor: AtomicU64::new(0),
             live: Default::default(),
             attempts: Mutex::default(),
+            throttle: Arc::default(),
         })
     }
 
     /// Starts all users on this runtime, where they stay until it ends.
     pub(crate) async fn arrive(self: &Arc<Self>, runtime: &Handle) -> Result<()> {
         let (client, turns) = (Client::subscriber(Transport::Http2), Arc::new(Semaphore::new(ARRIVING_MAX)));
+        tokio::spawn(Arc::clone(&self.throttle).refill(runtime.clone()));
         for first in (0..self.topics.users).step_by(Multiplexer::REQUESTS_MAX) {
             let links = Arc::new(links(&client, self.addresses)?);
             for number in (first..self.topics.users).take(Multiplexer::REQUESTS_MAX) {

@@ -62,6 +62,7 @@ impl User {
     /// Never returns.
     pub(super) async fn run(mut self, links: Arc<Links>) {
         loop {
+            self.crowd.throttle.wait().await;
             let node = match self.nodes.choose(Instant::now()) {
                 Ok(node) => node,
                 Err(available) => {
