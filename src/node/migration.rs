@@ -5,7 +5,8 @@
 //! in the first third. Streams that are still open in the second half are closed one by one, and their clients reconnect
 //! elsewhere as after any other disconnect.
 //!
-//! Up to [`STREAMS_AT_ONCE`] are told at once. The rest follow in *groups*, as fast as the target nodes take them.
+//! Up to [`STREAMS_AT_ONCE`] are on the move at a time. The rest follow in *groups* as those close, which a client does once
+//! it has its next stream. So they go as fast as the target nodes take them.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
@@ -14,25 +15,25 @@ use std::time::Duration;
 
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::Node;
 use super::cluster::balance::to_f64;
-use super::overload::{STREAM_COST, STREAMS_AT_ONCE};
+use super::overload::STREAMS_AT_ONCE;
 
 /// New streams join the groups in turn. There is one for each value of a byte.
 const GROUPS: u16 = 256;
 
-/// How many times slower streams are sent while a target node is overloaded.
-const OVERLOAD_SLOWDOWN: f64 = 10.0;
+/// How often a migration checks whether the next group can be told.
+const PACE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where streams go, and by when.
 #[derive(Debug)]
 pub(super) struct StreamMigration {
     /// URLs of the target nodes.
-    nodes: Vec<String>,
+    nodes: Mutex<Vec<String>>,
     streams: Streams,
     /// Whether streams that stay are closed.
     closes: bool,
@@ -40,6 +41,8 @@ pub(super) struct StreamMigration {
     begun: Instant,
     /// The streams that the node had then.
     open: usize,
+    /// Those that were told to move, and are still open.
+    moving: TaskTracker,
 }
 
 /// Which streams move.
@@ -60,7 +63,7 @@ pub(super) struct Generation(u32);
 impl StreamMigration {
     /// The nodes in a random order, for one stream to try.
     pub(super) fn nodes(&self) -> Vec<String> {
-        let mut nodes = self.nodes.clone();
+        let mut nodes = self.nodes.lock().expect(LOCK).clone();
         fastrand::shuffle(&mut nodes);
         nodes
     }
@@ -89,6 +92,10 @@ impl StreamMigration {
             Streams::Members => 1.0,
         };
         share * to_f64(self.open as u64) / f64::from(GROUPS)
+    }
+
+    fn has_room(&self) -> bool {
+        self.moving.len() < STREAMS_AT_ONCE as usize
     }
 }
 
@@ -134,8 +141,8 @@ impl StreamMigrations {
     }
 
     fn announce(&self, nodes: Vec<String>, streams: Streams, window: Duration, closes: bool) {
-        let open = self.streams.len();
-        let migration = StreamMigration { nodes, streams, closes, window, begun: Instant::now(), open };
+        let (nodes, open, moving) = (Mutex::new(nodes), self.streams.len(), TaskTracker::new());
+        let migration = StreamMigration { nodes, streams, closes, window, begun: Instant::now(), open, moving };
         let fits = |untold: &u16| f64::from(GROUPS - untold) * migration.per_group() <= f64::from(STREAMS_AT_ONCE);
         let untold = (0..GROUPS).find(fits).unwrap_or(GROUPS);
         let mut latest = self.latest.lock().expect(LOCK);
@@ -164,22 +171,28 @@ impl StreamMigrations {
     /// Creates the listener for a new stream, which holds it while it is open.
     pub(super) fn listen(&self) -> MigrationListener {
         let (opened, group) = (self.generation(), self.next_group.fetch_add(1, Ordering::Relaxed));
-        MigrationListener { begun: self.told(group), group, opened, seen: opened, _open: self.streams.token() }
+        let (begun, open) = (self.told(group), self.streams.token());
+        MigrationListener { begun, group, opened, seen: opened, _open: open, moving: None }
     }
 
     fn told(&self, group: u8) -> Pin<Box<OwnedNotified>> {
         Box::pin(Arc::clone(self.groups.get(usize::from(group)).expect("one for each byte")).notified_owned())
     }
 
-    /// Tells the groups that had to wait. `cores`: how many the target nodes can spare now. The last window ends within
-    /// `window_max`, whatever they can. Never completes.
-    async fn pace(&self, window_max: Duration, cores: impl Fn(&[String]) -> f64) {
+    /// Tells the groups that had to wait, each when there is room and the target nodes `can_take` more. The last window ends
+    /// within `window_max` in any case. Never completes.
+    async fn pace<F: Future<Output = bool>>(&self, window_max: Duration, can_take: impl Fn(Arc<StreamMigration>) -> F) {
         let mut changes = self.untold.subscribe();
         while let Ok(untold) = changes.wait_for(|untold| *untold > 0).await.map(|untold| *untold) {
             let Some(migration) = self.latest.lock().expect(LOCK).clone() else { return };
             let time_left = window_max.saturating_sub(migration.window + migration.begun.elapsed());
-            let needed = STREAM_COST.mul_f64(migration.per_group() / cores(&migration.nodes));
-            sleep(needed.min(time_left / u32::from(untold))).await;
+            let turn = async {
+                sleep(PACE_INTERVAL).await;
+                while !(can_take(Arc::clone(&migration)).await && migration.has_room()) {
+                    sleep(PACE_INTERVAL).await;
+                }
+            };
+            let _ = timeout(time_left / u32::from(untold), turn).await;
             self.untold.send_modify(|untold| *untold = untold.saturating_sub(1));
             let told = usize::from(*self.untold.borrow());
             self.groups.get(told).into_iter().for_each(|group| group.notify_waiters());
@@ -190,13 +203,22 @@ impl StreamMigrations {
 impl Node {
     /// Never completes.
     pub(super) async fn pace_migrations(self) {
-        let cores = |urls: &[String]| {
-            let targets = || self.cluster().nodes.into_iter().filter(|node| urls.contains(&node.client_url));
-            let is_overloaded = |id| self.inner.peer_health.report(id).is_some_and(|report| report.overloaded);
-            let cores = f64::from(targets().map(|node| node.cores).sum::<u32>().max(1));
-            if targets().any(|node| is_overloaded(node.id)) { cores / OVERLOAD_SLOWDOWN } else { cores }
-        };
-        self.inner.migrations.pace(self.inner.settings.move_window_max, cores).await;
+        let can_take = |migration| self.can_take_streams(migration);
+        self.inner.migrations.pace(self.inner.settings.move_window_max, can_take).await;
+    }
+
+    async fn can_take_streams(&self, migration: Arc<StreamMigration>) -> bool {
+        // The streams that were told last count as moving only once they have run, which they do before this task.
+        let _ = self.inner.settings.fan_out.spawn(async {}).await;
+        let cluster = self.cluster();
+        let with_room = self.nodes_with_room(&cluster);
+        let mut urls = migration.nodes.lock().expect(LOCK);
+        // In a rolling restart, an empty node may have come up just after this one began to stop.
+        if migration.is_for_all() && !with_room.is_empty() {
+            *urls = with_room;
+        }
+        let is_overloaded = |id| self.inner.peer_health.report(id).is_some_and(|report| report.overloaded);
+        !cluster.nodes.iter().any(|node| urls.contains(&node.client_url) && is_overloaded(node.id))
     }
 }
 
@@ -209,6 +231,7 @@ pub(super) struct MigrationListener {
     /// It has seen the migrations before this one.
     seen: Generation,
     _open: TaskTrackerToken,
+    moving: Option<TaskTrackerToken>,
 }
 
 impl MigrationListener {
@@ -235,13 +258,21 @@ impl MigrationListener {
             Streams::Members => true,
         })
     }
+
+    /// The stream counts as on the move until it is closed.
+    pub(super) fn follow(&mut self, migration: &StreamMigration) {
+        self.moving = Some(migration.moving.token());
+    }
 }
 
 const LOCK: &str = "nothing panics while it is held";
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use futures_util::FutureExt;
+    use tokio::time::timeout_at;
 
     use super::*;
 
@@ -288,43 +319,52 @@ mod tests {
         }
     }
 
-    /// How many of 25,600 streams are told at once and after two seconds, and the seconds until the last window ends.
-    async fn drain(cores: f64, window_max: Duration) -> (usize, usize, u64) {
+    /// The most of 25,600 streams that are on the move at a time, and the seconds until all were told. Each second, up to
+    /// `rate` of them close.
+    async fn drain(rate: usize, can_take: bool, window_max: Duration) -> (usize, u64) {
         let migrations = StreamMigrations::default();
-        let mut streams: Vec<_> = (0..25_600).map(|_| migrations.listen()).collect();
+        let (mut waiting, mut moving) = (Vec::from_iter((0..25_600).map(|_| migrations.listen())), Vec::new());
         migrations.begin(Vec::new(), 1.0, WINDOW);
-        let (begun, at_once) = (Instant::now(), count_migrating(&mut streams, &migrations));
-        let watch = async {
-            sleep(Duration::from_millis(2_005)).await;
-            let soon = count_migrating(&mut streams, &migrations);
-            migrations.wait_for_streams(WINDOW).await;
-            assert!(streams.iter_mut().all(|stream| stream.begun(&migrations).now_or_never().is_some()));
-            assert_eq!(at_once + soon + count_migrating(&mut streams, &migrations), streams.len());
-            (at_once, soon, begun.elapsed().as_secs())
+        let (begun, mut most) = (Instant::now(), 0);
+        let streams = async {
+            while !waiting.is_empty() {
+                let mut untold = migrations.untold.subscribe();
+                let is_told = |stream: &mut MigrationListener| {
+                    stream.take(&migrations).inspect(|migration| stream.follow(migration)).is_some()
+                };
+                moving.extend(waiting.extract_if(.., is_told));
+                most = most.max(moving.len());
+                let second = begun.elapsed().as_secs();
+                let _ = timeout_at(begun + Duration::from_secs(second + 1), untold.changed()).await;
+                if begun.elapsed().as_secs() > second {
+                    moving.truncate(moving.len().saturating_sub(rate));
+                }
+            }
         };
         tokio::select! {
-            () = migrations.pace(window_max, |_| cores) => unreachable!("it never completes"),
-            seen = tokio::task::unconstrained(watch) => seen,
+            () = migrations.pace(window_max, |_| ready(can_take)) => unreachable!("it never completes"),
+            () = streams => (most, begun.elapsed().as_secs() - 1),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn many_streams_move_as_fast_as_the_others_take_them_but_within_the_longest_window() {
-        assert_eq!(drain(1.0, 10 * WINDOW).await, (10_000, 5_000, 16));
-        assert_eq!(drain(0.1, 10 * WINDOW).await, (10_000, 500, 72));
-        assert_eq!(drain(0.1, WINDOW + Duration::from_millis(15_600)).await, (10_000, 2_000, 25));
-        assert_eq!(drain(0.1, Duration::ZERO).await, (10_000, 15_600, 12));
+        assert_eq!(drain(10_000, true, 100 * WINDOW).await, (10_000, 2));
+        assert_eq!(drain(1_000, true, 100 * WINDOW).await, (10_000, 16));
+        assert_eq!(drain(0, true, 3 * WINDOW).await.0, 25_600);
+        assert!((18..=20).contains(&drain(10_000, false, 3 * WINDOW).await.1));
     }
 
     #[tokio::test(start_paused = true)]
     async fn streams_are_closed_in_the_second_half_of_the_window() {
         let migration = StreamMigration {
-            nodes: Vec::new(),
+            nodes: Mutex::default(),
             streams: Streams::Share(1.0),
             closes: true,
             window: WINDOW,
             begun: Instant::now(),
             open: 1,
+            moving: TaskTracker::new(),
         };
         for _ in 0..100 {
             let end = migration.end().expect("it closes") - migration.begun;

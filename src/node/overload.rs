@@ -21,7 +21,7 @@ use super::presence::grace::{RETURN_LONG, RETURN_SHORT};
 pub(super) const STREAMS_AT_ONCE: u32 = 10_000;
 
 /// The CPU that a new stream is expected to take, with a TLS handshake.
-pub(super) const STREAM_COST: Duration = Duration::from_micros(400);
+const STREAM_COST: Duration = Duration::from_micros(400);
 
 /// The tokens that a pass through the queue adds, for each thread. At [`STREAM_COST`], they make the next pass take 0.2 s.
 const REFILL_PER_THREAD: u32 = 500;

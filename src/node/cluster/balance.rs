@@ -36,6 +36,21 @@ impl Node {
             self.inner.migrations.begin(nodes, share, self.inner.settings.move_window);
         }
     }
+
+    /// Where the streams of a node that stops go, so that no other node ends up with most of them.
+    pub(in crate::node) fn nodes_with_room(&self, view: &ClusterView) -> Vec<String> {
+        with_room(view, |id| Some(self.inner.peer_health.report(id)?.counters.as_ref()?.streams))
+    }
+}
+
+/// The URLs of the other nodes that are up, except those with more than their share of the `streams` that these have.
+fn with_room(view: &ClusterView, streams: impl Fn(NodeId) -> Option<u64>) -> Vec<String> {
+    let others = || view.nodes.iter().filter(|node| node.state == NodeState::Up && node.id != view.node);
+    let streams = |node: &NodeView| to_f64(streams(node.id).unwrap_or(node.connections));
+    let cores = |node: &NodeView| f64::from(node.cores.max(1));
+    let fair = others().map(streams).sum::<f64>() / others().map(cores).sum::<f64>();
+    let has_room = |node: &&NodeView| streams(node) / cores(node) <= fair * (1.0 + CONNECTIONS_TOLERANCE);
+    others().filter(has_room).map(|node| node.client_url.clone()).collect()
 }
 
 /// Chooses each place in the order by the power of two choices: of two random nodes, the less loaded one. (Mitzenmacher,
@@ -176,5 +191,17 @@ mod tests {
         assert_eq!(excess_of_first(&[(1_050, 2, 0.1), (1_000, 2, 0.1)]), None);
         assert_eq!(excess_of_first(&[(12, 2, 0.1), (0, 2, 0.1)]), None);
         assert_eq!(excess_of_first(&[(1_000, 2, 0.1)]), None);
+    }
+
+    #[test]
+    fn the_streams_of_a_node_that_stops_go_to_those_with_the_fewest() {
+        let nodes = [NodeState::Draining, NodeState::Up, NodeState::Up, NodeState::Down];
+        let nodes = (1..).zip(nodes).map(|(id, state)| node(id, state)).collect();
+        let view = ClusterView { cluster: Uuid::nil(), node: NodeId::new(1), leader: None, term: 1, nodes };
+        let targets = |second, third| with_room(&view, |id| Some(if id.get() == 2 { second } else { third }));
+        assert_eq!(targets(500_000, 10_000), ["3"]);
+        assert_eq!(targets(0, 500_000), ["2"]);
+        assert_eq!(targets(500_000, 480_000), ["2", "3"]);
+        assert_eq!(targets(0, 0), ["2", "3"]);
     }
 }

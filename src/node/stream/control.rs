@@ -155,6 +155,7 @@ impl Stream {
         }
         let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
+        self.migration.follow(&migration);
         self.ending = Ending::Moving { deadline: migration.end() };
         if let (Some(presence), Some(end)) = (&mut self.presence, self.ending.deadline())
             && migration.is_draw()
