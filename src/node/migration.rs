@@ -5,8 +5,8 @@
 //! in the first third. Streams that are still open in the second half are closed one by one, and their clients reconnect
 //! elsewhere as after any other disconnect.
 //!
-//! Up to [`STREAMS_AT_ONCE`] are on the move at a time. The rest follow in *groups* as those close, which a client does once
-//! it has its next stream. So they go as fast as the target nodes take them.
+//! About [`STREAMS_AT_ONCE`] are on the move at a time. The rest follow in *groups* as those close, which a client does once
+//! it has its next stream. So they go no faster than the target nodes take them.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
@@ -192,7 +192,12 @@ impl StreamMigrations {
                     sleep(PACE_INTERVAL).await;
                 }
             };
-            let _ = timeout(time_left / u32::from(untold), turn).await;
+            tokio::select! {
+                biased;
+                // Another migration has replaced this one.
+                _ = changes.changed() => continue,
+                _ = timeout(time_left / u32::from(untold), turn) => {}
+            }
             self.untold.send_modify(|untold| *untold = untold.saturating_sub(1));
             let told = usize::from(*self.untold.borrow());
             self.groups.get(told).into_iter().for_each(|group| group.notify_waiters());
