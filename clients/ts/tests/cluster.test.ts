@@ -100,9 +100,9 @@ describe('a cluster of three', () => {
           const client = createClient({
             url,
             // Playwright can't tell: Chromium may report a `no-store` response that was read to its end as aborted.
-            async fetch(url, init) {
+            async fetch(url: string, init: RequestInit) {
               const response = await fetch(url, init)
-              if (`${url}`.endsWith('/cluster')) Object.assign(globalThis, {cluster: await response.clone().text()})
+              if (url.endsWith('/cluster')) Object.assign(globalThis, {cluster: await response.clone().text()})
               return response
             },
           })
