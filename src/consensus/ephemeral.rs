@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::ChangeMembers;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::info;
 
 use super::Consensus;
@@ -18,6 +18,9 @@ const LEADING_MIN: Duration = Duration::from_secs(10);
 
 /// After a longer pause between two observations, this node may have been suspended.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a leave waits for those before it: dozens of nodes may leave at once, each with a flush of a slow disk.
+const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// For how long each ephemeral node has been silent. Followers keep it too, so that a new leader doesn't count anew.
 #[derive(Debug)]
@@ -64,6 +67,10 @@ impl Consensus {
 
     /// Removes an ephemeral node that is about to stop. Any other stays, and gets [`AnnounceReply::Done`].
     pub(crate) async fn let_leave(&self, node: NodeId) -> AnnounceReply {
+        // The request waits here, since the node may have stopped by its turn, and then can't ask again.
+        let Ok(turn) = timeout(TURN_TIMEOUT, self.inner.changing.lock()).await else {
+            return AnnounceReply::NotLeader { leader: self.other_leader() };
+        };
         if self.was_removed(node) {
             return AnnounceReply::Expelled(Expelled::Removed);
         }
@@ -73,7 +80,7 @@ impl Consensus {
         if !self.is_ephemeral(node) {
             return AnnounceReply::Done;
         }
-        match self.change_members(ChangeMembers::RemoveNodes([node].into())).await {
+        match self.change_in_turn(ChangeMembers::RemoveNodes([node].into()), turn).await {
             Change::Done => {
                 info!(peer = node.get(), "an ephemeral node has left");
                 AnnounceReply::Expelled(Expelled::Removed)

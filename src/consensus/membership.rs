@@ -14,6 +14,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::type_config::TypeConfigExt;
+use tokio::sync::MutexGuard;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use uuid::Uuid;
@@ -150,8 +151,16 @@ impl Consensus {
 
     pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, RaftNode>) -> Change {
         // openraft would refuse a second change and log an error, but it is normal that several nodes join at once.
-        let Ok(_guard) = self.inner.changing.try_lock() else { return Change::Retry };
-        // It does the same until a new leader has committed an entry.
+        let Ok(turn) = self.inner.changing.try_lock() else { return Change::Retry };
+        self.change_in_turn(change, turn).await
+    }
+
+    pub(super) async fn change_in_turn(
+        &self,
+        change: ChangeMembers<NodeId, RaftNode>,
+        _turn: MutexGuard<'_, ()>,
+    ) -> Change {
+        // openraft also refuses a change until a new leader has committed an entry.
         let may_change = |metrics: &Metrics| {
             let has_committed =
                 metrics.cluster_committed.is_some_and(|last| last.leader_id.term == metrics.current_term);

@@ -1,9 +1,11 @@
 //! Nodes that come and go without an operator.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::cluster::{Cluster, Subscriber, wait_until};
+use crate::cluster::{Cluster, FsyncFaults, STABLE_LEADER, Subscriber, wait_until};
 use crate::membership::publish_until_purged;
 
 const SHORT_TIMEOUT: [&str; 2] = ["--ephemeral-timeout", "1s"];
@@ -129,5 +131,24 @@ async fn nodes_that_join_at_once_share_an_export_and_leave_at_once() {
     assert!(exports < NODES, "{exports} exports");
 
     cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::TERM));
+    wait_for_members(&cluster, &[1]).await;
+}
+
+#[tokio::test]
+async fn nodes_that_leave_at_once_are_removed_although_the_disk_is_too_slow_for_them_to_wait() {
+    let mut cluster = Cluster::with(1, &STABLE_LEADER).await;
+    let Some(fsync) = FsyncFaults::new(&cluster.path("")) else { return };
+    cluster.nodes[0].stop().await;
+    cluster.nodes[0].set_fsync_faults(fsync.clone());
+    cluster.nodes[0].start().await;
+    for _ in 0..4 {
+        add(&mut cluster, "--ephemeral").await;
+    }
+    fsync.delay(Duration::from_secs(2));
+    cluster.nodes[1..].iter().for_each(|node| node.signal(Signal::TERM));
+    for node in &mut cluster.nodes[1..] {
+        assert_eq!(node.wait_for_exit().await.0, Some(0));
+    }
+    fsync.restore();
     wait_for_members(&cluster, &[1]).await;
 }

@@ -68,7 +68,9 @@ impl Node {
             return;
         }
         if timeout(LEAVE_TIMEOUT, self.ask_to_leave()).await.is_err() {
-            warn!("can't leave the cluster without a leader; it will remove this node after --ephemeral-timeout");
+            warn!(
+                "no leader has confirmed that this node has left; it is removed after --ephemeral-timeout at the latest"
+            );
         } else if self.expelled().is_some() {
             info!("left the cluster");
         }
