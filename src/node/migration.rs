@@ -361,6 +361,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_migration_that_replaces_another_does_not_wait_for_the_targets_of_that_one() {
+        let migrations = StreamMigrations::default();
+        let _streams = Vec::from_iter((0..25_600).map(|_| migrations.listen()));
+        let can_take = |migration: Arc<StreamMigration>| ready(migration.nodes.lock().unwrap()[0] == "empty");
+        let replace = async {
+            migrations.begin(vec!["overloaded".to_owned()], 1.0, WINDOW);
+            sleep(3 * PACE_INTERVAL / 2).await;
+            migrations.begin(vec!["empty".to_owned()], 1.0, WINDOW);
+            let (begun, mut untold) = (Instant::now(), migrations.untold.subscribe());
+            untold.changed().await.unwrap();
+            begun.elapsed()
+        };
+        tokio::select! {
+            () = migrations.pace(100 * WINDOW, can_take) => unreachable!("it never completes"),
+            waited = replace => assert_eq!(waited, PACE_INTERVAL),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn streams_are_closed_in_the_second_half_of_the_window() {
         let migration = StreamMigration {
             nodes: Mutex::default(),
