@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::protocol::JSON;
+use super::protocol::{JSON, WELCOME};
 use super::{Backend, Protocol};
 use crate::wire::Call;
 
@@ -47,7 +47,7 @@ struct Change {
 }
 
 impl Backend {
-    /// Creates all topics, each with a message that no user reads. Centrifugo has its channels by its configuration.
+    /// Creates all topics, each with a message that users ignore. Centrifugo has its channels by its configuration.
     pub(crate) async fn create_topics(&self) -> Result<()> {
         if self.protocol == Protocol::Centrifugo {
             return Ok(());
@@ -62,7 +62,7 @@ impl Backend {
             self.ask::<IgnoredAny>(&call).await?;
         }
         for first in (0..self.topics.count()).step_by(BATCH) {
-            let line = |topic| json!({ "topic": self.topics.name(topic), "value": "welcome" }).to_string() + "\n";
+            let line = |topic| json!({ "topic": self.topics.name(topic), "value": WELCOME }).to_string() + "\n";
             let lines = (first..self.topics.count()).take(BATCH).map(line).collect();
             self.ask::<IgnoredAny>(&Call::post("/messages", "application/x-ndjson", lines)).await?;
         }

@@ -13,6 +13,9 @@ use crate::wire::{Call, TOKEN_SECRET, token};
 
 pub(super) const JSON: &str = "application/json";
 
+/// The value of the message that creates a topic.
+pub(super) const WELCOME: &str = "welcome";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Repl,
@@ -161,13 +164,22 @@ fn read_repl(cursor: &mut String, Event { name, id, data }: Event) -> Vec<Notice
         *cursor = id;
     }
     let notice = match name.as_str() {
-        "" => parse(&data).map(|Message { value }| Notice::Message(value)),
+        "" => match parse(&data) {
+            Some(Message { value }) => Some(Notice::Message(value)),
+            // A first stream gets it from a node that lags behind.
+            None if !is_behind && is_welcome(&data) => return Vec::new(),
+            None => None,
+        },
         "repl.ready" => Some(Notice::Live),
         "repl.move" => parse(&data)
             .map(|Move { nodes, within_ms }| Notice::Move { nodes, within: Duration::from_millis(within_ms) }),
         _ => return Vec::new(),
     };
     [notice.unwrap_or(Notice::Unreadable)].into_iter().chain(is_behind.then_some(Notice::BehindCursor)).collect()
+}
+
+fn is_welcome(data: &str) -> bool {
+    parse::<Value>(data).is_some_and(|message| message.get("value").and_then(Value::as_str) == Some(WELCOME))
 }
 
 fn read_centrifugo(offsets: &mut BTreeMap<String, (String, u64)>, push: Push) -> Vec<Notice> {
