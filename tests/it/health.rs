@@ -176,10 +176,13 @@ async fn other_nodes_report_a_full_disk() {
     disk.fill();
     let ballast = cluster.nodes[0].data_dir().join("ballast");
     wait_until("the ballast is gone", async || (!ballast.exists()).then_some(())).await;
-    disk.fill();
-    for number in 0..100 {
-        cluster.client.publish(cluster.url(1), "orders", json!(vec![number; 1_000])).await;
-    }
+    wait_until("the node has used up its room", async || {
+        // Each time, since the blocks of the ballast are freed after its name is gone.
+        disk.fill();
+        cluster.client.publish(cluster.url(1), "orders", json!(vec![1; 25_000])).await;
+        cluster.client.get(cluster.url(0), "/readyz").await.text.contains("no room").then_some(())
+    })
+    .await;
     let health =
         at(&cluster, 1).wait_for_fault("disk_full", "warning", "The disk of node 1 is full.", "Free some space").await;
     assert_eq!(health["failureTolerance"], 0);

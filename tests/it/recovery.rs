@@ -25,7 +25,9 @@ async fn filled(size: usize) -> (Cluster, [Vec<Message>; 2]) {
         publish_numbered(client, cluster.url(last), topic, first..first + 20).await.expect(201);
         save_backup(&cluster, last).await;
     }
-    cluster.nodes[last].wait_for_log("purging the log").await;
+    // It goes once the purge is on disk. The node logs a purge before that.
+    let oldest = cluster.nodes[last].data_dir().join("log/0000000000000001.seg");
+    wait_until("the log is purged", async || (!oldest.exists()).then_some(())).await;
     let [orders, billing] = TOPICS.map(|topic| client.messages(cluster.url(last), topic));
     let stored = [orders.await.expect("a topic"), billing.await.expect("a topic")];
     (cluster, stored)
@@ -268,7 +270,8 @@ async fn damaged_rows_of_topics_are_written_anew_by_whatever_meets_them() {
 
     let before = repairs(&cluster);
     destroy_rows_of(&cluster.nodes[0], "billing");
-    assert!(!save_backup(&cluster, 0).await.1.contains("lacks") && repairs(&cluster) > before);
+    assert!(!save_backup(&cluster, 0).await.1.contains("lacks"));
+    wait_until("the repair is logged", async || (repairs(&cluster) > before).then_some(())).await;
 
     let before = repairs(&cluster);
     destroy_rows_of(&cluster.nodes[0], "orders");

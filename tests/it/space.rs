@@ -129,17 +129,24 @@ async fn a_change_of_many_topics_is_refused_while_no_checkpoint_would_fit() {
     let cluster = Cluster::build(1, &MANY_TOPICS, None, std::slice::from_ref(&disk)).await;
     let (client, url) = (&cluster.client, cluster.url(0));
     assert_eq!(publish_to_many(client, url, "user:0").await, 201);
-    fill(&disk, &cluster).await;
     let mut count = 0;
-    let refused = wait_until("the node has measured its disk", async || {
+    // A node that has something to store drops out on a full disk, and then refuses everything for lack of a leader.
+    wait_until("a change is refused for lack of space", async || {
+        save_backup(&cluster, 0).await;
+        fill(&disk, &cluster).await;
+        wait_until("the node has measured its disk", async || {
+            disk.fill();
+            (client.metric(url, "repl_disk_free_bytes").await == Some(0)).then_some(())
+        })
+        .await;
         count += 1;
         let request = client.request(Method::PATCH, &format!("{url}/topics?match=user:0-0"));
         let response = client.send(request.json(&json!({ "retention": { "maxMessages": count } }))).await;
-        (response.status != 200).then_some(response)
+        disk.free();
+        client.wait_for_readyz(url, 200).await;
+        (response.code().as_deref() == Some("storage-full")).then_some(())
     })
     .await;
-    assert_eq!(refused.code().as_deref(), Some("storage-full"), "{refused:?}");
-    disk.free();
     write_all(client, url, Method::DELETE, "user:*", &Value::Null).await;
     client.get(url, "/topics/user:0-0").await.expect(404);
 }
@@ -208,14 +215,15 @@ async fn a_damaged_store_gives_way_to_the_snapshot_that_replaces_it() {
     let mut cluster = Cluster::with(1, &[&KEEP_ALL[..], &["--checkpoint-bytes", "256KiB"]].concat()).await;
     cluster.prepare_on(Some(&disk));
     let (client, url) = (cluster.client.clone(), cluster.nodes[1].start().await.url);
+    let mut messages = Vec::new();
     for _ in 0..100 {
-        publish(&client, &url, "exports", 60_000).await.expect(201);
+        messages.push(client.publish(&url, "exports", json!("x".repeat(60_000))).await);
     }
-    let messages = client.messages(&url, "exports").await.expect("a topic");
     save_backup(&cluster, 1).await;
     assert_eq!(cluster.nodes[1].stop().await, Some(0));
-    fs::remove_file(&segments(&cluster, 1)[0]).expect("removed");
+    // In this order, the room doesn't depend on the size of the segment.
     disk.fill_leaving(10 * MIB);
+    fs::remove_file(&segments(&cluster, 1)[0]).expect("removed");
 
     cluster.nodes[1].start().await;
     client.wait_until_stored(&url, "exports", &messages).await;

@@ -189,7 +189,13 @@ async fn topics_can_be_deleted_after_something_else_has_filled_the_disk() {
     disk.fill();
     cluster.nodes[0].start().await;
     let node = cluster.url(0);
-    disk.fill_leaving(6 << 20);
+    // The node soon gives up its log, which alone would end the refusals.
+    wait_until("the log holds nothing", async || {
+        let log = client.metric(node, "repl_log_disk_bytes").await?;
+        disk.take_all_but(4 << 20);
+        (log < 10_000).then_some(())
+    })
+    .await;
     let health = wait_for_finding(&client, node, "publishes_refused", true).await;
     assert_eq!(
         (&health["status"], &health["summary"]),
