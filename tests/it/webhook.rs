@@ -33,6 +33,8 @@ pub(crate) struct Receiver {
 
 #[derive(Default)]
 struct State {
+    /// Requests so far, with those that wait at the gate.
+    arrivals: usize,
     /// The status for a body, if it isn't always 204.
     status: Option<fn(&Value) -> u16>,
     requests: Vec<Request>,
@@ -52,6 +54,7 @@ impl Receiver {
         let (state, gate) = (Arc::<Mutex<State>>::default(), Arc::<tokio::sync::Mutex<()>>::default());
         let (shared, shared_gate) = (Arc::clone(&state), Arc::clone(&gate));
         let router = Router::new().fallback(async move |headers: HeaderMap, body: String| {
+            shared.lock().unwrap().arrivals += 1;
             drop(shared_gate.lock().await);
             let mut state = shared.lock().unwrap();
             let (bytes, body) = (body.len(), serde_json::from_str(&body).expect("JSON"));
@@ -229,14 +232,16 @@ async fn a_slow_receiver_gets_a_gap_for_a_topic_that_was_deleted_while_its_messa
     let receiver = Receiver::start().await;
     let cluster = receiver.cluster(1).await;
     let (client, url) = (&cluster.client, cluster.url(0));
-    let lag_beyond = async |seconds| client.metric(url, "repl_webhook_lag_seconds").await.filter(|lag| *lag > seconds);
+    let lag = async || client.metric(url, "repl_webhook_lag_seconds").await;
+    // No longer than needed: the request fails after 15 s, and then the gap comes first.
     let paused = receiver.pause().await;
     publish(&cluster, 0, 0..=0).await;
-    wait_until("a request is under way", async || lag_beyond(0).await).await;
-    publish(&cluster, 0, 1..=2).await;
+    wait_until("a request is under way", async || (receiver.state.lock().unwrap().arrivals > 0).then_some(())).await;
+    publish(&cluster, 0, 1..=1).await;
+    let before = lag().await.expect("a metric");
+    publish(&cluster, 0, 2..=2).await;
     client.send(client.request(reqwest::Method::DELETE, &format!("{url}/topics/orders:1"))).await.expect(204);
-    let lag = lag_beyond(0).await.expect("it still waits");
-    wait_until("they have waited for 10 s", async || lag_beyond(lag + 10).await).await;
+    wait_until("it has waited for 10 s", async || lag().await.filter(|lag| *lag > before + 10)).await;
     drop(paused);
     assert_eq!(receiver.wait_for(2).await, [json!(0), json!(["orders:1"]), json!(2)]);
 }
