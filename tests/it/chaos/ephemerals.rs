@@ -40,7 +40,7 @@ enum Fate {
 
 pub(super) struct Ephemerals {
     pub(super) urls: Vec<String>,
-    lives: Vec<Actor<()>>,
+    lives: Vec<Actor<Node>>,
 }
 
 impl Ephemerals {
@@ -65,29 +65,34 @@ impl Ephemerals {
     }
 
     /// Kills them, and waits until the voters are alone again.
-    pub(super) async fn stop(self, testbed: &Testbed) {
+    ///
+    /// Keep the result while clients know their URLs, or a node of another test may get one of their ports.
+    pub(super) async fn stop(self, testbed: &Testbed) -> Vec<Node> {
         self.lives.iter().for_each(Actor::tell_to_stop);
+        let mut nodes = Vec::new();
         for life in self.lives {
-            life.stop("the last fate of an ephemeral node").await;
+            nodes.push(life.stop("the last fate of an ephemeral node").await);
         }
         let voters = testbed.cluster.ids();
         testbed.cluster.wait_for_views("only the voters are left", |view| view.ids(|_| true) == voters).await;
+        nodes
     }
 }
 
-async fn live(mut node: Node, number: usize, journal: Journal, mut rng: Rng, stop: CancellationToken) {
+async fn live(mut node: Node, number: usize, journal: Journal, mut rng: Rng, stop: CancellationToken) -> Node {
     for turn in number.. {
         pass(Duration::from_millis(rng.u64(500..3000))).await;
         let log = node.log();
         let panic = log.lines().find(|line| line.contains("panicked")).map(str::to_owned);
         if panic.is_some() || !node.is_running() {
-            return journal.breach(Breach::EphemeralFailed { line: panic.unwrap_or_else(|| node.last_line()) });
+            journal.breach(Breach::EphemeralFailed { line: panic.unwrap_or_else(|| node.last_line()) });
+            break;
         }
         journal.count_if(log.contains("left the cluster"), Situation::EphemeralLeft);
         let after_removal = log.split_once("and joins anew").map_or("", |(_, after)| after);
         journal.count_if(after_removal.contains("joined the cluster"), Situation::EphemeralJoinedAnew);
         if stop.is_cancelled() {
-            return;
+            break;
         }
         let fate = FATES[turn % FATES.len()];
         journal.note(format_args!("ephemeral-{}: {fate:?}", number + 1));
@@ -110,6 +115,10 @@ async fn live(mut node: Node, number: usize, journal: Journal, mut rng: Rng, sto
         pass(Duration::from_millis(rng.u64(..2000))).await;
         node.spawn();
     }
+    if node.is_running() {
+        node.kill();
+    }
+    node
 }
 
 #[tokio::test]

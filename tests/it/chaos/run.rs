@@ -130,7 +130,7 @@ impl Run {
     /// Stops the clients, waits until everything has caught up, and applies the rules of safety and of rest.
     pub(super) async fn judge(self, testbed: &Testbed) {
         let Self { mut caller, topics, mut history, .. } = self;
-        OptionFuture::from(self.ephemerals.map(|ephemerals| ephemerals.stop(testbed))).await;
+        let _reserved = OptionFuture::from(self.ephemerals.map(|ephemerals| ephemerals.stop(testbed))).await;
         testbed.journal.note("the load ends");
         self.users.iter().for_each(Users::close_visitors_pages);
         self.others.iter().for_each(|(_, actor)| actor.tell_to_stop());
