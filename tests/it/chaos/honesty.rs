@@ -18,6 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// In samples, so that a test that is itself held up doesn't blame the nodes.
 const STANDSTILL_SAMPLES: u32 = 30;
+pub(super) const STANDSTILL: Duration = SAMPLE_INTERVAL.saturating_mul(STANDSTILL_SAMPLES);
 
 /// The findings that explain why nothing is written, and so why anything stands still.
 const OUTAGES: [&str; 5] = ["no_quorum", "no_leader", "publishes_refused", "disk_full", "disk_stalled"];

@@ -1,8 +1,8 @@
 //! The situations that the rules need. A rule proves nothing in a run that never brought its situation about.
 
 use super::fault::Fault;
-use super::honesty::Flow;
-use super::world::{Feature, Protocol};
+use super::honesty::{Flow, STANDSTILL};
+use super::world::{Feature, Protocol, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Situation {
@@ -118,5 +118,23 @@ impl Situation {
         ];
         let faults = Fault::ALL.into_iter().chain([Fault::Clutter, Fault::DamageTopics]).map(Self::Fault);
         faults.chain(Feature::ALL.map(Self::Feature)).chain(Protocol::ALL.map(Self::Stream)).chain(others)
+    }
+
+    /// Whether the world has drawn what a rare situation needs. Any world suits the common ones.
+    pub(super) fn suits(self, world: &World) -> bool {
+        let lasts = |fault| world.disturbances.iter().any(|one| one.length > STANDSTILL && one.faults.contains(&fault));
+        match self {
+            Self::Fault(fault) => world.faults().any(|drawn| drawn == fault),
+            Self::Feature(feature) => world.has(feature),
+            Self::NamedStandstill(Flow::Publishes) => lasts(Fault::KillMajority),
+            Self::NamedStandstill(Flow::Rows) => lasts(Fault::DatabaseDown),
+            Self::NamedStandstill(Flow::Webhook) => lasts(Fault::ReceiverDown),
+            Self::RestartAfterSweep => world.key_limit.is_some() && world.erase_within.is_some(),
+            Self::PatternCrowd | Self::PatternCrowdAtRest => world.crowd,
+            Self::RivalRefusedWithoutKey => world.rivals,
+            Self::RowBehindRetentionOfOne => world.has(Feature::Outbox) && world.has(Feature::Webhook),
+            Self::EphemeralLeft | Self::EphemeralJoinedAnew => world.ephemerals,
+            _ => true,
+        }
     }
 }

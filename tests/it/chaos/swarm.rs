@@ -13,7 +13,6 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use super::breach::Breach;
-use super::fault::Fault;
 use super::journal::Entries;
 use super::situation::Situation;
 use super::testbed::Testbed;
@@ -126,18 +125,20 @@ impl Tally {
                 if has_searched && (self.missing().is_empty() || elapsed >= SEARCH_TIME_MAX) {
                     return None;
                 }
-                self.draw_from(self.begun.last().map_or(seed * WORLDS_PER_SEARCH, |last| last.seed + 1))?
+                self.choose(seed * WORLDS_PER_SEARCH)?
             }
         };
         self.begun.push(world.clone());
         Some((self.begun.len(), world))
     }
 
-    /// Until each kind of fault was drawn, skips the worlds that bring no new one. By chance alone, that can take dozens.
-    fn draw_from(&self, seed: u64) -> Option<World> {
-        let is_new = |fault| !self.begun.iter().flat_map(World::faults).any(|drawn| drawn == fault);
-        let has_all = !Fault::ALL.into_iter().any(is_new);
-        (seed..seed + WORLDS_PER_SEARCH).map(World::draw).find(|world| has_all || world.faults().any(is_new))
+    /// The first new world that suits the missing situation which has had the fewest tries. By chance alone, some take dozens.
+    fn choose(&self, first_seed: u64) -> Option<World> {
+        let tries = |situation: &Situation| self.begun.iter().filter(|world| situation.suits(world)).count();
+        let wanted = self.missing().into_iter().min_by_key(tries);
+        let is_new = |seed: &u64| self.begun.iter().all(|world| world.seed != *seed);
+        let mut worlds = (first_seed..first_seed + WORLDS_PER_SEARCH).filter(is_new).map(World::draw);
+        worlds.find(|world| wanted.is_none_or(|situation| situation.suits(world)))
     }
 
     fn add(&mut self, number: usize, entries: Entries, failure: Option<String>) {
