@@ -203,7 +203,7 @@ test('many ephemeral nodes stay readable, and one that is gone is no alarm', {sk
   assert.ok(await page.locator('.table').evaluate((table) => table.scrollHeight > table.clientHeight), 'the list scrolls')
 
   await gone.kill()
-  await page.locator('.topology .down.absent').waitFor()
+  await page.locator('.topology .down.absent').first().waitFor()
   await expectBanner(page, GREEN, 'Healthy. No redundancy.')
   await checkAccessibility(page, 'ten nodes')
 })

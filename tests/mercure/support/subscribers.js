@@ -86,7 +86,10 @@ export const SUBSCRIBERS = [
       t.after(() => source.close())
       const titles = []
       source.onmessage = ({data}) => titles.push(JSON.parse(data).title)
-      await until('an open stream', () => source.readyState === source.OPEN)
+      // The node writes the first id after the head of the response. Without it, the stream can't resume.
+      let hasId = false
+      source.addEventListener('repl.ready', () => (hasId = true))
+      await until('an open stream with an id', () => hasId)
       return async () => titles
     },
   },

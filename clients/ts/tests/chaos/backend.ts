@@ -64,6 +64,11 @@ export class Backend {
     return backend
   }
 
+  /** Its node may lag behind those that have answered the client. It answers a write only once it has caught up. */
+  catchUp(): Promise<void> {
+    return this.#publish('barrier', {value: 0})
+  }
+
   /** All messages of a topic. */
   async read(topic: string): Promise<Message[]> {
     const path = `/topics/${this.prefix}${topic}/messages?limit=1000`

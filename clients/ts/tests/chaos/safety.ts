@@ -5,6 +5,7 @@ import {label, nameOf, type Record, type Trace} from './record.js'
 import {ARCHIVE_MESSAGES, type World} from './world.js'
 
 export async function judgeSafety(record: Record, world: World, backend: Backend): Promise<string[]> {
+  await backend.catchUp()
   const out = await backend.read('out')
   const breaches = []
   for (const trace of record.traces.values()) {
