@@ -81,8 +81,9 @@ impl Store {
 
     /// No file of a segment holds anything that was deleted before this time. `None` if none holds anything deleted.
     pub(crate) fn unswept_since(&self) -> Option<Instant> {
-        let retired = self.inner.directory.retired().values().map(|retired| retired.unswept_since).min();
+        // In this order, no segment is retired between the two.
         let segments = self.segments();
+        let retired = self.inner.directory.retired().values().map(|retired| retired.unswept_since).min();
         let unreadable = segments.unreadable.iter().map(|segment| segment.since);
         segments.all().filter_map(|usage| usage.unswept_since).chain(unreadable).chain(retired).min()
     }
