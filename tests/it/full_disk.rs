@@ -22,6 +22,16 @@ impl Ext4 {
         }
     }
 
+    /// Keeps the free space at `bytes`, below the watermark, until the node has given up its log.
+    pub(crate) async fn hold_until_log_is_purged(&self, client: &Client, node: &str, bytes: u64) {
+        wait_until("the log holds nothing", async || {
+            let log = client.metric(node, "repl_log_disk_bytes").await?;
+            self.take_all_but(bytes);
+            (log < 10_000).then_some(())
+        })
+        .await;
+    }
+
     pub(crate) fn available(&self) -> u64 {
         statvfs(self.path()).map(|stat| stat.f_bavail * stat.f_frsize).expect("it is mounted")
     }
@@ -43,7 +53,7 @@ async fn wait_for_full_disk(client: &Client, node: &str) {
 }
 
 /// Publishes to `orders` exactly once. Beside a full disk, that is refused while another node is slow to respond.
-async fn publish(client: &Client, node: &str, value: Value) -> Message {
+pub(crate) async fn publish(client: &Client, node: &str, value: Value) -> Message {
     let key = format!("{:032x}", fastrand::u128(..));
     let response = wait_until("a majority has room", async || {
         let request = client.publish_request(node, "orders", &value).header("Idempotency-Key", &key);

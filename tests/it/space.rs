@@ -8,7 +8,8 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Client, Cluster, FsyncFaults, STABLE_LEADER, wait_until};
+use crate::cluster::{Client, Cluster, FsyncFaults, STABLE_LEADER, disk_bytes, wait_until};
+use crate::ephemeral;
 use crate::ext4::Ext4;
 use crate::full_disk::fill;
 use crate::storage::{delete, finding, publish, save_backup, segments};
@@ -63,6 +64,26 @@ async fn half_of_what_is_deleted_at_the_watermark_can_be_published_again_despite
     wait_until("half of it is published again", async || {
         publish(client, url, "new", 60_000).await;
         (kept().await >= full - deleted / 2).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn deleted_messages_leave_a_low_disk_although_nodes_keep_joining() {
+    let Some(disk) = Ext4::new(DISK_BYTES) else { return };
+    let mut cluster = Cluster::build(1, &KEEP_ALL, None, std::slice::from_ref(&disk)).await;
+    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
+    // Each segment has both, so none goes without being rewritten.
+    for (number, kind) in (0..100).zip(["kept", "old", "old", "old"].into_iter().cycle()) {
+        client.publish(&url, &format!("{number}:{kind}"), json!("x".repeat(60_000))).await;
+    }
+    disk.hold_until_log_is_purged(&client, &url, 6 * MIB).await;
+    let node = ephemeral::add(&mut cluster, "--ephemeral").await;
+    write_all(&client, &url, Method::DELETE, "*:old", &Value::Null).await;
+    wait_until("the space is freed", async || {
+        cluster.nodes[node].stop().await;
+        cluster.nodes[node].start().await;
+        (disk_bytes(&disk.path().join("state/segments")) < 3 * MIB).then_some(())
     })
     .await;
 }
@@ -215,15 +236,17 @@ async fn a_damaged_store_gives_way_to_the_snapshot_that_replaces_it() {
     let mut cluster = Cluster::with(1, &[&KEEP_ALL[..], &["--checkpoint-bytes", "256KiB"]].concat()).await;
     cluster.prepare_on(Some(&disk));
     let (client, url) = (cluster.client.clone(), cluster.nodes[1].start().await.url);
-    let mut messages = Vec::new();
+    // The segment that will be lost is small, so that the room hardly depends on it.
+    let mut messages = client.publish_all(&url, "exports", 0..1).await;
+    save_backup(&cluster, 1).await;
     for _ in 0..100 {
         messages.push(client.publish(&url, "exports", json!("x".repeat(60_000))).await);
     }
     save_backup(&cluster, 1).await;
     assert_eq!(cluster.nodes[1].stop().await, Some(0));
-    // In this order, the room doesn't depend on the size of the segment.
     disk.fill_leaving(10 * MIB);
-    fs::remove_file(&segments(&cluster, 1)[0]).expect("removed");
+    let smallest = segments(&cluster, 1).into_iter().min_by_key(|path| path.metadata().expect("it is there").len());
+    fs::remove_file(smallest.expect("a segment")).expect("removed");
 
     cluster.nodes[1].start().await;
     client.wait_until_stored(&url, "exports", &messages).await;

@@ -190,12 +190,7 @@ async fn topics_can_be_deleted_after_something_else_has_filled_the_disk() {
     cluster.nodes[0].start().await;
     let node = cluster.url(0);
     // The node soon gives up its log, which alone would end the refusals.
-    wait_until("the log holds nothing", async || {
-        let log = client.metric(node, "repl_log_disk_bytes").await?;
-        disk.take_all_but(4 << 20);
-        (log < 10_000).then_some(())
-    })
-    .await;
+    disk.hold_until_log_is_purged(&client, node, 4 << 20).await;
     let health = wait_for_finding(&client, node, "publishes_refused", true).await;
     assert_eq!(
         (&health["status"], &health["summary"]),

@@ -56,6 +56,8 @@ pub(super) struct Usage {
     /// `None` if the store has all that is applied.
     pub(super) unstored: Option<Unstored>,
     pub(super) store_bytes: u64,
+    /// What is deleted, and stays as long as a snapshot or a backup has its segment.
+    pub(super) held_bytes: u64,
     pub(super) log_bytes: u64,
     /// The last entry before [`CheckpointOptions::log_keep_segments`] segments of the log.
     pub(super) before_kept: Option<u64>,
@@ -155,12 +157,15 @@ pub(super) fn plan(disk: &Usage, ages: &Ages, followers: &Followers) -> Vec<Upke
         (ages.bound / 4 * 3, "it may hold deleted messages (--erase-within)")
     };
     let bytes_max = if is_low { disk.store_bytes + disk.store_bytes / 4 } else { u64::MAX };
+    // Nodes that keep joining would hand it on from one snapshot to the next, until the disk is full.
+    let holds_much = is_low && disk.held_bytes > disk.room.spare.max(disk.store_bytes / 4);
+    let age_max = if holds_much { SNAPSHOT_AGE_MIN } else { SNAPSHOT_AGE_MIN.max(ages.bound / 4) };
     let steps = [
         disk.unstored.is_some_and(is_due).then_some(Upkeep::Checkpoint),
         (ages.newest_log_segment > delay_max).then_some(Upkeep::RollLog),
         purged_for_space(disk, followers).max(purged_for_age(ages, followers)).map(|upto| Upkeep::PurgeLog { upto }),
         (ages.incoming >= ages.bound / 4).then_some(Upkeep::RemoveIncoming),
-        Some(Upkeep::DropSnapshots { age_max: SNAPSHOT_AGE_MIN.max(ages.bound / 4), bytes_max }),
+        Some(Upkeep::DropSnapshots { age_max, bytes_max }),
         Some(Upkeep::RemoveSetAside { age, why }),
         Some(Upkeep::Reclaim { spare_bytes: disk.room.spare, is_urgent: is_low }),
         (ages.unswept > ages.bound / 2).then_some(Upkeep::Sweep { age: ages.bound / 2 }),
@@ -283,5 +288,15 @@ mod tests {
             Reclaim { spare_bytes: 3 * MIB, is_urgent: true },
         ];
         assert_eq!(plan_for(&[LOW]), without);
+    }
+
+    #[test]
+    fn a_snapshot_goes_soon_if_it_holds_much_of_a_low_disk() {
+        const HELD: Given = |case| case.disk.held_bytes = 26 * MIB;
+        let goes_soon = |given| matches!(plan_for(given)[0], DropSnapshots { age_max: SNAPSHOT_AGE_MIN, .. });
+        assert!(goes_soon(&[LOW, HELD]));
+        assert!(!goes_soon(&[HELD]));
+        assert!(!goes_soon(&[LOW, HELD, LARGE_STORE]));
+        assert!(!goes_soon(&[LOW, HELD, |case| case.disk.room.spare = 26 * MIB]));
     }
 }

@@ -115,6 +115,7 @@ impl Keeper {
             room: replica.disk_space().room(),
             unstored: (replica.read_state(|state| state.applied) > stored).then_some(unstored),
             store_bytes: replica.store().segments_bytes(),
+            held_bytes: replica.store().dead_bytes().held,
             log_bytes: log.metrics().disk_bytes,
             before_kept: log.last_before(self.limits.log_keep_segments).map(LogIndex::get),
             before_newest: log.last_before(1).map(LogIndex::get),
