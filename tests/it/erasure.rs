@@ -113,7 +113,9 @@ async fn a_stalled_backup_is_named_and_makes_erasing_overdue() {
         cluster.nodes[0].command(&["backup", "save", "-"]).stdout(Stdio::piped()).spawn().expect("it starts");
     backup.stdout.as_mut().expect("piped").read_exact(&mut [0]).expect("the backup begins");
     delete(client, url, "forgotten").await;
-    assert!(finding(client, url, "erase_overdue").await["advice"].to_string().contains("backup"));
+    // After slow checkpoints, the log may be overdue before the store is.
+    let advice = async || finding(client, url, "erase_overdue").await["advice"].to_string();
+    wait_until("the advice names the backup", async || advice().await.contains("backup").then_some(())).await;
     wait_for_finding(client, url, "backup_stalled", true).await;
 
     backup.kill().and_then(|()| backup.wait()).expect("it ends");
