@@ -16,7 +16,7 @@ use super::snapshot::NEEDS_THE_ROOM;
 use crate::consensus::transport::wire::{DescribeStore, OpenSnapshot, StoreDescription};
 use crate::consensus::types::LogId;
 use crate::consensus::{Consensus, Peers, codec};
-use crate::domain::NodeId;
+use crate::domain::{NodeId, majority};
 use crate::rpc::{Channel, Peer};
 use crate::storage::{DataDir, LogRemains, SetAside};
 
@@ -67,7 +67,7 @@ impl MajorityCopy {
         let is_on_majority = |entry: &LogId| {
             let holders: BTreeSet<NodeId> =
                 stores.iter().filter(|store| store.applied >= *entry).map(|store| store.node).collect();
-            newest.voters.iter().all(|voters| 2 * voters.intersection(&holders).count() > voters.len())
+            newest.voters.iter().all(|voters| voters.intersection(&holders).count() >= majority(voters.len()))
         };
         stores.iter().map(|store| store.applied).filter(is_on_majority).max().map(|upto| Self { upto })
     }
