@@ -53,7 +53,11 @@ async fn with_orders(size: usize) -> (Cluster, Vec<Message>) {
 
 /// Flips a bit of this text in the log. Returns the file.
 fn damage_entry(node: &Node, text: &str) -> PathBuf {
-    let file = files_with(&node.data_dir().join("log"), text).pop().expect("the log has it");
+    damage_text(&node.data_dir().join("log"), text)
+}
+
+fn damage_text(dir: &Path, text: &str) -> PathBuf {
+    let file = files_with(dir, text).pop().expect("a file has it");
     let mut bytes = fs::read(&file).expect("a file");
     let at = memchr::memmem::find(&bytes, text.as_bytes()).expect("it is there");
     bytes[at] ^= 1;
@@ -169,6 +173,22 @@ async fn damage_before_the_checkpoint_is_reported_and_costs_neither_a_message_no
     let url = cluster.nodes[0].start().await.url;
     assert_eq!(cluster.client.messages(&url, "orders").await, Some(orders));
     wait_for_finding(&cluster.client, &url, "store_set_aside", true).await;
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_not_discarded_while_the_store_is_damaged_too() {
+    let (mut cluster, _) = with_orders(1).await;
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    damage_entry(node, "order 1");
+    damage_text(&node.data_dir().join("state"), "order 0");
+    let log = content(&node.data_dir().join("log"));
+    assert!(!node.try_start().await && node.last_line().contains("repl recover"));
+    assert!(content(&node.data_dir().join("log")) == log, "it has the only good copy of the first order");
+
+    let text = recover(node).await;
+    assert!(text.contains("loses"), "{text}");
+    wait_for_finding(&cluster.client, &node.start().await.url, "store_damaged", true).await;
 }
 
 #[tokio::test]
