@@ -19,9 +19,6 @@ use super::testbed::Testbed;
 use super::violation::Violation;
 use super::{logs, print_progress, run};
 
-/// A scenario spends most of its time waiting.
-const SCENARIOS_PER_CORE: usize = 3;
-
 /// How long a search starts new scenarios: normally, and while a coverage point is missing.
 const SEARCH_TIME: Duration = Duration::from_secs(12 * 60);
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(20 * 60);
@@ -39,6 +36,16 @@ const VIOLATION_CHARS_SHOWN: usize = 300;
 pub(super) enum Plan {
     Seeds(Vec<u64>),
     Search { seed: u64, scenarios_min: u64 },
+}
+
+impl Plan {
+    /// Most scenarios spend their time waiting. But a search may run only those with many topics, and each of them can use a core.
+    fn scenarios_per_core(&self) -> usize {
+        match self {
+            Self::Seeds(_) => 3,
+            Self::Search { .. } => 2,
+        }
+    }
 }
 
 pub(super) struct Report {
@@ -67,7 +74,7 @@ pub(super) fn run_all(plan: &Plan, program: &Path) -> Report {
         }
     };
     thread::scope(|scope| {
-        for _ in 0..SCENARIOS_PER_CORE * thread::available_parallelism().map_or(1, usize::from).min(4) {
+        for _ in 0..plan.scenarios_per_core() * thread::available_parallelism().map_or(1, usize::from).min(4) {
             scope.spawn(work);
         }
     });
