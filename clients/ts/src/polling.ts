@@ -55,9 +55,8 @@ export function streamOrPoll(
   const reconsider = async (): Promise<void> => {
     if (canSwitch && clock.now() >= buffering.dueAt) {
       buffering.dueAt = Infinity
-      const verdict = await isBuffered(context, url, token, signal)
-      buffering.isPolling = verdict ?? buffering.isPolling
-      buffering.dueAt = clock.now() + (verdict === undefined ? CHECK_MS : 2 * keepAliveMs)
+      const isCertain = await checkBuffering(context, url, token, signal)
+      buffering.dueAt = clock.now() + (isCertain ? 2 * keepAliveMs : CHECK_MS)
     }
     if (buffering.isPolling !== isPolling) close()
   }
@@ -109,15 +108,15 @@ export function streamOrPoll(
 }
 
 /**
- * Whether a complete response arrives where the event of an open one doesn't, or `undefined` if that is unclear. A slow
- * link delays both events of a check, and a dead node sends none.
+ * Sets `isPolling` to whether a complete response arrives where the event of an open one doesn't. A slow link delays both
+ * events of a check, and a dead node sends none. Returns whether the result is certain.
  */
-async function isBuffered(
+async function checkBuffering(
   context: Context,
   url: string,
   token: string | undefined,
   signal: AbortSignal,
-): Promise<boolean | undefined> {
+): Promise<boolean> {
   const {clock, buffering} = context
   const timeoutMs = context.timeoutMs + 2 * CHECK_MS
   const startedAt = clock.now()
@@ -127,11 +126,13 @@ async function isBuffered(
   })
   await ended.catch(() => {}).finally(onAbort(signal, close))
   const [first = 0, last] = arrivals
-  if (!last) return undefined
-  if (last - first > CHECK_MS / 4) return false
+  if (!last) return false
+  if (last - first > CHECK_MS / 4) {
+    buffering.isPolling = false
+    return true
+  }
   // The events also arrive together if every response is slow to start. Then a short one is no faster.
-  const hasAnswered =
-    buffering.isPolling ||
-    (await send(context, url, token, {path: '/livez', signal}).catch((error?: UnavailableError) => error?.status))
-  return (hasAnswered && clock.now() - last < first - startedAt - CHECK_MS / 2) || undefined
+  if (await send(context, url, token, {path: '/livez', signal}).catch((error?: UnavailableError) => error?.status))
+    buffering.isPolling = clock.now() - last < first - startedAt - CHECK_MS / 2
+  return buffering.isPolling
 }

@@ -40,6 +40,16 @@ test('a client polls for as long as a proxy holds any part of its stream back', 
   )
 })
 
+test('a client stops polling on a link that is slow to start each response', async () => {
+  const node = await startNode('--auto-create', '--keep-alive', '2s')
+  const scanner = await startScanner(node.url, 'everything')
+  const client = start({url: scanner.url, keepAliveMs: 2_000})
+  collect(client, 'news')
+  await untilEqual('the transport', () => transportOf(client), 'polling')
+  Object.assign(scanner, {held: undefined, delayMs: 3_000})
+  await untilEqual('the transport', () => transportOf(client), 'stream')
+})
+
 test('polls keep their connection, and report members and deletions once', async () => {
   const node = await startNode('--auto-create', '--presence', 'room', '--presence-grace', '1m')
   await node.create('room')
