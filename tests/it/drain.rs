@@ -29,6 +29,21 @@ async fn streams_move_to_a_permanent_learner_only_if_no_other_node_is_up() {
 }
 
 #[tokio::test]
+async fn a_draining_node_completes_a_poll_without_asking_it_to_move() {
+    let cluster = Cluster::with(2, &[ENDLESS_DRAIN, STABLE_LEADER].concat()).await;
+    cluster.wait_for_views("both are up", |view| view.ids(|node| node.state == "up").len() == 2).await;
+    let (client, url) = (&cluster.client, cluster.url(1));
+    client.ensure_topic(url, "orders").await;
+    let stream = Subscriber::live(client, url, "/sse?topic=orders").await;
+    let poll = client.request(reqwest::Method::GET, &format!("{url}/sse?topic=orders&wait=50s")).send().await;
+    cluster.nodes[1].signal(Signal::TERM);
+    stream.wait_for_event("repl.move").await;
+    client.publish(url, "orders", json!(1)).await;
+    let events = poll.expect("a response").text().await.expect("a complete response");
+    assert!(events.contains("repl.poll") && !events.contains("repl.move"), "{events}");
+}
+
+#[tokio::test]
 async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
     for by_command in [false, true] {
         let mut cluster = Cluster::with(3, &[ENDLESS_DRAIN, STABLE_LEADER].concat()).await;

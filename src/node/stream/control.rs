@@ -140,6 +140,11 @@ impl Stream {
         if !is_eligible || !self.migration.follow(&migration) {
             return false;
         }
+        // A draining node rejects the next poll anyway. An event would end all polls at the same moment.
+        if let Some(poll) = self.poll_mut().filter(|_| migration.streams == Streams::All) {
+            poll.end_within(migration.window);
+            return false;
+        }
         let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
         self.ending = Ending::Moving { deadline: migration.end() };

@@ -97,6 +97,11 @@ impl Poll {
         self.deadline = self.deadline.min(self.opened + COLLECT_FOR);
     }
 
+    /// Ends the poll at a random time in this window, unless it ends sooner.
+    pub(super) fn end_within(&mut self, window: Duration) {
+        self.deadline = self.deadline.min(Instant::now() + window.mul_f64(fastrand::f64()));
+    }
+
     /// Call it for each control event. Those that every poll repeats don't end it.
     pub(super) fn observe(&mut self, control: &Control<'_>) {
         match control {
