@@ -209,7 +209,10 @@ impl Service<Request> for Entrance {
             && let Err(wait) = self.app.node.overload().admit_stream()
         {
             self.app.metrics.stream_requested(StreamResult::Overloaded);
-            return Either::Right(ready(Ok(retry_later::retry_after(wait))));
+            // An `EventSource` keeps a delay until it gets another, and a hub stream sends none of its own.
+            let response =
+                if path == mercure::PATH { retry_later::retry_later() } else { retry_later::retry_after(wait) };
+            return Either::Right(ready(Ok(response)));
         }
         Either::Left(self.router.call(request))
     }

@@ -49,19 +49,21 @@ async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publish
     let admitted = (0..200_000).filter(|_| node.overload().admit_stream().is_ok()).count();
     assert_eq!(admitted, 10_000);
 
+    let retry_ms = |text: &str| text.lines().find_map(|line| line.strip_prefix("retry: ")?.parse::<u64>().ok());
     let page = [("origin", "http://localhost:3000")];
     for path in ["/sse?topic=t", "/topics/t/sse"] {
         let refused = api.handle(with_headers(request(Method::GET, path, ""), &page)).await;
         assert_eq!(refused.status(), StatusCode::OK, "an EventSource gives up on any other");
         assert_eq!(refused.headers()["access-control-allow-origin"], page[0].1, "and without this");
         let text = read_to_end(refused.into_body()).await;
-        let retry_ms = text.lines().find_map(|line| line.strip_prefix("retry: ")?.parse().ok());
-        assert!(retry_ms.is_some_and(|ms: u64| (4_000..=123_000).contains(&ms)), "{text}");
+        assert!(retry_ms(&text).is_some_and(|ms: u64| (4_000..=123_000).contains(&ms)), "{text}");
     }
     let raw = api.get_raw("/topics/t/sse?format=raw", None).await;
     let seconds = raw.headers()["retry-after"].to_str().expect("ASCII").parse();
     assert!(raw.status() == 503 && seconds.is_ok_and(|seconds: u64| seconds > 3), "{raw:?}");
     api.check_metric(r#"repl_http_streams_opened_total{result="overloaded"} 3"#).await;
+    let hub = read_to_end(api.get_raw("/.well-known/mercure?topic=t", None).await.into_body()).await;
+    assert!(retry_ms(&hub).is_some_and(|ms| ms <= 3_000), "no hub stream would reset a longer delay: {hub}");
     assert_eq!(api.post("/topics/t", r#"{"value":2}"#).await.status, StatusCode::CREATED);
 
     drop(busy);
