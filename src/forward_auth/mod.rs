@@ -7,7 +7,11 @@
 //! - The cache key covers the credentials and the site: users never share a response.
 //! - Requests with the same key wait for one call. Only the first gets its `Set-Cookie`: strangers may send equal cookies.
 //! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
+//! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 
+mod concurrency;
+mod lookup;
+mod permits;
 mod response;
 mod site;
 
@@ -18,9 +22,12 @@ use std::time::Duration;
 use reqwest::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use reqwest::{Client, redirect};
 use thiserror::Error;
-use tokio::sync::{OnceCell, Semaphore, watch};
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
+use self::concurrency::Outcome;
+use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
+use self::permits::Permits;
 use self::response::StatusError;
 pub(crate) use self::site::Arrival;
 use crate::auth::{Cache, Credential, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
@@ -32,10 +39,8 @@ use crate::text::{self, SecretUrl, TextError};
 /// start just before their deadline, and none would succeed.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
-const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Concurrent calls. When a node dies, its clients all reconnect at once, and that must not take the application down.
-const CALLS_MAX: usize = 64;
+/// When a call is abandoned. It is also the default worker timeout of Gunicorn.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limit on running and queued calls, since anyone can send made-up cookies.
 const PENDING_MAX: usize = 4_096;
@@ -45,6 +50,8 @@ const ERROR_TTL: Duration = Duration::from_secs(60);
 
 /// The user, or `None` if they are not signed in.
 type AuthResult = Result<Option<Arc<Credential>>, Unavailable>;
+
+type CallResult = Result<Option<Arc<Cached>>, CallError>;
 
 /// The application can't say who the user is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +103,7 @@ pub struct ForwardAuth {
     names: Vec<HeaderName>,
     verifier: Arc<TokenVerifier>,
     client: OnceCell<Client>,
-    calls: Semaphore,
+    permits: Permits,
     cache: Cache<Cached>,
     state: Mutex<State>,
 }
@@ -109,15 +116,12 @@ struct Cached {
 
 #[derive(Debug, Default)]
 struct State {
-    pending: HashMap<Fingerprint, Call>,
-    /// The last call that got no response, since a user was identified.
+    pending: HashMap<Fingerprint, Lookup>,
+    /// The last call that got no response, since a user was identified in time.
     outage: Option<(Instant, String)>,
     /// The last response that couldn't be used. It may concern only some users, so others who sign in don't clear it.
     invalid: Option<(Instant, String)>,
 }
-
-/// Gets the result, and the values of `Set-Cookie`.
-type Call = watch::Receiver<Option<(AuthResult, Vec<HeaderValue>)>>;
 
 /// Why calls have failed lately.
 #[derive(Debug, Default)]
@@ -140,7 +144,7 @@ impl ForwardAuth {
             names: [COOKIE, AUTHORIZATION].into_iter().chain(extra.filter_map(|name| name.parse().ok())).collect(),
             verifier,
             client: OnceCell::new(),
-            calls: Semaphore::new(CALLS_MAX),
+            permits: Permits::new(),
             cache: Cache::default(),
             state: Mutex::default(),
         }
@@ -172,7 +176,7 @@ impl ForwardAuth {
         let lines = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let key = Fingerprint::of(&lines.collect::<String>());
         headers.extend(client.map(|client: HeaderValue| (HeaderName::from_static("x-forwarded-for"), client)));
-        let (mut call, is_own) = {
+        let (lookup, own_attempt) = {
             // Under the lock, or a call could end between the cache lookup and that of `pending`, and be made again.
             let mut state = self.lock();
             let is_valid =
@@ -181,14 +185,22 @@ impl ForwardAuth {
                 return (Ok(Some(Arc::clone(&cached.user))), Vec::new());
             }
             match state.pending.get(&key) {
-                Some(call) => (call.clone(), false),
+                Some(lookup) => {
+                    (lookup.clone(), (self.permits.has_spare() && lookup.try_hedge()).then_some(Attempt::Second))
+                }
                 None if state.pending.len() >= PENDING_MAX => return (Err(Unavailable::Overloaded), Vec::new()),
-                None => (state.pending.entry(key).or_insert(self.start_call(key, headers)).clone(), true),
+                None => (state.pending.entry(key).or_default().clone(), Some(Attempt::First)),
             }
         };
-        let done = call.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
-        let (result, cookies) = done.unwrap_or((Err(Unavailable::Failed), Vec::new()));
-        (result, if is_own { cookies } else { Vec::new() })
+        if let Some(attempt) = own_attempt {
+            // In its own task, since the request may be dropped.
+            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt));
+        }
+        let Some(Answer { attempt, user, cookies }) = lookup.answer().await else {
+            self.lock().outage = Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
+            return (Err(Unavailable::Failed), Vec::new());
+        };
+        (user, if own_attempt == Some(attempt) { cookies } else { Vec::new() })
     }
 
     pub(crate) fn errors(&self) -> Errors {
@@ -199,35 +211,42 @@ impl ForwardAuth {
         Errors { outage: recent(&state.outage), invalid: recent(&state.invalid) }
     }
 
-    /// The call runs in its own task, since the request that started it may be dropped.
-    fn start_call(self: &Arc<Self>, key: Fingerprint, headers: HeaderMap) -> Call {
-        let (this, (sender, call)) = (Arc::clone(self), watch::channel(None));
-        tokio::spawn(async move {
-            let mut cookies = Vec::new();
-            let result = this.call(headers, &mut cookies).await;
-            let mut state = this.lock();
-            state.pending.remove(&key);
-            match &result {
-                Ok(Some(cached)) => {
-                    this.cache.insert(key, cached);
-                    state.outage = None;
-                }
-                // Keep the error: calls may still fail for signed-in users.
-                Ok(None) => {}
-                Err(error) => {
-                    let kind = if error.is_outage() { &mut state.outage } else { &mut state.invalid };
-                    *kind = Some((Instant::now(), text::with_causes(error)));
-                }
+    /// Makes one call, and ends the lookup with its result unless the other call was faster.
+    async fn look_up(self: Arc<Self>, key: Fingerprint, headers: HeaderMap, lookup: Lookup, attempt: Attempt) {
+        let mut cookies = Vec::new();
+        let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire()).await {
+            Ok(permit) => {
+                lookup.start();
+                let result = self.call(headers, &mut cookies).await;
+                self.permits.release(permit, outcome(&result), self.lock().pending.len());
+                result
             }
-            let user = result.map(|cached| cached.map(|cached| Arc::clone(&cached.user)));
-            sender.send_replace(Some((user.map_err(|error| error.for_request()), cookies)));
-        });
-        call
+            Err(_) if attempt == Attempt::Second => return,
+            Err(_) => Err(CallError::Overloaded),
+        };
+        let mut state = self.lock();
+        if lookup.is_finished() {
+            return;
+        }
+        state.pending.remove(&key);
+        match &result {
+            Ok(Some(cached)) => {
+                self.cache.insert(key, cached);
+                state.outage.take_if(|_| !lookup.is_overdue());
+            }
+            // Keep the error: calls may still fail for signed-in users.
+            Ok(None) => {}
+            Err(error) => {
+                let kind = if error.is_outage() { &mut state.outage } else { &mut state.invalid };
+                *kind = Some((Instant::now(), text::with_causes(error)));
+            }
+        }
+        let user = result.map(|cached| cached.map(|cached| Arc::clone(&cached.user)));
+        lookup.finish(Answer { attempt, user: user.map_err(|error| error.for_request()), cookies });
     }
 
     /// Adds to `cookies` whatever the result: the application may have replaced the session before it failed.
-    async fn call(&self, headers: HeaderMap, cookies: &mut Vec<HeaderValue>) -> Result<Option<Arc<Cached>>, CallError> {
-        let _permit = timeout(QUEUE_TIMEOUT, self.calls.acquire()).await.map_err(|_| CallError::Overloaded)?;
+    async fn call(&self, headers: HeaderMap, cookies: &mut Vec<HeaderValue>) -> CallResult {
         let client = self.client.get_or_try_init(async || self.build_client()).await?;
         // Before the call, so that a revocation during it covers the response.
         let asked_at = Timestamp::now();
@@ -252,11 +271,20 @@ impl ForwardAuth {
 
     /// Neither a redirect nor a proxy may get to see a session.
     fn build_client(&self) -> Result<Client, RequestError> {
-        Ok(proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none()).timeout(TIMEOUT).build()?)
+        let builder = proxy::confidential_client(self.url.expose()).redirect(redirect::Policy::none());
+        Ok(builder.connect_timeout(RESPONSE_TIMEOUT).timeout(CALL_TIMEOUT).build()?)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // Nothing between lock and unlock panics.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn outcome(result: &CallResult) -> Outcome {
+    match result {
+        Ok(Some(_)) => Outcome::Identified,
+        Err(error) if error.is_outage() => Outcome::Failed,
+        Ok(None) | Err(_) => Outcome::Answered,
     }
 }

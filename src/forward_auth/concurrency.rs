@@ -1,0 +1,165 @@
+//! How many calls the application gets at once: additive increase and multiplicative decrease (AIMD), driven by delay.
+//!
+//! An application with too many calls queues them, together with the requests for its own pages. That shows as *queueing delay*: how
+//! much longer a call takes than the fastest recent one. So an application that is slow but has no queue keeps its concurrency. All
+//! nodes see the same queue, and back off without coordination.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const CALLS_MIN: usize = 4;
+
+/// The limit at the start of a burst, which all nodes send before any of them has a response.
+const CALLS_INITIAL: usize = 16;
+
+const CALLS_MAX: usize = 64;
+
+/// A longer queueing delay is a sign of congestion.
+const DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// Below this queueing delay, the limit doubles with each round of calls, as in the slow start of TCP.
+const DELAY_NEGLIGIBLE: Duration = Duration::from_millis(100);
+
+/// The limit is halved after this many signs of congestion in a row. A queue delays all calls, and a slow session only its own.
+const SIGNS_MAX: u32 = 3;
+
+/// The fastest call counts for one or two of these periods.
+const BASELINE_PERIOD: Duration = Duration::from_secs(15);
+
+/// How a call has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The application has identified a user.
+    Identified,
+    /// It has given another response, which may take it much less time.
+    Answered,
+    /// It has not responded, or with 429 or 5xx.
+    Failed,
+}
+
+#[derive(Debug)]
+pub(super) struct AdaptiveLimit {
+    calls: usize,
+    /// The timely responses since the limit last changed.
+    timely: usize,
+    signs: u32,
+    decreased_at: Instant,
+    /// The latency of the fastest call in the previous period and in the current one.
+    fastest: [Duration; 2],
+    period_ends: Instant,
+}
+
+impl AdaptiveLimit {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            calls: CALLS_INITIAL,
+            timely: 0,
+            signs: 0,
+            decreased_at: now,
+            fastest: [Duration::MAX; 2],
+            period_ends: now,
+        }
+    }
+
+    pub(super) fn get(&self) -> usize {
+        self.calls
+    }
+
+    /// Adjusts the limit at the end of a call. `demand` is the number of running and queued calls.
+    pub(super) fn record(&mut self, started: Instant, now: Instant, outcome: Outcome, demand: usize) {
+        let latency = now - started;
+        if outcome == Outcome::Identified {
+            self.update_baseline(latency, now);
+        }
+        let [previous, current] = self.fastest;
+        let delay = latency.saturating_sub(previous.min(current));
+        if outcome != Outcome::Failed && delay <= DELAY_MAX {
+            (self.timely, self.signs) = (self.timely + 1, 0);
+            if delay <= DELAY_NEGLIGIBLE || self.timely >= self.calls {
+                (self.calls, self.timely) = (self.calls + 1, 0);
+            }
+        // A call from before the last decrease says nothing about the current limit.
+        } else if started >= self.decreased_at {
+            self.signs += 1;
+            if self.signs == SIGNS_MAX {
+                (self.calls, self.timely, self.signs, self.decreased_at) = (self.calls / 2, 0, 0, now);
+            }
+        }
+        // A limit that is not in use is not known to be safe.
+        self.calls = self.calls.clamp(CALLS_MIN, (2 * demand).clamp(CALLS_INITIAL, CALLS_MAX));
+    }
+
+    fn update_baseline(&mut self, latency: Duration, now: Instant) {
+        let [previous, current] = self.fastest;
+        if now < self.period_ends {
+            self.fastest = [previous, current.min(latency)];
+        } else {
+            (self.fastest, self.period_ends) = ([current, latency], now + BASELINE_PERIOD);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    /// Simulates ten minutes in which nodes always have sessions to check. Returns the calls per second, and the longest latency
+    /// after the first ten seconds.
+    fn storm(nodes: usize, workers: usize, service_ms: u64) -> (usize, Duration) {
+        let (start, service) = (Instant::now(), Duration::from_millis(service_ms));
+        let mut limits: Vec<_> = (0..nodes).map(|_| (AdaptiveLimit::new(start), 0)).collect();
+        // The application was fast until now.
+        limits.iter_mut().for_each(|(limit, _)| limit.record(start, start, Outcome::Identified, 1));
+        let (mut free_at, mut calls) = (VecDeque::from(vec![start; workers]), VecDeque::new());
+        let (mut now, mut answered, mut longest) = (start, 0, Duration::ZERO);
+        while now - start < Duration::from_secs(600) {
+            for (node, (limit, running)) in limits.iter_mut().enumerate() {
+                while *running < limit.get() {
+                    let end = free_at.pop_front().expect("a worker").max(now) + service;
+                    free_at.push_back(end);
+                    calls.push_back((node, now, end));
+                    *running += 1;
+                }
+            }
+            let (node, started, end) = calls.pop_front().expect("a call");
+            (now, answered) = (end, answered + 1);
+            limits[node].1 -= 1;
+            limits[node].0.record(started, now, Outcome::Identified, 1_000);
+            if now - start > Duration::from_secs(10) {
+                longest = longest.max(now - started);
+            }
+        }
+        (answered / 600, longest)
+    }
+
+    #[test]
+    fn nodes_keep_all_workers_busy_and_the_queue_shorter_than_a_request_waits() {
+        for nodes in [1, 3, 8] {
+            let (rate, longest) = storm(nodes, 4, 100);
+            assert!(rate >= 39 && longest < Duration::from_secs(3), "{nodes} nodes: {rate} a second, {longest:?}");
+        }
+    }
+
+    #[test]
+    fn an_application_that_is_slow_without_a_queue_gets_the_most_calls() {
+        let (rate, _) = storm(3, 1_000, 2_000);
+        assert!(rate > 3 * CALLS_MAX / 2 * 9 / 10, "{rate}");
+    }
+
+    #[test]
+    fn the_limit_falls_after_repeated_failures_and_when_it_is_not_in_use() {
+        let now = Instant::now();
+        let mut limit = AdaptiveLimit::new(now);
+        let mut after = |outcomes: &[Outcome], demand| {
+            outcomes.repeat(100).into_iter().for_each(|outcome| limit.record(now, now, outcome, demand));
+            limit.get()
+        };
+        assert_eq!(after(&[Outcome::Failed, Outcome::Identified], 1_000), CALLS_MAX);
+        assert_eq!(after(&[Outcome::Identified], 1), CALLS_INITIAL);
+        assert_eq!(after(&[Outcome::Failed], 1_000), CALLS_MIN);
+        assert_eq!(after(&[Outcome::Answered], 1), CALLS_INITIAL);
+    }
+}

@@ -1,0 +1,76 @@
+//! The lookup of one session, for which any number of requests wait.
+
+use std::time::Duration;
+
+use reqwest::header::HeaderValue;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::AuthResult;
+
+/// How long a request waits for a running call.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// One of the calls of a lookup. The first response ends the lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Attempt {
+    First,
+    /// A *hedged* call, in case the first one is stuck.
+    Second,
+}
+
+/// Clones share their progress.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Lookup(watch::Sender<Progress>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// When the first call got its permit.
+    started: Option<Instant>,
+    is_hedged: bool,
+    answer: Option<Answer>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) attempt: Attempt,
+    pub(super) user: AuthResult,
+    /// The values of `Set-Cookie`.
+    pub(super) cookies: Vec<HeaderValue>,
+}
+
+impl Lookup {
+    pub(super) fn start(&self) {
+        self.0.send_modify(|progress| _ = progress.started.get_or_insert_with(Instant::now));
+    }
+
+    /// Whether the request that caused it has given up.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.0.borrow().started.is_some_and(|started| started.elapsed() >= RESPONSE_TIMEOUT)
+    }
+
+    /// Allows the second call once, if the first is overdue.
+    pub(super) fn try_hedge(&self) -> bool {
+        self.is_overdue() && self.0.send_if_modified(|progress| !std::mem::replace(&mut progress.is_hedged, true))
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.0.borrow().answer.is_some()
+    }
+
+    pub(super) fn finish(&self, answer: Answer) {
+        self.0.send_modify(|progress| progress.answer = Some(answer));
+    }
+
+    /// Waits while the call is queued, and then for at most [`RESPONSE_TIMEOUT`].
+    pub(super) async fn answer(&self) -> Option<Answer> {
+        let mut changes = self.0.subscribe();
+        changes.wait_for(|progress| progress.started.is_some() || progress.answer.is_some()).await.ok()?;
+        timeout(RESPONSE_TIMEOUT, changes.wait_for(|progress| progress.answer.is_some()))
+            .await
+            .ok()?
+            .ok()?
+            .answer
+            .clone()
+    }
+}
