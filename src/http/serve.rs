@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::limits::{Proxies, Remote};
+use super::limits::{Limit, Proxies, Remote};
 use super::routes::events::Events;
 use super::server::{self, CloseReason, Limits, Service, ServiceResponse};
 use super::{Metrics, Problem, StartupGate};
@@ -65,11 +65,16 @@ impl Service for ClientPort {
         self.metrics.connection_opened();
     }
 
+    fn connection_delayed(&self, remote: Remote) {
+        self.metrics.refused(Limit::Connections, &remote);
+        self.gate.record_rejection(CloseReason::TooManyConnections);
+    }
+
     fn connection_closed(&self, remote: Remote, reason: CloseReason) {
         self.metrics.connection_closed(reason);
         if let Some(limit) = reason.limit() {
             self.metrics.refused(limit, &remote);
         }
-        self.gate.record_close(reason);
+        self.gate.record_rejection(reason);
     }
 }

@@ -7,8 +7,11 @@ use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
 use axum::http::request::Parts;
 use axum::response::Response;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::limits::Remote;
+use super::metrics::StreamResult;
+use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, Unavailable};
@@ -42,6 +45,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     };
     let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
     let overload = credentials::is_for_stream(parts).then(|| app.node.overload());
+    let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
     // Boxed, so that it doesn't make the future of every request larger.
     let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, is_revoked)).await;
@@ -57,5 +61,20 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         }
         let detail = "The application can't check your session now. Try again in a moment.";
         Problem::new(Code::NotReady, detail).with("session", true).retry_after(wait)
+    })
+}
+
+/// A full node doesn't call the application for a stream that it would reject anyway.
+fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphorePermit>, Problem> {
+    let Some((connection, remote)) =
+        parts.extensions.get::<ConnectionAdmission>().zip(parts.extensions.get::<Remote>())
+    else {
+        return Ok(None);
+    };
+    connection.admit_pending_stream().map_err(|limit| {
+        app.metrics.refused(limit, remote);
+        app.metrics.stream_requested(StreamResult::Full);
+        app.node.overload().expect_retry();
+        Problem::retry_later()
     })
 }

@@ -58,8 +58,8 @@ impl StartupGate {
         let _ = self.api.set(api);
     }
 
-    /// Tells the node if a connection was closed because the node as a whole has too many.
-    pub(super) fn record_close(&self, reason: CloseReason) {
+    /// Tells the node if a connection was closed or delayed because the node as a whole has too many.
+    pub(super) fn record_rejection(&self, reason: CloseReason) {
         let Some(overload) = self.api.get().map(|api| api.app().node.overload()) else { return };
         if reason == CloseReason::Overloaded {
             overload.turn_away();

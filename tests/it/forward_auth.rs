@@ -8,6 +8,7 @@ use axum::response::AppendHeaders;
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
 use crate::cluster::{Cluster, Response, serve, wait_until};
 
@@ -24,6 +25,8 @@ struct Application {
     forced: Option<(u16, String)>,
     /// Of every response.
     headers: Vec<(&'static str, &'static str)>,
+    /// Responses wait while it is locked for writing.
+    gate: Arc<RwLock<()>>,
 }
 
 impl Application {
@@ -51,6 +54,8 @@ impl Site {
             if status == 408 {
                 std::future::pending::<()>().await;
             }
+            let gate = Arc::clone(&shared.lock().unwrap().gate);
+            drop(gate.read().await);
             let headers = AppendHeaders(shared.lock().unwrap().headers.clone());
             (StatusCode::from_u16(status).unwrap(), [("location", "/login")], headers, body)
         });
@@ -77,6 +82,12 @@ impl Site {
         self.send(Method::POST, "/topics/user:ada", &[("cookie", cookie), ("origin", "https://app.example")])
             .await
             .status
+    }
+
+    /// Delays all responses until the result is dropped.
+    async fn hold_responses(&self) -> OwnedRwLockWriteGuard<()> {
+        let gate = Arc::clone(&self.application.lock().unwrap().gate);
+        gate.write_owned().await
     }
 
     fn calls(&self) -> usize {
@@ -296,4 +307,55 @@ async fn subdomains_of_a_site_may_use_a_session_and_look_alikes_may_not() {
             .await
             .expect(status);
     }
+}
+
+#[tokio::test]
+async fn a_late_response_serves_the_retry_and_is_cached_only_if_it_allows_that() {
+    let late_response = async |cache_control, afterwards| {
+        let site = Site::start().await;
+        site.application.lock().unwrap().headers = vec![("cache-control", cache_control)];
+        let held = site.hold_responses().await;
+        assert_eq!(site.publish("session=ada").await, 503);
+        // The second call never ends, so only the first can serve the retry.
+        site.force_response(Some((408, "")));
+        let release = async {
+            wait_until("the retry has arrived", async || (site.calls() == 2).then_some(())).await;
+            drop(held);
+        };
+        assert_eq!(tokio::join!(site.publish("session=ada"), release).0, 201, "{cache_control}");
+        site.force_response(Some((401, "")));
+        assert_eq!(site.publish("session=ada").await, afterwards, "{cache_control}");
+    };
+    tokio::join!(late_response("private", 201), late_response("no-cache", 401), late_response("max-age=2", 401));
+}
+
+#[tokio::test]
+async fn calls_keep_their_permits_after_their_requests_have_given_up() {
+    let site = Site::start().await;
+    let _held = site.hold_responses().await;
+    for wave in 0..2 {
+        let publish = async |number| site.publish(&format!("session={wave}-{number}")).await;
+        assert_eq!(join_all((0..20).map(publish)).await, [503; 20]);
+    }
+    assert_eq!(site.calls(), 16);
+}
+
+#[tokio::test]
+async fn a_full_node_tells_every_stream_of_a_proxy_to_retry_without_asking_the_application() {
+    let site = Site::with(&["--trusted-proxy", "127.0.0.1", "--max-connections", "8"]).await;
+    let url = format!("{}/sse?topic=user:ada", site.cluster.url(0));
+    let open = async |number: usize| {
+        let request = site.cluster.client.request(Method::GET, &url).header("cookie", format!("session{number}=ada"));
+        request.send().await.expect("the connection is not just closed")
+    };
+    let mut streams = Vec::new();
+    for number in 0..6 {
+        streams.push(open(number).await);
+    }
+    for response in join_all((6..100).map(open)).await {
+        assert_eq!(response.status(), 200);
+        assert!(response.text().await.expect("a complete response").contains("retry:"));
+    }
+    assert_eq!(site.calls(), 6);
+    assert_eq!(site.publish("session0=ada").await, 201);
 }

@@ -1,8 +1,13 @@
 //! Admission control: which connections are accepted, and which may carry SSE streams.
+//!
+//! A full node closes new connections, and an `EventSource` then retries. But a proxy would answer 502, after which it never does. So
+//! behind a trusted proxy, new connections wait in the kernel's backlog, and take turns in the reserve to get their responses.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
 
 use super::idle::IdleConnections;
 use super::{CloseReason, Limits};
@@ -13,6 +18,12 @@ const BURST_SECONDS: f64 = 10.0;
 
 /// Connections reserved for requests other than streams, in total and per address: a quarter, up to this many.
 const RESERVED_MAX: usize = 100;
+
+/// Behind a proxy, only a connection that has been idle for this long is evicted. A request may be on its way over a newer one.
+const PROXY_IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// How often a waiting connection looks for an idle one to evict.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Limits on open connections, in total and per address.
 ///
@@ -25,6 +36,7 @@ pub(super) struct Admission {
     with_streams: Quota,
     new_per_ip: TokenBuckets<ClientIp>,
     pub(super) idle: IdleConnections,
+    is_behind_proxy: bool,
 }
 
 /// Counts a connection as open until it is dropped.
@@ -65,10 +77,31 @@ impl Admission {
         let (max, per_ip) = (limits.connections_max, limits.connections_per_address_max);
         Self {
             open: Quota::new(max, per_ip),
-            with_streams: Quota::new(max - reserved(max), per_ip - reserved(per_ip)),
+            with_streams: Quota::new(limits.stream_connections_max(), per_ip - reserved(per_ip)),
             new_per_ip: TokenBuckets::new(per_second, per_second * BURST_SECONDS),
             idle: IdleConnections::default(),
+            is_behind_proxy: false,
         }
+    }
+
+    pub(super) fn behind_proxy(self, is_behind_proxy: bool) -> Self {
+        Self { is_behind_proxy, ..self }
+    }
+
+    /// Behind a proxy, waits until another connection fits. Calls `on_delay` for as long as no connection closes.
+    pub(super) async fn wait_for_room(&self, on_delay: impl Fn()) {
+        while self.is_behind_proxy && self.open.all.available_permits() == 0 {
+            self.idle.close_one(PROXY_IDLE_MIN);
+            if timeout(EVICTION_INTERVAL, self.open.all.acquire()).await.is_err() {
+                on_delay();
+            }
+        }
+    }
+
+    /// Whether a connection may stay open after a response. A nearly full node tells a proxy to close it, which unlike an eviction
+    /// can't cross with the next request.
+    pub(super) fn allows_keep_alive(&self, remote: Remote) -> bool {
+        !(remote.is_proxied && self.open.is_nearly_full())
     }
 
     /// # Errors
@@ -80,13 +113,20 @@ impl Admission {
         let permits = self.open.acquire(rate_limit_ip);
         // Close an idle connection before the limit is reached, since closing takes a moment.
         if self.open.is_nearly_full() {
-            self.idle.close_one(None);
-        } else if rate_limit_ip.is_some_and(|ip| self.open.is_nearly_full_for(ip)) {
-            self.idle.close_one(rate_limit_ip);
+            self.idle.close_one(if self.is_behind_proxy { PROXY_IDLE_MIN } else { Duration::ZERO });
+        } else if let Some(ip) = rate_limit_ip.filter(|ip| self.open.is_nearly_full_for(*ip)) {
+            self.idle.close_one_from(ip);
         }
         let (permit, of_address) = permits?;
         let share = |permit| AddressShare(Arc::new(Mutex::new(Taken { permit: Some(permit), has_token: true })));
         Ok(Admitted { _permit: permit, address: of_address.map(share) })
+    }
+}
+
+impl Limits {
+    /// How many connections may carry streams.
+    pub(crate) fn stream_connections_max(&self) -> usize {
+        self.connections_max - reserved(self.connections_max)
     }
 }
 
@@ -159,6 +199,13 @@ impl ConnectionAdmission {
             *permits = Some(acquired.map_err(|reason| reason.limit().unwrap_or(Limit::Connections))?);
         }
         Ok(forwarded)
+    }
+
+    /// Counts a request as a stream until the result is dropped, so that it can wait without using up the reserve.
+    pub(crate) fn admit_pending_stream(&self) -> Result<Option<OwnedSemaphorePermit>, Limit> {
+        let is_counted = self.0.stream_permits.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let acquire = || Arc::clone(&self.0.admission.with_streams.all).try_acquire_owned();
+        (!is_counted).then(acquire).transpose().map_err(|_| Limit::Connections)
     }
 
     /// Call it when a request has shown the token of a publisher or a service. Many backends open a connection for each request, so

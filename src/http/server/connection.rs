@@ -136,7 +136,7 @@ fn handle<S: Service>(
             }
         };
         // The tasks are closed after the listener, so a client that connects again is refused, and not reset.
-        if is_last || server.tasks.is_closed() {
+        if is_last || server.tasks.is_closed() || !server.admission.allows_keep_alive(remote) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -16,17 +17,33 @@ pub(super) struct IdleConnections(Mutex<Waiting>);
 #[derive(Debug, Default)]
 struct Waiting {
     last: u64,
-    by_rank: BTreeMap<Rank, (Option<ClientIp>, Waker)>,
+    by_rank: BTreeMap<Rank, Entry>,
     by_ip: BTreeSet<(ClientIp, Rank)>,
 }
 
+#[derive(Debug)]
+struct Entry {
+    ip: Option<ClientIp>,
+    since: Instant,
+    waker: Waker,
+}
+
 impl Waiting {
+    fn first_idle_for(&self, time: Duration) -> Option<Rank> {
+        let oldest = |had_request| self.by_rank.range(Rank { had_request, number: 0 }..).next();
+        [false, true]
+            .into_iter()
+            .filter_map(oldest)
+            .find(|(_, entry)| entry.since.elapsed() >= time)
+            .map(|(rank, _)| *rank)
+    }
+
     fn first_of(&self, ip: ClientIp) -> Option<Rank> {
         self.by_ip.range((ip, Rank::default())..).next().filter(|(from, _)| *from == ip).map(|(_, rank)| *rank)
     }
 
     fn remove(&mut self, rank: Rank) -> Option<Waker> {
-        let (ip, waker) = self.by_rank.remove(&rank)?;
+        let Entry { ip, waker, .. } = self.by_rank.remove(&rank)?;
         if let Some(ip) = ip {
             self.by_ip.remove(&(ip, rank));
         }
@@ -48,16 +65,24 @@ impl IdleConnections {
         let mut waiting = self.lock();
         waiting.last += 1;
         let rank = Rank { had_request, number: waiting.last };
-        waiting.by_rank.insert(rank, (ip, Waker::noop().clone()));
+        waiting.by_rank.insert(rank, Entry { ip, since: Instant::now(), waker: Waker::noop().clone() });
         waiting.by_ip.extend(ip.map(|ip| (ip, rank)));
         Idle { connections: self, rank, deadline }
     }
 
-    /// Closes the first connection in eviction order; with `ip`, the first from that address.
-    pub(super) fn close_one(&self, ip: Option<ClientIp>) {
+    /// Closes the first connection in eviction order that has been idle for at least this long.
+    pub(super) fn close_one(&self, idle_min: Duration) {
+        self.close(|waiting| waiting.first_idle_for(idle_min));
+    }
+
+    /// Closes the first connection from this address in eviction order.
+    pub(super) fn close_one_from(&self, ip: ClientIp) {
+        self.close(|waiting| waiting.first_of(ip));
+    }
+
+    fn close(&self, choose: impl FnOnce(&Waiting) -> Option<Rank>) {
         let mut waiting = self.lock();
-        let first = ip.map_or_else(|| waiting.by_rank.keys().next().copied(), |ip| waiting.first_of(ip));
-        if let Some(waker) = first.and_then(|rank| waiting.remove(rank)) {
+        if let Some(waker) = choose(&waiting).and_then(|rank| waiting.remove(rank)) {
             waker.wake();
         }
     }
@@ -84,7 +109,7 @@ impl Idle<'_> {
     /// Ready when the connection is evicted.
     pub(super) fn poll_close(&self, cx: &Context<'_>) -> Poll<()> {
         match self.connections.lock().by_rank.get_mut(&self.rank) {
-            Some((_, waker)) => {
+            Some(Entry { waker, .. }) => {
                 waker.clone_from(cx.waker());
                 Poll::Pending
             }
@@ -105,22 +130,36 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn connections_that_have_not_been_idle_for_long_enough_stay_open() {
+        let (connections, second) = (IdleConnections::default(), Duration::from_secs(1));
+        let add = |had_request| connections.add(None, had_request, Instant::now());
+        let old = add(true);
+        tokio::time::advance(second).await;
+        let idle = [old, add(false), add(true)];
+        (0..3).for_each(|_| connections.close_one(second));
+        assert_eq!(
+            idle.map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready()),
+            [true, false, false]
+        );
+    }
+
     #[test]
     fn connections_without_any_request_are_closed_first_and_then_the_oldest() {
         let connections = IdleConnections::default();
-        let [a, b] = [1, 2].map(|last| Some(ClientIp::from(std::net::IpAddr::from(Ipv4Addr::new(10, 0, 0, last)))));
-        let idle = [a, b, a, b].map(|ip| connections.add(ip, true, Instant::now()));
+        let [a, b] = [1, 2].map(|last| ClientIp::from(std::net::IpAddr::from(Ipv4Addr::new(10, 0, 0, last))));
+        let idle = [a, b, a, b].map(|ip| connections.add(Some(ip), true, Instant::now()));
         let closed = || idle.each_ref().map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready());
-        let silent = connections.add(a, false, Instant::now());
-        connections.close_one(None);
+        let silent = connections.add(Some(a), false, Instant::now());
+        connections.close_one(Duration::ZERO);
         assert!(silent.poll_close(&Context::from_waker(Waker::noop())).is_ready());
         assert_eq!(closed(), [false; 4]);
-        connections.close_one(b);
+        connections.close_one_from(b);
         assert_eq!(closed(), [false, true, false, false]);
-        connections.close_one(None);
-        connections.close_one(None);
+        connections.close_one(Duration::ZERO);
+        connections.close_one(Duration::ZERO);
         assert_eq!(closed(), [true, true, true, false]);
-        connections.close_one(a);
+        connections.close_one_from(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");
         drop((idle, silent));
         let waiting = connections.lock();

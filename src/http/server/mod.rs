@@ -137,6 +137,9 @@ pub(super) trait Service: Send + Sync + 'static {
     /// Called once for each accepted connection.
     fn connection_opened(&self) {}
 
+    /// Called repeatedly while a connection waits because of [`Limits::connections_max`].
+    fn connection_delayed(&self, _: Remote) {}
+
     /// Called once for each accepted connection.
     fn connection_closed(&self, _: Remote, _: CloseReason) {}
 }
@@ -236,7 +239,7 @@ pub(super) async fn run(
 ) {
     let (tasks, abort) = (TaskTracker::new(), CancellationToken::new());
     let request_runtime = Handle::current();
-    let admission = Arc::new(Admission::new(&limits));
+    let admission = Arc::new(Admission::new(&limits).behind_proxy(!proxies.trusted.is_empty()));
     let server = Arc::new(Server {
         service,
         limits,
@@ -252,9 +255,10 @@ pub(super) async fn run(
     let handshakes = Arc::new(Semaphore::new(limits.handshakes_max.min(Semaphore::MAX_PERMITS)));
     let places = limits.handshakes_max.saturating_mul(1 + WAITING_PER_HANDSHAKE);
     let handshake_queue = Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS)));
-    while let Some((socket, address)) = server.stop.run_until_cancelled(accept(&listener)).await {
+    while let Some((socket, remote)) =
+        server.stop.run_until_cancelled(server.next_connection(&listener, &handshake_queue)).await
+    {
         server.service.connection_opened();
-        let remote = server.proxies.remote(address);
         let admitted = match server.admission.admit(remote) {
             Ok(admitted) => admitted,
             Err(reason) => {
@@ -408,6 +412,18 @@ fn configure(socket: &TcpStream, limits: &Limits) -> io::Result<()> {
 }
 
 impl<S: Service> Server<S> {
+    /// Accepts a connection, and waits until the node has room for it if it must not be closed: see [`admission`].
+    async fn next_connection(&self, listener: &TcpListener, handshake_queue: &Semaphore) -> (TcpStream, Remote) {
+        let (socket, address) = accept(listener).await;
+        let remote = self.proxies.remote(address);
+        self.admission.wait_for_room(|| self.service.connection_delayed(remote)).await;
+        if remote.is_proxied {
+            // Only the accept loop takes these permits, so this one is still free for the handshake.
+            drop(handshake_queue.acquire().await);
+        }
+        (socket, remote)
+    }
+
     /// Tells the routes who sent a request. Inserting an extension allocates, so this is done only for requests that need it.
     fn identify(&self, head: &mut Parts, remote: Remote, admission: &ConnectionAdmission) {
         let client = self.proxies.client(remote, &head.headers);

@@ -40,7 +40,10 @@ impl Stream {
         let window = window(recheck.interval);
         // Its topics may have presence by then.
         *recheck = Recheck::after(recheck.interval);
-        let is_asked = self.ending.deadline().is_none() && self.is_member() && self.can_be_reopened();
+        // A client that is waiting for this node would take the member's place.
+        let is_contested = || self.node.inner.overload.report().expects_clients;
+        let is_asked =
+            self.ending.deadline().is_none() && self.is_member() && self.can_be_reopened() && !is_contested();
         if is_asked {
             let mut retry = String::new();
             frame::retry(RETRY, &mut retry);
