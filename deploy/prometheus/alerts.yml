@@ -135,6 +135,14 @@ groups:
           summary: 'node {{ $labels.node }} refuses new streams: raise --max-connections, or add a node'
           runbook: docs/operations.md#connections-are-turned-away
 
+      - alert: ReplStreamHeadroomLow
+        expr: max(repl_health_finding{code="stream_headroom_low"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'if a node fails, the others cannot take all of its streams: add a node, or raise --max-connections'
+          runbook: docs/operations.md#connections-are-turned-away
+
       - alert: ReplLimitReached
         expr: max by (node) (repl_health_finding{code="limit_reached"})
         for: 1m

@@ -106,6 +106,7 @@ impl Monitor {
                 has_room: !is_full(member, cluster.local.written_bytes + 1),
                 lag: (is_behind && member.lag > 0 && !is_copying).then_some(member.lag),
                 clock_offset: clocks.get(&member.id).copied(),
+                stream_connections: member.report.as_deref().and_then(HealthReport::stream_connections),
                 findings: reported.chain(link_finding(cluster, member)).collect(),
             }
         };

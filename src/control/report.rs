@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::capacity::Disk;
 use crate::domain::{NodeId, Position, Timestamp};
-use crate::health::{Counters, Finding, Growth};
+use crate::health::{Counters, Finding, Growth, StreamConnections};
 
 /// What a node reports about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -54,6 +54,8 @@ pub(crate) struct HealthReport {
     pub(crate) growth: Option<Growth>,
     /// `None` while it replays its log.
     pub(crate) counters: Option<Counters>,
+    /// How many of its connections may carry streams.
+    pub(crate) stream_connections_max: Option<u64>,
     /// The newest format version of each other node, by its id.
     pub(crate) formats: BTreeMap<u64, u8>,
     /// Its [times of upgrades](super::upgrade::UpgradeTimes): to format 10, and to the newest that it reads.
@@ -101,6 +103,12 @@ pub(crate) struct Readings {
 }
 
 impl HealthReport {
+    /// An upper bound for the connections with streams: over HTTP/2, many streams share one.
+    pub(crate) fn stream_connections(&self) -> Option<StreamConnections> {
+        let counters = self.counters.as_ref()?;
+        Some(StreamConnections { open: counters.streams.min(counters.connections), max: self.stream_connections_max? })
+    }
+
     /// What to send: JSON, which is empty if the asker has it already, and the readings.
     pub(crate) fn split(mut self, asker: Option<Asker>) -> (String, Option<Readings>) {
         let to_json = |report: &Self| serde_json::to_string(report).expect("the report serializes to JSON");

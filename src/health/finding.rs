@@ -40,6 +40,7 @@ pub(crate) enum FindingCode {
     #[serde(rename = "certificate_expires")]
     CertificateExpiring,
     ConnectionLimit,
+    StreamHeadroomLow,
     LimitReached,
     TopicLimit,
     MemberLimit,
@@ -93,7 +94,7 @@ impl FindingCode {
             Self::RolloutHeld => "a-new-node-stays-unready",
             Self::NodeLagging => "a-node-is-behind",
             Self::CertificateExpired | Self::CertificateExpiring => "a-certificate-expires",
-            Self::ConnectionLimit => "connections-are-turned-away",
+            Self::ConnectionLimit | Self::StreamHeadroomLow => "connections-are-turned-away",
             Self::LimitReached => "a-limit-keeps-refusing",
             Self::TopicLimit => "topics-run-out",
             Self::MemberLimit | Self::TicketLimit | Self::SubscriptionLimit => {
@@ -455,6 +456,7 @@ impl Finding {
                 format!("Node {id} has a new certificate")
             }
             FindingCode::ConnectionLimit => format!("Node {id} no longer refuses streams"),
+            FindingCode::StreamHeadroomLow => "The warning about room for streams has ended".to_owned(),
             FindingCode::LimitReached => format!("Node {id} no longer refuses clients at a limit"),
             FindingCode::IssuerUnreachable => format!("Node {id} reaches the token issuer again"),
             FindingCode::AuthUnreachable | FindingCode::AuthResponseInvalid => {

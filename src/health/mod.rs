@@ -11,6 +11,7 @@
 mod event_log;
 mod finding;
 mod growth;
+mod headroom;
 mod links;
 mod load;
 mod observations;
@@ -26,6 +27,7 @@ use utoipa::ToSchema;
 pub(crate) use self::event_log::{Event, EventLog};
 pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
 pub(crate) use self::growth::{Growth, Ranking};
+pub(crate) use self::headroom::StreamConnections;
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
 pub(crate) use self::observations::{DownReason, Observations, ObservedNode};
 pub(crate) use self::storage::DiskUse;
@@ -61,7 +63,8 @@ impl Health {
         let writable = observations.writable;
         let outage = (!writable).then(|| outage(observations));
         let per_node = observations.nodes.iter().flat_map(|node| findings_of(node, writable));
-        let mut findings: Vec<Finding> = outage.into_iter().chain(per_node).collect();
+        let mut findings: Vec<Finding> =
+            outage.into_iter().chain(per_node).chain(headroom::finding(observations)).collect();
         findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
         // Several nodes may report the same problem.
         findings.dedup_by_key(|finding| finding.key());

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Finding, FindingCode};
+use super::{Finding, FindingCode, StreamConnections};
 use crate::domain::{ClockOffset, NodeId, majority};
 
 /// The input from which [`Health`](super::Health) is computed.
@@ -45,6 +45,8 @@ pub(crate) struct ObservedNode {
     /// How many messages it lags behind, if some of them are seconds old.
     pub(crate) lag: Option<u64>,
     pub(crate) clock_offset: Option<ClockOffset>,
+    /// `None` while it starts, or if its version doesn't report its limit.
+    pub(crate) stream_connections: Option<StreamConnections>,
     /// Problems that it reports itself.
     pub(crate) findings: Vec<Finding>,
 }
@@ -63,6 +65,7 @@ impl ObservedNode {
             has_room: true,
             lag: None,
             clock_offset: None,
+            stream_connections: None,
             findings: Vec::new(),
         }
     }

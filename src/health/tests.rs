@@ -112,3 +112,22 @@ fn a_finding_of_a_newer_version_keeps_its_text() {
     let finding: Finding = serde_json::from_str(json).expect("a finding");
     assert_eq!((finding.code, &*finding.line()), (FindingCode::Other, "New. Act."));
 }
+
+#[test]
+fn health_warns_if_the_other_nodes_could_not_take_the_streams_of_one() {
+    for (nodes, connections, expected) in [
+        ("uuu", &[(66, 100), (67, 100), (67, 100)][..], None),
+        ("uuu", &[(66, 100), (68, 100), (67, 100)], Some("Node 2 has 68")),
+        ("uuu", &[(30, 900), (90, 100), (90, 100)], Some("Node 1 has 30")),
+        ("uud", &[(60, 100), (50, 100), (0, 100)], Some("Node 1 has 60")),
+        ("uuu", &[(99, 100), (99, 100)], None),
+        ("u", &[(99, 100)], None),
+    ] {
+        let mut observations = observations(nodes, true);
+        for (node, &(open, max)) in observations.nodes.iter_mut().zip(connections) {
+            node.stream_connections = Some(StreamConnections { open, max });
+        }
+        let finding = headroom::finding(&observations);
+        assert_eq!(finding.as_ref().map(|finding| &finding.text[..13]), expected, "{connections:?}");
+    }
+}

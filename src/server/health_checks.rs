@@ -9,7 +9,7 @@ use super::{memory, outbox, webhook};
 use crate::domain::Timestamp;
 use crate::forward_auth::ForwardAuth;
 use crate::health::{Counters, Finding};
-use crate::http::{Limit, Metrics};
+use crate::http::{Limit, Limits, Metrics};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::tls::{Acceptor, MutualTls};
@@ -30,9 +30,9 @@ pub(super) struct HealthChecks {
 
 impl HealthChecks {
     /// Runs the node's health monitor with these checks.
-    pub(super) fn run(self, node: Node) -> impl Future<Output = ()> {
+    pub(super) fn run(self, node: Node, limits: &Limits) -> impl Future<Output = ()> + use<> {
         let id = node.cluster().node;
-        node.clone().monitor(move || -> (Counters, Vec<Finding>) {
+        node.clone().monitor(limits.stream_connections_max() as u64, move || -> (Counters, Vec<Finding>) {
             let mut refusing = self.metrics.refusing();
             let is_full = refusing.remove(&Limit::Connections).is_some();
             let lasting = refusing.into_iter().filter(|(_, refusing)| refusing.is_lasting());

@@ -33,6 +33,7 @@ pub(super) struct Parts<'a> {
     /// For the tokens of the API, and for those of the Mercure hub.
     verifiers: Vec<Arc<TokenVerifier>>,
     options: http::Options,
+    limits: http::Limits,
     gate: StartupGate,
     registry: Registry,
     pub(super) metrics: Metrics,
@@ -96,6 +97,7 @@ impl<'a> Parts<'a> {
             certificates,
             verifiers,
             options,
+            limits: options::connection_limits(config),
             gate,
             registry,
             metrics,
@@ -112,7 +114,7 @@ impl<'a> Parts<'a> {
     /// the last request in flight.
     pub(super) fn serve(&self, clients: TcpListener, monitors: Option<TcpListener>, fan_out: Handle) -> JoinHandle<()> {
         let stop = &self.tasks.stop;
-        let limits = options::connection_limits(self.config);
+        let limits = self.limits;
         descriptors::preallocate(&clients, limits.connections_max);
         if let Some(monitors) = monitors {
             self.tasks
@@ -129,7 +131,7 @@ impl<'a> Parts<'a> {
         let Self { config, tasks, options, mut registry, metrics, .. } = self;
         registry.register_collector(Box::new(WebhookCollector(node.clone())));
         registry.register_collector(Box::new(NodeCollector(node.clone())));
-        tasks.spawn("health monitor", self.health_checks.run(node.clone()));
+        tasks.spawn("health monitor", self.health_checks.run(node.clone(), &self.limits));
         let reading = watch::Sender::default();
         if let Some((outbox, options)) = self.outbox {
             let reading = reading.subscribe();

@@ -313,6 +313,22 @@ async fn a_node_at_its_connection_limit_says_so() {
 }
 
 #[tokio::test]
+async fn health_warns_before_the_loss_of_a_node_would_leave_streams_without_room() {
+    let cluster = Cluster::with(2, &["--max-connections", "40"]).await;
+    let mut streams = Vec::new();
+    for node in [vec![0; 20], vec![1; 15]].concat() {
+        let url = format!("{}/sse?topic=a", cluster.url(node));
+        let open = async || cluster.client.request(reqwest::Method::GET, &url).send().await.ok();
+        // The response that says to retry has a length.
+        streams
+            .push(wait_until("a stream", async || open().await.filter(|open| open.content_length().is_none())).await);
+    }
+    let text = "Node 1 has 20 connections with streams. If it fails, the other nodes have room for only 15.";
+    let warns = async || cluster.client.get(cluster.url(1), "/cluster").await.text.contains(text);
+    wait_until("the other node warns", async || warns().await.then_some(())).await;
+}
+
+#[tokio::test]
 async fn an_issuer_that_is_down_is_reported_and_only_operators_see_the_cause() {
     let (mut cluster, issuer) = (Cluster::without_nodes(&[]), ReservedAddress::new());
     let (secret, url) = (cluster.write_token_secret(), format!("http://{}/jwks", issuer.address));

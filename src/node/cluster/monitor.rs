@@ -34,8 +34,16 @@ const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct HealthHistory {
     consensus: Consensus,
     monitor: Mutex<Monitor>,
-    /// The last sample of the server: its counters once the node serves, and the problems that only it can detect.
-    server: Mutex<(Option<Counters>, Vec<Finding>)>,
+    server: Mutex<ServerSample>,
+}
+
+/// What only the server knows about this node.
+#[derive(Clone, Debug, Default)]
+struct ServerSample {
+    /// `None` until the node serves.
+    counters: Option<Counters>,
+    stream_connections_max: Option<u64>,
+    findings: Vec<Finding>,
 }
 
 impl HealthHistory {
@@ -78,15 +86,22 @@ impl Node {
     }
 
     /// Takes a sample every second, until the node begins to stop. `check_server` adds what only the server knows.
-    pub(crate) async fn monitor(self, mut check_server: impl FnMut() -> (Counters, Vec<Finding>)) {
+    pub(crate) async fn monitor(
+        self,
+        stream_connections_max: u64,
+        mut check_server: impl FnMut() -> (Counters, Vec<Finding>),
+    ) {
         let Inner { consensus, health_history, drain, .. } = &*self.inner;
         let started = Instant::now();
         let mut ticks = ticker(SAMPLE_INTERVAL);
         while drain.begun.run_until_cancelled(ticks.tick()).await.is_some() {
             let (counters, findings) = check_server();
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-            *health_history.server.lock() =
-                (self.has_started_serving().then_some(Counters { uptime_ms, ..counters }), findings);
+            *health_history.server.lock() = ServerSample {
+                counters: self.has_started_serving().then_some(Counters { uptime_ms, ..counters }),
+                stream_connections_max: Some(stream_connections_max),
+                findings,
+            };
             let cluster = self.state_with_own_report();
             let clocks = clock_offsets(consensus);
             let removed = consensus.removed_nodes();
@@ -137,7 +152,8 @@ impl Node {
     fn own_report(&self, cluster: &ClusterState) -> HealthReport {
         let inner = &*self.inner;
         let ClusterState { node, ref local, .. } = *cluster;
-        let (counters, mut findings) = inner.health_history.server.lock().clone();
+        let ServerSample { counters, stream_connections_max, mut findings } =
+            inner.health_history.server.lock().clone();
         findings.extend(inner.health_history.monitor.lock().returned_nodes());
         findings.extend(local.is_disk_full.then(|| Finding::disk_full(node)));
         findings.extend(
@@ -165,6 +181,7 @@ impl Node {
             growth: inner.growth.explain(cluster, &mut findings),
             findings,
             counters,
+            stream_connections_max,
             formats: reported_formats(cluster).into_iter().map(|(node, format)| (node.get(), format)).collect(),
             upgraded_at: Some(upgrade_times.to_10),
             upgraded_to_newest_at: Some(upgrade_times.to_newest),
