@@ -18,6 +18,12 @@ pub struct Chunk {
 const END: &[u8] = b"\r\n";
 
 impl Chunk {
+    /// The inverse of [`Self::http_chunk_bytes`].
+    pub(crate) fn from_http_chunk(bytes: Bytes) -> Self {
+        let size_end = bytes.iter().position(|byte| *byte == b'\n').expect("a chunk begins with a line for its size");
+        Self { bytes, start: size_end + 1, topic: None }
+    }
+
     #[must_use]
     pub fn sse_bytes(&self) -> Bytes {
         self.bytes.slice(self.start..self.bytes.len() - END.len())

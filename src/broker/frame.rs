@@ -267,9 +267,19 @@ pub fn control(control: &Control<'_>, id: Cursor, out: &mut String) {
 
 /// As [`control`], for the events and fields that came after [`Control`] was released.
 pub(crate) fn event(name: &str, data: &impl Serialize, id: Cursor, out: &mut String) {
-    let data = serde_json::to_string(data).expect("texts and numbers always have a JSON form");
+    event_head(name, id, out);
+    event_data(data, out);
+}
+
+/// The first lines of an [`event`], which differ between streams.
+pub(crate) fn event_head(name: &str, id: Cursor, out: &mut String) {
     line(out, "event", format_args!("{name}"));
     line(out, "id", format_args!("{id}"));
+}
+
+/// The rest of an [`event`].
+pub(crate) fn event_data(data: &impl Serialize, out: &mut String) {
+    let data = serde_json::to_string(data).expect("texts and numbers always have a JSON form");
     json_line(out, |out| out.push_str(&data));
     out.push('\n');
 }

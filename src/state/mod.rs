@@ -62,7 +62,7 @@ pub(crate) use persist::restore::{Census, MachineBuilder};
 pub use persist::restore::{Inconsistency, RestoreError};
 pub use persist::rows;
 pub(crate) use persist::salvage::{LostTopic, Salvage};
-pub(crate) use presence::MemberLimit;
+pub(crate) use presence::{EncodedList, MemberLimit};
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,

@@ -21,7 +21,7 @@ use super::start_position::{self, After, LastEventId};
 use super::unknown_parameters;
 use crate::broker::Encoding;
 use crate::diagnosis::Names;
-use crate::domain::{Cursor, Pattern, Selection, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, Epoch, Pattern, Selection, Timestamp, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::limits::{ClientIp, Limit, Permit, RateLimitKey};
@@ -32,7 +32,7 @@ use crate::http::requester::Requester;
 use crate::http::retry_later::{STREAM_HEADERS, poll_preamble, preamble, refused_by, retry_later};
 use crate::http::server::ConnectionAdmission;
 use crate::http::{App, Code, Problem, REPL_TIME, credentials};
-use crate::node::stream::StreamRequest;
+use crate::node::stream::{KnownVersions, StreamRequest};
 use crate::node::{NotServing, PresenceTargets, Start, Stream};
 
 /// Limit on topics and patterns per stream. Each published message is matched against them.
@@ -86,6 +86,10 @@ pub(crate) struct SelectionQuery {
     /// A user whose presence to report: online or offline. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "user", style = Form, explode)]
     users: Vec<UserId>,
+    /// With a cursor in `after`: the `version` of each member list that the client has, in the order of `presence` and
+    /// separated by dots. The stream then sends only the changes of these lists, if it can.
+    #[param(value_type = Option<String>, rename = "presenceVersions")]
+    versions: Option<String>,
 }
 
 impl FromParameters for StreamQuery {
@@ -137,7 +141,19 @@ impl FromParameters for SelectionQuery {
             patterns: patterns.iter().map(|pattern| Pattern::parse(pattern)).collect::<Result<_, _>>()?,
             presence: presence.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
             users: users.iter().map(|user| UserId::parse(user)).collect::<Result<_, _>>()?,
+            versions: parameters.one("presenceVersions")?,
         })
+    }
+}
+
+impl SelectionQuery {
+    /// Versions are valid in the epoch of the cursor in the same URL. `Last-Event-ID` doesn't count, since it can move to a
+    /// new epoch while the URL stays the same. A version that is empty or invalid only makes the node send that list.
+    fn known_versions(&self, after: After, epoch: Epoch) -> KnownVersions {
+        let is_valid = matches!(after, After::Absolute(Start::Cursor(cursor)) if cursor.epoch == epoch);
+        let Some(versions) = self.versions.as_ref().filter(|_| is_valid) else { return KnownVersions::Nothing };
+        let lists = self.presence.iter().zip(versions.split('.'));
+        KnownVersions::Lists(lists.filter_map(|(topic, text)| Some((topic.clone(), text.parse().ok()?))).collect())
     }
 }
 
@@ -209,7 +225,8 @@ pub(crate) async fn many(
     if query.format == Encoding::Raw {
         return Err(query::invalid("format", "`raw` is for one topic; use `/topics/{topic}/sse`, or `text`"));
     }
-    let SelectionQuery { topics, patterns, presence, users } = selection;
+    let known_versions = selection.known_versions(query.after, app.node.epoch());
+    let SelectionQuery { topics, patterns, presence, users, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
     app.check_presence_names(caller, &presence_targets).await?;
@@ -232,7 +249,7 @@ pub(crate) async fn many(
     let request = query.request(selection, presence_targets, &resume, caller, &app)?;
     let poll = poll.request();
     let preamble = if poll.is_some() { poll_preamble() } else { preamble() };
-    let opened = app.open(StreamRequest { recheck_interval, poll, ..request }, &requester).await;
+    let opened = app.open(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester).await;
     Ok(stream_response(&app, StreamRoute::Many, Some(asked), opened, &preamble, is_gzip))
 }
 

@@ -11,6 +11,7 @@ mod gaps;
 mod history;
 mod http2;
 mod isolation;
+mod large_rooms;
 mod manual;
 mod many_topics;
 mod mercure;

@@ -8,7 +8,7 @@ use crate::auth::{TokenPolicy, UnsignedToken};
 use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
-async fn open(api: &Api, path: &str) -> (Body, String) {
+pub(super) async fn open(api: &Api, path: &str) -> (Body, String) {
     let response = api.get_raw(path, None).await;
     assert_eq!(response.status(), StatusCode::OK, "{path}");
     let mut body = response.into_body();
@@ -17,7 +17,7 @@ async fn open(api: &Api, path: &str) -> (Body, String) {
 }
 
 /// The data of the presence events in a piece of a stream.
-fn presence(text: &str) -> Vec<Value> {
+pub(super) fn presence(text: &str) -> Vec<Value> {
     let mut found = Vec::new();
     let mut is_presence = false;
     for line in text.lines() {
@@ -30,11 +30,11 @@ fn presence(text: &str) -> Vec<Value> {
     found
 }
 
-fn ids(members: &Value) -> Vec<&str> {
+pub(super) fn ids(members: &Value) -> Vec<&str> {
     members.as_array().expect("a list").iter().map(|member| member["id"].as_str().unwrap_or_default()).collect()
 }
 
-async fn with_room() -> Api {
+pub(super) async fn with_room() -> Api {
     let api = Api::start().await;
     let room = api.post("/topics", r#"{"name":"room","presence":true}"#).await;
     assert_eq!((room.status, room.at("/presence")), (StatusCode::CREATED, json!(true)));

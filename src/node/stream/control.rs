@@ -4,7 +4,7 @@
 
 use tokio::time::Instant;
 
-use super::{Ending, Hub, Kind, Phase, Stream, raw};
+use super::{Ending, Hub, Kind, KnownVersions, Phase, Stream, raw};
 use crate::broker::frame::{self, AuthReason, Control, GapReason};
 use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
@@ -77,6 +77,10 @@ impl Stream {
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
         self.remember_gap(requested.position, reason, topics, next);
         self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
+        if let (GapReason::Epoch, Some(watch)) = (reason, &mut self.watch) {
+            // The client's versions belong to another history, as its cursor does.
+            watch.known = KnownVersions::Nothing;
+        }
         if self.hub().is_some_and(Hub::ends_at_gap) {
             self.ending.end(EndReason::Cut);
         }

@@ -43,7 +43,7 @@ impl Ending {
 }
 
 impl Stream {
-    /// Ends it at once, without what it has queued. Returns its last chunk, if it needs one.
+    /// Ends the stream without the events that it has queued. Each call returns the next chunk that it needs for a clean end.
     pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
         let last = self.conclude_raw(cut);
         self.pending.clear();
@@ -54,7 +54,7 @@ impl Stream {
             Cut::Stopping => EndReason::Stopping,
             Cut::Gap | Cut::Deleted | Cut::Auth(_) | Cut::Ended { .. } => EndReason::Cut,
         });
-        last
+        last.or_else(|| self.pending.pop())
     }
 
     /// Makes a single-topic stream end after the topic's final message.

@@ -65,7 +65,9 @@ impl Stream {
     pub(super) fn up_to_join(&mut self, chunk: Chunk) -> Chunk {
         let Some((last, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
         let (before, rest) = chunk.as_ref().split_at(end);
-        self.pending.extend((!rest.is_empty()).then(|| rest.into()));
+        if !rest.is_empty() {
+            self.pending.push(rest.into());
+        }
         self.set_join(Some(Join { last, step: Step::Begin }));
         before.into()
     }

@@ -18,17 +18,18 @@ mod hub;
 mod join;
 mod listing;
 mod poll;
+mod queue;
 mod raw;
 mod recheck;
 mod records;
 mod registry;
 mod request;
+mod shared_list;
 mod sink;
 mod survey;
 mod watch;
 mod window;
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,7 @@ pub(crate) use self::hub::HubStreamRequest;
 pub(crate) use self::listing::{ListStreams, StreamSummary};
 use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
+use self::queue::Queue;
 use self::raw::Raw;
 use self::recheck::Recheck;
 use self::registry::Registration;
@@ -56,10 +58,12 @@ pub use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::survey::Surveying;
+pub(crate) use self::watch::KnownVersions;
+use self::watch::Watch;
 pub(super) use self::window::WindowBudget;
 use super::history::ReadError;
 use super::migration::MigrationListener;
-use super::presence::{PresenceGuard, PresenceTargets, PresenceUser};
+use super::presence::{PresenceGuard, PresenceUser};
 use super::{Node, NotReady, Payer};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
@@ -102,7 +106,7 @@ pub struct Stream {
     history_bytes_max: u64,
     gap_topics_max: u8,
     /// To be sent before anything else.
-    pending: VecDeque<Chunk>,
+    pending: Queue,
     last_sent: Instant,
     /// For the next keep-alive, and the end of the stream.
     timer: Pin<Box<Sleep>>,
@@ -111,7 +115,7 @@ pub struct Stream {
     /// This field and the next three are boxed, since most streams don't have them.
     auth: Option<Box<ActiveAuth>>,
     presence: Option<Box<PresenceGuard>>,
-    presence_targets: Option<Box<PresenceTargets>>,
+    watch: Option<Box<Watch>>,
     recheck: Option<Box<Recheck>>,
 }
 
@@ -169,6 +173,7 @@ impl Node {
             tail,
             presence_user,
             presence_targets,
+            known_versions,
             recheck_interval,
             poll,
             history_bytes_max,
@@ -190,6 +195,7 @@ impl Node {
         let presence = presence_user.map(|user| Box::new(self.join_topics(user, issued_at, &selection)));
         let recheck_interval = [recheck_interval, self.inner.settings.presence_recheck].into_iter().flatten().min();
         let recheck = recheck_interval.filter(|_| presence.is_some()).map(Recheck::after).map(Box::new);
+        let known = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
         let last_sent = Instant::now();
         let mut stream = Stream {
             node: self.clone(),
@@ -207,15 +213,14 @@ impl Node {
             resumed_with_gap: (matches!(start, Start::Cursor(_)) && poll.is_none()).then_some(false),
             history_bytes_max,
             gap_topics_max,
-            // Rarely holds more, and would otherwise allocate room for four.
-            pending: VecDeque::with_capacity(1),
+            pending: Queue::new(),
             last_sent,
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),
             migration: self.inner.migrations.listen(),
             registration,
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth, key))),
             presence,
-            presence_targets: (!presence_targets.is_empty()).then(|| Box::new(presence_targets)),
+            watch: (!presence_targets.is_empty()).then(|| Box::new(Watch { targets: presence_targets, known })),
             recheck,
         };
         if stream.is_pinned() {
@@ -275,17 +280,27 @@ impl Stream {
     /// The next chunk, never empty. Only a raw stream spreads an event over several. `None` if the stream has ended, and the client
     /// should resume. Not cancel-safe: if the future is dropped, drop the stream too.
     pub async fn next(&mut self) -> Option<Chunk> {
-        self.next_or_send(None).await
+        let first = self.next_or_send(None).await?;
+        if !self.pending.is_within_event() {
+            return Some(first);
+        }
+        let mut whole = ChunkBuffer::default();
+        whole.push(first.as_ref());
+        while let Some(chunk) = self.pending.pop() {
+            whole.push(self.record_sent(chunk).as_ref());
+        }
+        Some(whole.freeze())
     }
 
-    /// As [`Self::next`], but until it returns, live messages may be sent straight to `connection`.
+    /// As [`Self::next`], but a long member list takes several chunks. Until it returns, live messages may be sent straight to
+    /// `connection`.
     pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         loop {
             if let Some(join) = self.join() {
                 let Some(chunk) = Box::pin(self.continue_join(join)).await else { continue };
                 return Some(self.record_sent(chunk));
             }
-            if let Some(chunk) = self.take_pending() {
+            if let Some(chunk) = self.pending.pop() {
                 let chunk = if self.is_raw() { self.up_to_join_or_cut(chunk) } else { chunk };
                 return Some(self.record_sent(chunk));
             }
@@ -332,7 +347,7 @@ impl Stream {
 
     fn queue(&mut self, chunk: Chunk) {
         if !self.ending.has_ended() {
-            self.pending.push_back(chunk);
+            self.pending.push(chunk);
         }
     }
 
@@ -340,16 +355,6 @@ impl Stream {
         self.last_sent = Instant::now();
         self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
         chunk
-    }
-
-    /// Takes all pending data as one chunk, so that nothing stays queued that a revocation would have to stop.
-    fn take_pending(&mut self) -> Option<Chunk> {
-        if self.pending.len() < 2 {
-            return self.pending.pop_front();
-        }
-        let mut all = ChunkBuffer::with_capacity(self.pending.iter().map(|chunk| chunk.as_ref().len()).sum());
-        self.pending.drain(..).for_each(|chunk| all.push(chunk.as_ref()));
-        Some(all.freeze())
     }
 
     fn stream_phase(&self) -> StreamPhase {

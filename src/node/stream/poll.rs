@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ASK_LEADER_AFTER, Kind, LEADER_TIMEOUT, Phase, Start, Stream, StreamRequest};
+use super::{ASK_LEADER_AFTER, Kind, KnownVersions, LEADER_TIMEOUT, Phase, Start, Stream, StreamRequest};
 use crate::broker::frame::{self, Control, GapReason};
 use crate::broker::{Delivery, Subscription};
 use crate::diagnosis::{EndReason, POLL_SERIES};
@@ -56,8 +56,6 @@ pub(super) struct Poll {
     deadline: Instant,
     previous: Option<PollToken>,
     pub(super) series: u64,
-    /// `None` while the client needs whole member lists.
-    pub(super) presence_version: Option<u64>,
     /// Only wakes the poll, which reads the changes from the state in order to know their version.
     presence_changes: Option<Subscription>,
     /// The number of deletions in the cluster when the poll opened.
@@ -79,7 +77,6 @@ impl Poll {
             deadline: opened + wait,
             previous: token,
             series: token.map_or_else(|| fastrand::u64(POLL_SERIES), |token| token.series),
-            presence_version: token.map(|token| token.presence_version),
             presence_changes: (!watched.topics.is_empty())
                 .then(|| node.inner.broker.subscribe_as(watched, request.format)),
             deletions,
@@ -113,7 +110,7 @@ impl Poll {
                 }
             }
             // The token belongs to another history, as the cursor does.
-            Control::Gap { reason: GapReason::Epoch, .. } => (self.previous, self.presence_version) = (None, None),
+            Control::Gap { reason: GapReason::Epoch, .. } => self.previous = None,
             Control::Gap { .. }
             | Control::Roster { .. }
             | Control::Presence { .. }
@@ -124,10 +121,10 @@ impl Poll {
         self.end_soon();
     }
 
-    fn next_token(&self) -> PollToken {
+    fn next_token(&self, presence_version: u64) -> PollToken {
         PollToken {
             series: self.series,
-            presence_version: self.presence_version.unwrap_or_default(),
+            presence_version,
             deletions: if self.has_reported_deletion { self.deletions } else { 0 },
         }
     }
@@ -165,7 +162,8 @@ impl Stream {
     /// Ends a poll with `repl.poll`, if that is due. Returns whether it did.
     pub(super) fn end_poll_if_due(&mut self) -> bool {
         let Some(poll) = self.poll().filter(|poll| self.is_due(poll)) else { return false };
-        let token = if self.is_ready { Some(poll.next_token()) } else { poll.previous };
+        let presence_version = self.watch.as_ref().and_then(|watch| watch.known.of(None)).unwrap_or_default();
+        let token = if self.is_ready { Some(poll.next_token(presence_version)) } else { poll.previous };
         if matches!(self.phase, Phase::Live) {
             self.position = self.position.max(self.subscription.resume_position().unwrap_or_default());
         }
@@ -198,6 +196,12 @@ async fn next_change(changes: Option<&mut Subscription>) {
     let Some(changes) = changes else { return pending().await };
     if matches!(changes.next().await, Delivery::Behind) {
         changes.resubscribe();
+    }
+}
+
+impl PollToken {
+    pub(super) fn known_versions(self) -> KnownVersions {
+        KnownVersions::All(self.presence_version)
     }
 }
 

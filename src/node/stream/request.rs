@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{PollRequest, StreamAuth};
+use super::{KnownVersions, PollRequest, StreamAuth};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
@@ -23,6 +23,8 @@ pub(crate) struct StreamRequest {
     pub(crate) presence_user: Option<PresenceUser>,
     /// The topics and users whose presence the stream reports.
     pub(crate) presence_targets: PresenceTargets,
+    /// The presence that the client already has. A poll's token takes precedence.
+    pub(crate) known_versions: KnownVersions,
     /// What a proxy asks for in place of a longer `--presence-recheck`, or of none.
     pub(crate) recheck_interval: Option<Duration>,
     /// Set for long polling.
@@ -44,6 +46,7 @@ impl StreamRequest {
             tail: None,
             presence_user: None,
             presence_targets: PresenceTargets::default(),
+            known_versions: KnownVersions::Nothing,
             recheck_interval: None,
             poll: None,
             history_bytes_max: u64::MAX,

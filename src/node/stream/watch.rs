@@ -1,38 +1,118 @@
 //! What a stream tells its client about the presence that it watches, apart from the changes that the broker delivers.
+//!
+//! Presence versions are the same on all nodes. So any node can send only the changes to a client that says which versions it
+//! has, whether that client resumes a stream or polls. If the node has forgotten the changes, it sends the whole list.
+
+use std::collections::BTreeMap;
 
 use serde_json::json;
 
 use super::Stream;
+use super::shared_list::SharedList;
 use crate::broker::frame::{self, Control};
 use crate::domain::TopicName;
 use crate::node::PresenceTargets;
-use crate::state::{Event, Machine};
+use crate::state::{Event, Machine, Roster};
+
+/// Each stream has its own copy of the changes, so they are limited to the size of a page of history. Lists are shared.
+const CHANGES_BYTES_MAX: usize = 64 * 1024;
+
+/// The presence that a stream watches.
+#[derive(Debug)]
+pub(super) struct Watch {
+    pub(super) targets: PresenceTargets,
+    pub(super) known: KnownVersions,
+}
+
+/// The presence that a client already has.
+#[derive(Clone, Debug)]
+pub(crate) enum KnownVersions {
+    Nothing,
+    /// The version of each member list that the client has kept.
+    Lists(BTreeMap<TopicName, u64>),
+    /// The client has everything that it watches up to this version.
+    All(u64),
+}
+
+/// What brings a client up to `version`.
+struct Update {
+    version: u64,
+    changes: Vec<Event>,
+    /// The topics and users for which the client needs a snapshot instead of changes.
+    snapshots: PresenceTargets,
+}
+
+impl KnownVersions {
+    /// The version of a topic's member list or, without a topic, of the users' status.
+    pub(super) fn of(&self, topic: Option<&TopicName>) -> Option<u64> {
+        match self {
+            Self::Nothing => None,
+            Self::Lists(versions) => versions.get(topic?).copied(),
+            Self::All(version) => Some(*version),
+        }
+    }
+}
+
+impl Watch {
+    fn update(&self, machine: &Machine) -> Update {
+        let usable = |topic: Option<&TopicName>| {
+            self.known.of(topic).filter(|known| machine.remembers_presence_since(topic, *known))
+        };
+        let PresenceTargets { topics, users } = &self.targets;
+        let of_topics: BTreeMap<_, _> = topics.iter().filter_map(|topic| Some((topic, usable(Some(topic))?))).collect();
+        let of_users = usable(None);
+        let is_missed = |event: &&Event| match event {
+            Event::Presence { topic, version, .. } => of_topics.get(topic).is_some_and(|known| known < version),
+            Event::Status { user, version, .. } => {
+                of_users.is_some_and(|known| known < *version) && users.contains(user)
+            }
+            Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => false,
+        };
+        let version = machine.presence_version();
+        let oldest = of_topics.values().copied().chain(of_users).fold(version, u64::min);
+        Update {
+            version,
+            changes: machine.presence_events_since(oldest).filter(is_missed).cloned().collect(),
+            snapshots: PresenceTargets {
+                topics: topics.iter().filter(|topic| !of_topics.contains_key(topic)).cloned().collect(),
+                users: users.iter().filter(|_| of_users.is_none()).cloned().collect(),
+            },
+        }
+    }
+}
 
 impl Stream {
-    /// Brings the client up to date: with the changes since its last poll if this node still has them, and otherwise with
-    /// a snapshot. Clients use the versions of a snapshot to skip the changes that it includes.
+    /// Brings the client up to date. The broker may repeat some changes afterwards, which clients skip by their versions.
     pub(super) fn announce_presence(&mut self) {
-        let Some(targets) = self.presence_targets.take() else { return };
-        let known = self.poll().and_then(|poll| poll.presence_version);
-        let (version, changes) = self.node.inner.consensus.replica().read(|machine| {
-            (machine.presence_version(), known.and_then(|known| changes_since(machine, known, &targets)))
-        });
-        match changes {
-            Some(changes) => changes.iter().filter_map(control_of).for_each(|control| self.push_control(&control)),
-            None => self.announce_snapshot(&targets),
+        let Some(mut watch) = self.watch.take() else { return };
+        let update = self.node.inner.consensus.replica().read(|machine| watch.update(machine));
+        match self.encode_changes(&update.changes) {
+            Some(changes) => {
+                if !changes.is_empty() {
+                    self.push_messages(changes.as_bytes().into());
+                }
+                self.announce_snapshots(&update.snapshots);
+            }
+            None => self.announce_snapshots(&watch.targets),
         }
-        if let Some(poll) = self.poll_mut() {
-            // This node may lag behind the one that has served the last poll.
-            poll.presence_version = known.max(Some(version));
-        }
-        self.presence_targets = Some(targets);
+        // Other streams get their changes from the broker, and don't keep track of the versions.
+        watch.known = if self.is_poll() { KnownVersions::All(update.version) } else { KnownVersions::Nothing };
+        self.watch = Some(watch);
     }
 
-    fn announce_snapshot(&mut self, targets: &PresenceTargets) {
+    /// `None` if the changes exceed [`CHANGES_BYTES_MAX`].
+    fn encode_changes(&self, changes: &[Event]) -> Option<String> {
+        changes.iter().filter_map(control_of).try_fold(String::new(), |mut encoded, control| {
+            frame::control(&control, self.cursor(), &mut encoded);
+            (encoded.len() <= CHANGES_BYTES_MAX).then_some(encoded)
+        })
+    }
+
+    fn announce_snapshots(&mut self, targets: &PresenceTargets) {
         for topic in &targets.topics {
-            match self.node.roster(topic, None, usize::MAX) {
-                None if self.node.is_presence_off(topic) => self.announce_presence_off(topic),
-                roster => self.push_control(&Control::roster(topic, &roster.unwrap_or_default())),
+            match SharedList::of(&self.node, topic) {
+                Some(list) => self.announce_shared_list(list),
+                None => self.announce_short_list(topic),
             }
         }
         for user in &targets.users {
@@ -41,21 +121,30 @@ impl Stream {
         }
     }
 
-    /// Sends an empty list that says why it is empty.
-    fn announce_presence_off(&mut self, topic: &TopicName) {
-        let mut event = String::new();
-        let list = json!({ "topic": topic, "version": 0, "members": [], "off": true });
-        frame::event("repl.presence", &list, self.cursor(), &mut event);
-        self.queue(event.as_bytes().into());
+    fn announce_shared_list(&mut self, list: SharedList) {
+        if let Some(poll) = self.poll_mut() {
+            poll.end_soon();
+        }
+        if !self.ending.has_ended() {
+            let mut head = String::new();
+            frame::event_head("repl.presence", self.cursor(), &mut head);
+            self.pending.push_list(head.as_bytes().into(), list);
+        }
     }
-}
 
-fn changes_since(machine: &Machine, version: u64, targets: &PresenceTargets) -> Option<Vec<Event>> {
-    let is_watched = |event: &&Event| {
-        matches!(event, Event::Presence { topic, .. } if targets.topics.contains(topic))
-            || matches!(event, Event::Status { user, .. } if targets.users.contains(user))
-    };
-    Some(machine.presence_events_since(version)?.filter(is_watched).cloned().collect())
+    fn announce_short_list(&mut self, topic: &TopicName) {
+        let read = |machine: &Machine| (machine.roster(topic, None, usize::MAX), machine.presence_version());
+        // An empty list needs the current version too, or a client would keep the members that it has.
+        let (roster, version) = self.node.inner.consensus.replica().read(read);
+        if roster.is_none() && self.node.is_presence_off(topic) {
+            let mut event = String::new();
+            let list = json!({ "topic": topic, "version": version, "members": [], "off": true });
+            frame::event("repl.presence", &list, self.cursor(), &mut event);
+            self.queue(event.as_bytes().into());
+        } else {
+            self.push_control(&Control::roster(topic, &Roster { version, ..roster.unwrap_or_default() }));
+        }
+    }
 }
 
 fn control_of(event: &Event) -> Option<Control<'_>> {

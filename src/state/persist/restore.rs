@@ -271,7 +271,7 @@ impl MachineBuilder {
         check(access_matches, Inconsistency::Access)?;
         check(presence.rows.len() as u64 == meta.members, Inconsistency::Presence)?;
         check(policies.0.len() as u64 == policy_count, Inconsistency::Policies)?;
-        Ok(Machine {
+        let mut machine = Machine {
             format,
             applied: meta.applied,
             time: meta.time,
@@ -295,7 +295,9 @@ impl MachineBuilder {
             stand_ins: BTreeMap::new(),
             lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
-        })
+        };
+        machine.index_large_rooms();
+        Ok(machine)
     }
 }
 

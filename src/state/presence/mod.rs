@@ -6,11 +6,13 @@
 //! here depends on time: timeouts are applied before a command is proposed.
 
 mod admission;
+mod large_rooms;
 mod log;
 mod missing;
 mod recent;
 mod rosters;
 mod row;
+mod selectors;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::admission::MemberLimit;
 use self::admission::{Place, subscriber_of};
+pub(crate) use self::large_rooms::EncodedList;
+use self::large_rooms::LargeRooms;
 pub(super) use self::log::LostChanges;
 use self::log::{MemberChange, MemberEvent};
 pub(super) use self::missing::TopicRef;
@@ -26,6 +30,7 @@ use self::recent::RecentEvents;
 use self::rosters::Rosters;
 pub(super) use self::row::MemberRow;
 use self::row::Nodes;
+use self::selectors::Selectors;
 use super::holders::Holders;
 use super::log::{Event, Outcome, Reply};
 use super::persist::row_set::RowSet;
@@ -106,9 +111,11 @@ pub(super) struct Presence {
     of_missing: Holders,
     /// The members of the Mercure hub's topic, which are subscriptions, by subscriber.
     subscribers: Holders,
+    selectors: Selectors,
     nodes: BTreeMap<NodeId, BTreeSet<u64>>,
     pub(super) version: u64,
     recent: RecentEvents,
+    large_rooms: LargeRooms,
     /// See [`Machine::presence_resets`]. Not part of the state.
     resets: u64,
     /// The topics of the last resets, as far as these were of one topic each.
@@ -143,9 +150,11 @@ impl Presence {
             users: Holders::default(),
             of_missing: Holders::default(),
             subscribers: Holders::default(),
+            selectors: Selectors::default(),
             nodes: BTreeMap::new(),
             version,
             recent: RecentEvents::default(),
+            large_rooms: LargeRooms::new(),
             resets: 0,
             reset_topics: VecDeque::new(),
             partial_leaves: 0,
@@ -192,7 +201,8 @@ impl Presence {
     }
 
     /// Records that a member reads through a node, with this data.
-    fn update(&mut self, row_id: u64, node: NodeId, data: Option<MemberData>, changes: &mut Changes) {
+    fn update(&mut self, row_id: u64, node: NodeId, entry: PresenceEntry, changes: &mut Changes) {
+        let PresenceEntry { topic, data, .. } = entry;
         let Some(row) = self.rows.get(row_id) else { return };
         if row.data == data && row.nodes.as_slice().contains(&node) {
             return;
@@ -200,7 +210,11 @@ impl Presence {
         self.rows.update(row_id, |row| {
             row.nodes.insert(node);
             if row.data != data {
+                self.selectors.remove(row_id, row);
                 row.data = data;
+                if topic.is_hub() {
+                    self.selectors.insert(row_id, row);
+                }
                 changes.topics.entry(row.topic.clone()).or_default().updated.push(row.member());
                 self.disputed.extend((row.nodes.as_slice().len() > 1).then_some(row_id));
             }
@@ -227,11 +241,13 @@ impl Presence {
         }
     }
 
-    fn index(&mut self, row_id: u64, MemberRow { topic, user, nodes, .. }: &MemberRow, is_of_hub: bool) {
+    fn index(&mut self, row_id: u64, row: &MemberRow, is_of_hub: bool) {
+        let MemberRow { topic, user, nodes, .. } = row;
         self.index_by_topic(row_id, topic, user);
         self.users.insert(user.to_shared(), row_id);
         if is_of_hub {
             self.subscribers.insert(subscriber_of(user).into(), row_id);
+            self.selectors.insert(row_id, row);
         }
         for node in nodes.as_slice() {
             self.nodes.entry(*node).or_default().insert(row_id);
@@ -251,6 +267,7 @@ impl Presence {
         self.remove_from_topic(row_id, &row.topic, &row.user);
         self.users.remove(row.user.as_str(), row_id);
         self.subscribers.remove(subscriber_of(&row.user), row_id);
+        self.selectors.remove(row_id, &row);
         row.nodes.as_slice().iter().for_each(|node| self.remove_from_node(row_id, *node));
         self.disputed.remove(&row_id);
         changes.log.push(self.change(&row, MemberEvent::Left));
@@ -333,7 +350,7 @@ impl Machine {
         changes: &mut Changes,
     ) -> Result<(), MemberLimit> {
         if let Some(row_id) = self.presence.rosters.row_id(&topic, &entry.user) {
-            self.presence.update(row_id, node, entry.data, changes);
+            self.presence.update(row_id, node, entry, changes);
             return Ok(());
         }
         let place = self.find_place(&topic, &entry.topic, &entry.user, 0)?;
@@ -398,13 +415,17 @@ impl Machine {
     fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
         self.log_presence(&changes.log, window, events);
         let position = self.position;
-        let earlier = events.len();
+        let mut emit = |presence: &mut Presence, event: Event| {
+            presence.remember(event.clone());
+            events.push(event);
+        };
         for (topic, change) in changes.topics {
+            self.update_large_room(&topic);
             let Some(topic) = self.name_of(&topic).cloned() else { continue };
-            for change in change.split() {
+            for change in change.split().into_iter().map(Arc::new) {
                 self.presence.version += 1;
                 let version = self.presence.version;
-                events.push(Event::Presence { topic: topic.clone(), position, version, change: Arc::new(change) });
+                emit(&mut self.presence, Event::Presence { topic: topic.clone(), position, version, change });
             }
         }
         let is_online = |user: &UserId| self.presence.is_online(user);
@@ -413,9 +434,8 @@ impl Machine {
         for user in came_online.chain(gone).cloned().collect::<Vec<_>>() {
             self.presence.version += 1;
             let (since, version) = (self.presence.online_since(&user), self.presence.version);
-            events.push(Event::Status { user, position, version, since });
+            emit(&mut self.presence, Event::Status { user, position, version, since });
         }
-        events.iter().skip(earlier).for_each(|event| self.presence.recent.push(event.clone()));
     }
 
     /// Whether a topic exists and has presence, or is missing and has members.
@@ -569,6 +589,6 @@ impl Event {
 impl Presence {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        (&self.rosters, &self.users, &self.of_missing, &self.subscribers, &self.nodes)
+        (&self.rosters, &self.users, &self.of_missing, &self.subscribers, &self.selectors, &self.nodes)
     }
 }

@@ -1,5 +1,6 @@
 //! The members by topic.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::TopicRef;
@@ -35,6 +36,12 @@ impl Rosters {
     /// The first topic with members for which `is_before` doesn't hold.
     pub(super) fn first_topic(&self, is_before: impl Fn(&TopicRef) -> bool) -> Option<&TopicRef> {
         self.0.get(self.0.partition_point(|row| is_before(&row.0))).map(|row| &row.0)
+    }
+
+    pub(super) fn topics_with_at_least(&self, members: usize) -> BTreeSet<TopicRef> {
+        let topics = || self.0.range(self.0.all()).map(|row| &row.0);
+        let windows = topics().zip(topics().skip(members - 1));
+        windows.filter(|(first, last)| first == last).map(|(topic, _)| topic.clone()).collect()
     }
 
     pub(super) fn insert(&mut self, topic: &TopicRef, user: &UserId, row_id: u64) {

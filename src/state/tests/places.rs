@@ -1,11 +1,11 @@
-//! What a member costs, and who gives way at the limit of the hub. The scripts have the other limits.
+//! What a member costs, the indexes of members, and who gives way at the limit of the hub. The scripts have the other limits.
 
 use super::replica::Replica;
 use super::{entry_at, name};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{JsonText, LogIndex, MemberData, NodeId, TopicName, UserId};
 use crate::state::log::Command;
-use crate::state::{Limits, MEMBERSHIPS_PER_USER_MAX, Machine, MemberLimit, PresenceEntry};
+use crate::state::{Limits, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, Machine, MemberLimit, PresenceEntry};
 
 fn user(id: &str) -> UserId {
     UserId::parse(id).expect("a user")
@@ -90,4 +90,68 @@ fn before_their_format_the_limits_refuse_as_those_of_older_releases() {
     apply(&mut machine, [join(1, [entry(TopicName::hub(), "a/0"), entry(name("room"), "ada")])]);
     assert_eq!((machine.member_count(), machine.online_since(&user("ada"))), (3, None));
     assert!(machine.needs_to_share_places());
+}
+
+fn crowd(topic: &str, numbers: std::ops::Range<usize>) -> Command {
+    join(1, numbers.map(|number| entry(name(topic), &number.to_string())))
+}
+
+#[test]
+fn a_large_room_resumes_after_its_last_forgotten_change_however_busy_other_topics_are() {
+    let mut machine = Machine::new();
+    apply(&mut machine, ["large", "small", "busy"].map(name).map(create));
+    apply(&mut machine, [crowd("large", 0..50), crowd("small", 0..2)]);
+    let before = machine.presence_version();
+    apply(&mut machine, [crowd("large", 50..51)]);
+    let after = machine.presence_version();
+    let resumes = |machine: &Machine| {
+        [("large", before), ("large", after), ("small", after)]
+            .map(|(topic, version)| machine.remembers_presence_since(Some(&name(topic)), version))
+    };
+    assert_eq!(resumes(&machine), [true, true, true]);
+    apply(&mut machine, [crowd("busy", 0..3_000), crowd("large", 51..52)]);
+    assert_eq!(resumes(&machine), [false, true, false]);
+}
+
+#[test]
+fn a_restart_finds_a_full_room_and_forgets_its_changes() {
+    let room = name("room");
+    let mut replica = Replica::default();
+    replica.apply(&entry_at(0, vec![create(room.clone()), crowd("room", 0..MEMBERS_PER_TOPIC_MAX)]));
+    replica.checkpoint();
+    replica.restart();
+    assert_eq!(replica.machine.full_room(), Some(&room));
+    let version = replica.machine.presence_version();
+    let resumes = [version - 1, version].map(|known| replica.machine.remembers_presence_since(Some(&room), known));
+    assert_eq!(resumes, [false, true]);
+
+    let node = NodeId::new(1);
+    let left = vec![(room.clone(), user("0"))];
+    replica.apply(&entry_at(0, vec![Command::UpdatePresence { node, joined: Vec::new(), left }]));
+    assert_eq!(replica.machine.full_room(), None);
+    replica.apply(&entry_at(0, vec![Command::ClearPresence { node }]));
+    assert!(replica.machine.encoded_list(&room).is_none());
+}
+
+#[test]
+fn subscriptions_are_found_by_their_selector_and_subscriber() {
+    let subscription = |(id, selector): (&str, &str)| {
+        let data = MemberData::new(JsonText::parse(&format!(r#"{{"selector":"{selector}"}}"#)).expect("JSON")).ok();
+        PresenceEntry { data, ..entry(TopicName::hub(), id) }
+    };
+    let all = [("c/0", "x"), ("a/0", "x"), ("a/1", "y"), ("b/0", "y")].map(subscription);
+    let mut replica = Replica::default();
+    replica.apply(&entry_at(0, vec![create(TopicName::hub()), join(1, all)]));
+    replica.checkpoint();
+    replica.restart();
+    replica.apply(&entry_at(0, vec![join(1, [subscription(("b/0", "x"))])]));
+    let found = |selector: &str, prefix: &str, after: Option<&str>| {
+        let after = after.map(user);
+        let members = replica.machine.subscriptions_to(selector, prefix, after.as_ref());
+        members.map(|member| member.user.to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(found("x", "", None), ["a/0", "b/0", "c/0"]);
+    assert_eq!(found("x", "", Some("b/0")), ["c/0"]);
+    assert_eq!(found("x", "b", None), ["b/0"]);
+    assert_eq!(found("y", "", None), ["a/1"]);
 }

@@ -1,0 +1,111 @@
+//! Member lists that streams share, and streams that resume with the changes only.
+
+use std::io::Read;
+use std::ops::Range;
+
+use flate2::read::GzDecoder;
+use serde_json::json;
+
+use super::presence::{ids, open, presence, with_room};
+use super::*;
+use crate::broker::Encoding;
+use crate::domain::{Selection, TopicName};
+use crate::node::Start;
+use crate::node::stream::StreamRequest;
+
+/// Adds members to `room`, each of whom takes 300 bytes in its list. They stay as long as the returned streams.
+async fn join(api: &Api, numbers: Range<usize>) -> Vec<Body> {
+    let (mut watcher, _) = open(api, "/sse?presence=room").await;
+    let mut streams = Vec::new();
+    for number in numbers.clone() {
+        streams.push(api.get_raw(&format!("/sse?topic=room&as={number:0255}"), None).await.into_body());
+    }
+    read_until(&mut watcher, &format!("{:0255}", numbers.end - 1)).await;
+    streams
+}
+
+async fn first_events(api: &Api, query: &str) -> Vec<Value> {
+    presence(&open(api, &format!("/sse?{query}")).await.1)
+}
+
+fn listed(text: &str) -> usize {
+    ids(&presence(text)[0]["members"]).len()
+}
+
+#[tokio::test]
+async fn streams_share_the_bytes_of_a_list_while_other_rooms_change() {
+    let api = with_room().await;
+    api.post("/topics", r#"{"name":"other","presence":true}"#).await;
+    let _members = join(&api, 0..100).await;
+    let read = async |query: &str| {
+        let request = request(Method::GET, &format!("/sse?presence=room&wait=0s{query}"), "");
+        let mut body = api.handle(with_headers(request, &[("accept-encoding", "gzip")])).await.into_body();
+        let mut pieces = Vec::new();
+        while let Some(frame) = body.frame().await {
+            pieces.push(frame.expect("no error").into_data().expect("data"));
+        }
+        pieces
+    };
+    let first = read("").await;
+    let (mut ada, _) = open(&api, "/sse?topic=other&presence=other&as=ada").await;
+    while api.get("/topics/other/presence").await.at("/count") != 1 {
+        next(&mut ada).await;
+    }
+    let second = read("").await;
+    let own = second.iter().filter(|piece| first.iter().all(|other| other.as_ptr() != piece.as_ptr()));
+    assert!(own.map(Bytes::len).sum::<usize>() < 1_000);
+    assert_eq!(listed(&String::from_utf8_lossy(&second.concat())), 100);
+
+    let _newcomer = join(&api, 100..101).await;
+    let mut inflated = String::new();
+    GzDecoder::new(&*read("&compress=gzip").await.concat()).read_to_string(&mut inflated).expect("gzip");
+    assert_eq!(listed(&inflated), 101);
+}
+
+#[tokio::test]
+async fn neither_the_library_nor_a_stopping_node_cuts_a_list_short() {
+    let api = with_room().await;
+    let _members = join(&api, 0..100).await;
+    let mut request = StreamRequest::new(Selection::default(), Encoding::Full, Start::Now);
+    request.presence_targets.topics.insert(TopicName::parse("room").expect("a name"));
+    let chunk = api.app().node.open_stream(request).expect("a stream").next().await.expect("a chunk");
+    assert_eq!(listed(&String::from_utf8_lossy(chunk.as_ref())), 100);
+
+    let mut body = api.get_raw("/sse?presence=room", None).await.into_body();
+    let begun = read_until(&mut body, "members").await;
+    api.app().stop.cancel();
+    let rest = read_to_end(body).await;
+    assert!(rest.ends_with("]}\n\n"));
+    assert_eq!(listed(&(begun + &rest)), 100);
+}
+
+#[tokio::test]
+async fn a_stream_with_a_usable_version_gets_only_the_changes() {
+    let api = with_room().await;
+    let _first = join(&api, 0..1).await;
+    let cursor = api.app().node.cursor();
+    let version = api.get("/topics/room/presence").await.at("/version");
+    let resume = format!("presence=room&presenceVersions={version}&after={cursor}");
+    assert_eq!(first_events(&api, &resume).await, Vec::<Value>::new());
+
+    let _second = join(&api, 1..2).await;
+    let both = format!("presence=unknown&presence=room&presenceVersions=.{version}&after={cursor}");
+    let [change, list] = first_events(&api, &both).await.try_into().expect("two events");
+    assert_eq!(ids(&change["joined"]), [format!("{:0255}", 1)]);
+    assert_eq!((&list["topic"], &list["members"]), (&json!("unknown"), &json!([])));
+    assert!(list["version"].as_u64() >= change["version"].as_u64());
+
+    for unusable in [
+        format!("{version}"),
+        format!("{version}&after=00000000-0&lastEventId={cursor}"),
+        format!("{version}&after={cursor}&lastEventId=00000000-0"),
+        format!("999&after={cursor}"),
+        format!("x&after={cursor}"),
+    ] {
+        let events = first_events(&api, &format!("presence=room&presenceVersions={unusable}")).await;
+        assert_eq!(ids(&events[0]["members"]).len(), 2, "{unusable}");
+    }
+
+    let _too_many = join(&api, 2..250).await;
+    assert_eq!(ids(&first_events(&api, &resume).await[0]["members"]).len(), 250);
+}

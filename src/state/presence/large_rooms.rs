@@ -1,0 +1,63 @@
+//! What a node remembers about topics with many members, so that a watcher doesn't cost it a whole member list.
+//!
+//! None of this is part of the replicated state. Small topics have no entry, since there may be millions of them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::{MEMBERS_PER_TOPIC_MAX, TopicRef};
+use crate::domain::TopicName;
+use crate::state::Machine;
+
+/// A topic with this many members is a large room. A shorter list is cheap enough to encode for each stream.
+const MEMBERS_MIN: usize = 32;
+
+/// The encoded pieces of one version of a member list. The first stream that needs them fills them in for all others.
+pub(crate) type EncodedList = Arc<OnceLock<Box<[Bytes]>>>;
+
+pub(super) type LargeRooms = BTreeMap<TopicName, LargeRoom>;
+
+#[derive(Debug)]
+pub(super) struct LargeRoom {
+    /// All changes of this room after this version are among the recent events.
+    pub(super) remembered_after: u64,
+    is_full: bool,
+    list: EncodedList,
+}
+
+impl Machine {
+    /// The cache for the current member list of a topic. `None` unless the topic is a large room.
+    pub(crate) fn encoded_list(&self, topic: &TopicName) -> Option<EncodedList> {
+        self.presence.large_rooms.get(topic).map(|room| Arc::clone(&room.list))
+    }
+
+    /// A topic that has reached [`MEMBERS_PER_TOPIC_MAX`], if there is one.
+    pub(crate) fn full_room(&self) -> Option<&TopicName> {
+        self.presence.large_rooms.iter().find_map(|(name, room)| room.is_full.then_some(name))
+    }
+
+    /// Finds the large rooms of a state that has just been restored.
+    pub(in crate::state) fn index_large_rooms(&mut self) {
+        for topic in self.presence.rosters.topics_with_at_least(MEMBERS_MIN) {
+            self.update_large_room(&topic);
+        }
+    }
+
+    /// Call it whenever the members of a topic have changed. It discards the encoded list.
+    pub(super) fn update_large_room(&mut self, topic: &TopicRef) {
+        let Some(name) = self.name_of(topic).filter(|name| !name.is_hub()).cloned() else { return };
+        let members = self.presence.rosters.count(topic);
+        if members < MEMBERS_MIN {
+            self.presence.large_rooms.remove(&name);
+            return;
+        }
+        let room = LargeRoom {
+            remembered_after: self.presence.remembered_after(Some(&name)),
+            is_full: members >= MEMBERS_PER_TOPIC_MAX,
+            list: EncodedList::default(),
+        };
+        self.presence.large_rooms.insert(name, room);
+    }
+}
