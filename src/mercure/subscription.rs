@@ -20,6 +20,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(crate) struct ActiveSubscription {
     subscriber: String,
     syntax: Syntax,
+    /// The state indexes subscriptions by the field of this name.
     selector: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<Value>,
@@ -143,20 +144,31 @@ impl SubscriptionsPath {
         path_of(self.0.iter().map(String::as_str))
     }
 
-    /// The document at this path, given all subscriptions up to an event. `None` if there is none.
+    /// The selector that the path names, and the subscriber if it names a single subscription. `None` for all subscriptions.
+    pub(crate) fn selector_and_subscriber(&self) -> Option<(&str, Option<&str>)> {
+        let mut segments = self.0.iter().map(String::as_str).skip(usize::from(self.version()? == ProtocolVersion::V1));
+        Some((segments.next()?, segments.next()))
+    }
+
+    /// The protocol version of the subscriptions at this path. In version 1, a match type precedes the selector.
+    fn version(&self) -> Option<ProtocolVersion> {
+        match self.0.as_slice() {
+            [] => None,
+            [first, _] if Syntax::from_match_type(first).is_some() => Some(ProtocolVersion::V1),
+            [_] | [_, _] => Some(ProtocolVersion::V0),
+            _ => Some(ProtocolVersion::V1),
+        }
+    }
+
+    /// The document at this path, given at least its subscriptions up to an event. `None` if there is none.
     pub(crate) fn to_document(
         &self,
         all: impl Iterator<Item = ActiveSubscription>,
         last_event_id: &str,
         version: ProtocolVersion,
     ) -> Option<String> {
-        let (is_single, required) = match self.0.as_slice() {
-            [] => (false, None),
-            [_] => (false, Some(ProtocolVersion::V0)),
-            [first, _] if Syntax::from_match_type(first).is_some() => (false, Some(ProtocolVersion::V1)),
-            [_, _] => (true, Some(ProtocolVersion::V0)),
-            _ => (true, Some(ProtocolVersion::V1)),
-        };
+        let is_single = matches!(self.selector_and_subscriber(), Some((_, Some(_))));
+        let required = self.version();
         let is_under_path = |one: &ActiveSubscription| {
             required.is_none_or(|required| required == one.version()) && one.segments().take(self.0.len()).eq(&self.0)
         };
@@ -182,4 +194,23 @@ fn path_of<'a>(segments: impl Iterator<Item = &'a str>) -> String {
 
 fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("all keys are strings")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_of_either_version_names_its_selector_and_subscriber() {
+        for (rest, expected) in [
+            ("", None),
+            ("/exact", Some(("exact", None))),
+            ("/a%2Fb/ada", Some(("a/b", Some("ada")))),
+            ("/exact/a", Some(("a", None))),
+            ("/urlpattern/a/ada", Some(("a", Some("ada")))),
+        ] {
+            let path = SubscriptionsPath::parse(&format!("{PATH}/subscriptions{rest}"));
+            assert_eq!(path.selector_and_subscriber(), expected, "{rest}");
+        }
+    }
 }

@@ -41,6 +41,19 @@ async fn wait_for_list(cluster: &Cluster, node: usize, topics: &[&str]) -> Vec<V
 }
 
 #[tokio::test]
+async fn subscriptions_are_listed_by_topic_and_by_id() {
+    let key = KeyFile::new();
+    let cluster = Cluster::with(1, &key.arguments(&["--mercure-subscriptions"])).await;
+    let _subscriber = Subscriber::of(&cluster.client, cluster.url(0), &format!("{PATH}?topic=a&topic=b"));
+    let listed = wait_for_list(&cluster, 0, &["a", "b"]).await;
+    let get = async |path: &str| {
+        cluster.client.get(cluster.url(0), &format!("{path}?authorization={}", hub::token())).await.expect(200).json()
+    };
+    assert_eq!(get(&format!("{PATH}/subscriptions/a")).await["subscriptions"], Value::from(&listed[..1]));
+    assert_eq!(get(listed[1]["id"].as_str().expect("a path")).await["topic"], "b");
+}
+
+#[tokio::test]
 async fn a_publishers_own_id_resumes_on_another_node_and_after_a_restart() {
     let key = KeyFile::new();
     let mut cluster = Cluster::with(3, &key.arguments(&[])).await;

@@ -31,8 +31,8 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
         let detail = "Reading this topic isn't allowed with this token. Get one that allows it.";
         return Err(Problem::new(Code::Forbidden, detail).with("topic", id));
     }
-    let (members, cursor) =
-        app.node.hub_subscriptions(Requester::of_hub(parts, Some(&grants)).payer(), app.write_deadline()).await?;
+    let payer = Requester::of_hub(parts, Some(&grants)).payer();
+    let (members, cursor) = app.node.hub_subscriptions(&path, payer, app.write_deadline()).await?;
     let last_event_id = event_id::format(cursor);
     let etag = format!("\"{last_event_id}\"");
     if parts.headers.get(IF_NONE_MATCH).is_some_and(|known| *known == etag) {

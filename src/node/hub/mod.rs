@@ -15,7 +15,7 @@ use super::write::WriteError;
 use super::{Node, Payer, PresenceUser, ReadError, Start, Stored, ticker};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{Cursor, MemberData, NewMessage, Position, Retention, RetentionChange, TopicName, UserId};
-use crate::mercure::{StreamFilter, event_id};
+use crate::mercure::{StreamFilter, SubscriptionsPath, event_id};
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 
@@ -90,10 +90,11 @@ impl Node {
         let _ = timeout(LEADER_TIMEOUT, listed).await;
     }
 
-    /// The active subscriptions of the whole cluster, and the cursor after which their changes follow. The list may include
-    /// some of these changes.
+    /// The active subscriptions of the whole cluster that may be at a path, and the cursor after which their changes follow.
+    /// The list may include some of these changes.
     pub(crate) async fn hub_subscriptions(
         &self,
+        path: &SubscriptionsPath,
         payer: Payer,
         deadline: Instant,
     ) -> Result<(Vec<MemberData>, Cursor), WriteError> {
@@ -102,8 +103,14 @@ impl Node {
         let position = last_positions.into_iter().flatten().max().unwrap_or(Position::ZERO);
         let (mut subscriptions, mut after) = (Vec::new(), None);
         loop {
-            // The roster lists the topic's presence members: here, one for each subscription.
-            let members = self.roster(&TopicName::hub(), after.as_ref(), LISTED_AT_ONCE).unwrap_or_default().members;
+            let members = self.inner.consensus.replica().read(|machine| match path.selector_and_subscriber() {
+                // The member id of a subscription begins with its subscriber.
+                Some((selector, subscriber)) => machine
+                    .subscriptions_to(selector, subscriber.unwrap_or_default(), after.as_ref())
+                    .take(LISTED_AT_ONCE)
+                    .collect::<Vec<_>>(),
+                None => machine.roster(&TopicName::hub(), after.as_ref(), LISTED_AT_ONCE).unwrap_or_default().members,
+            });
             after = members.get(LISTED_AT_ONCE - 1).map(|last| last.user.clone());
             subscriptions.extend(members.into_iter().filter_map(|member| member.data));
             if after.is_none() {
