@@ -231,6 +231,14 @@ groups:
           summary: '80 % of the places for members are used: raise `--max-members`'
           runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
 
+      - alert: ReplRoomFull
+        expr: max(repl_health_finding{code="room_full"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a topic has 5,000 members, and further readers appear offline: `repl check` names it'
+          runbook: docs/operations.md#a-room-is-full
+
       - alert: ReplTicketsRunOut
         expr: max(repl_health_finding{code="ticket_limit"})
         for: 1m

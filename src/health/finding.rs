@@ -44,6 +44,7 @@ pub(crate) enum FindingCode {
     LimitReached,
     TopicLimit,
     MemberLimit,
+    RoomFull,
     TicketLimit,
     SubscriptionLimit,
     RevocationLimit,
@@ -100,6 +101,7 @@ impl FindingCode {
             Self::MemberLimit | Self::TicketLimit | Self::SubscriptionLimit => {
                 "members-tickets-or-subscriptions-run-out"
             }
+            Self::RoomFull => "a-room-is-full",
             Self::RevocationLimit => "revocations-run-out",
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::AuthResponseInvalid => "the-auth-url-gives-an-invalid-response",
@@ -281,6 +283,14 @@ impl Finding {
         let what = "presence members. At the limit, users who are online may not be listed";
         let advice = "Raise `--max-members` on all nodes if they have the memory, or give fewer topics presence.";
         Self::near_limit(FindingCode::MemberLimit, count, max, what, advice)
+    }
+
+    /// Only operators get to see the name of the `topic`.
+    pub(crate) fn room_full(topic: &TopicName, max: usize) -> Self {
+        let text = format!("A topic has the maximum of {max} presence members. Further readers appear offline.");
+        let advice = "Spread its readers over several topics, or turn its presence off and use its occupancy.";
+        let cause = Some(format!("the topic is {:?}", topic.as_str()));
+        Self { cause, ..Self::new(FindingCode::RoomFull, None, text, advice) }
     }
 
     pub(crate) fn ticket_limit(count: u64, max: u64) -> Option<Self> {
@@ -474,6 +484,7 @@ impl Finding {
             | FindingCode::TotalLimit
             | FindingCode::TopicLimit
             | FindingCode::MemberLimit
+            | FindingCode::RoomFull
             | FindingCode::TicketLimit
             | FindingCode::SubscriptionLimit
             | FindingCode::RevocationLimit

@@ -22,7 +22,7 @@ use crate::domain::{NodeId, Timestamp};
 use crate::health::{Counters, Event, EventLog, Finding, Health, LoadHistory, SAMPLE_INTERVAL, Severity};
 use crate::node::{ClusterView, Fault, Inner, Node, ticker};
 use crate::rpc::{Channel, Endpoint};
-use crate::state::Machine;
+use crate::state::{MEMBERS_PER_TOPIC_MAX, Machine};
 use crate::storage::lacks_descriptors;
 use crate::text::with_causes;
 
@@ -206,6 +206,7 @@ fn state_findings(
         machine.broken_presence_log(time).as_ref().map(Finding::presence_log_lost),
         topics_max.and_then(|max| Finding::topic_limit(machine.topic_count() as u64, max)),
         Finding::member_limit(usage.members, limits.members),
+        machine.full_room().map(|topic| Finding::room_full(topic, MEMBERS_PER_TOPIC_MAX)),
         Finding::ticket_limit(usage.tickets, limits.tickets),
         Finding::revocation_limit(usage.revocations, limits.revocations),
         Finding::subscription_limit(usage.subscriptions, limits.subscriptions),
