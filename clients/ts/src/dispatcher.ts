@@ -3,7 +3,12 @@ import {mayRepeat, recordDeletion, type Deletions} from './deletions.js'
 import {UnavailableError} from './error.js'
 import type {Gap, Message} from './message.js'
 import {createPositions, type Positions} from './positions.js'
-import {createPresenceSnapshots, type PresenceEvent} from './presence-snapshot.js'
+import {
+  createPresenceSnapshots,
+  type KeptLists,
+  type PresenceEvent,
+  type PresenceSnapshot,
+} from './presence-snapshot.js'
 import {createRoutes} from './routes.js'
 import {covers, LISTS, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
@@ -18,7 +23,11 @@ export interface Dispatcher {
   /** What the next connection has to select. */
   wanted(): Selection[]
   /** Starts again, for a connection with this selection and cursor. Subscribers that need more wait for the next one. */
-  begin(selection: Selection, cursor: Cursor | undefined): void
+  begin(selection: Selection, cursor: Cursor | undefined, lists: KeptLists): void
+  /** Hands the presence to the subscribers, once the connection has brought it up to date. */
+  releasePresence(): void
+  /** The member list of a topic, if a connection that resumes from `cursor` can continue it. */
+  list(topic: string, cursor: Cursor): PresenceSnapshot | undefined
   /**
    * Adds a subscriber that continues from the current cursor. Returns `false` if the stream doesn't select all that it
    * needs.
@@ -42,7 +51,9 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const attached = createRoutes()
   /** The subscribers whose queue may be full. */
   const congested = new Set<Subscriber>()
-  const snapshots = createPresenceSnapshots()
+  let snapshots = createPresenceSnapshots()
+  /** Subscribers see no presence before the connection's first `repl.ready`, since the kept lists may be outdated. */
+  let isPresenceCurrent = false
   /** Named topics that have ended (had their final message), for subscribers that are added later. */
   const ended = new Set<string>()
   /**
@@ -161,14 +172,26 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     }
   }
 
+  const dispatchPresence = (snapshot: PresenceSnapshot): void => {
+    const watchers =
+      'members' in snapshot ? attached.naming('presence', snapshot.topic) : attached.naming('users', snapshot.user)
+    for (const subscriber of watchers) runCallback(() => subscriber.presence(snapshot))
+  }
+
   const dispatcher: Dispatcher = {
     positions,
     wanted: () => [attached.selection(), ...[...unsettled].map(({selection}) => selection)],
-    begin(next, cursor) {
+    list(topic, cursor) {
+      const list = snapshots.list(topic)
+      // Only a whole list says whether presence is still off.
+      return list && !('off' in list) && isSameEpoch(list.at, cursor) ? list : undefined
+    },
+    begin(next, cursor, lists) {
       selection = next
       isReplay = true
       positions.restart(cursor)
-      snapshots.clear()
+      snapshots = createPresenceSnapshots(lists)
+      isPresenceCurrent = false
       ended.clear()
       deferred.clear()
       // A subscriber that has joined the previous connection while this one was opening may need more than it selects.
@@ -184,6 +207,10 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       }
       for (const subscriber of unsettled) dispatcher.add(subscriber)
     },
+    releasePresence() {
+      isPresenceCurrent = true
+      for (const snapshot of snapshots.all()) dispatchPresence(snapshot)
+    },
     add(subscriber) {
       if (attached.has(subscriber)) return true
       if (!covers(selection, subscriber.selection)) return false
@@ -194,7 +221,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
         subscriber.deletions ??= {...deletions, topics: new Set(deletions.topics)}
       // Replays what the other subscribers know already: presence, and topics that have ended.
       for (const snapshot of snapshots.all())
-        if (watches(subscriber.selection, snapshot)) runCallback(() => subscriber.presence(snapshot))
+        if (isPresenceCurrent && watches(subscriber.selection, snapshot))
+          runCallback(() => subscriber.presence(snapshot))
       for (const topic of subscriber.selection.topics)
         if (ended.has(topic)) runCallback(() => subscriber.topicEnded(topic))
       return true
@@ -228,9 +256,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       } else if (type === 'repl.presence') {
         const snapshot = snapshots.apply(event as unknown as PresenceEvent, id)
         if (!snapshot) return
-        const watchers =
-          'members' in snapshot ? attached.naming('presence', snapshot.topic) : attached.naming('users', snapshot.user)
-        for (const subscriber of watchers) runCallback(() => subscriber.presence(snapshot))
+        if (isPresenceCurrent) dispatchPresence(snapshot)
       } else if (type === 'repl.ready') {
         isReplay = false
         if (reported.deletions) reported.deletions.upTo ??= id

@@ -45,11 +45,16 @@ export interface PresenceSnapshots {
   /** Applies an event. Returns the new snapshot if anything changed. */
   apply(event: PresenceEvent, at: Cursor): PresenceSnapshot | undefined
   all(): Iterable<PresenceSnapshot>
-  clear(): void
+  /** The member list of a topic. */
+  list(topic: string): PresenceSnapshot | undefined
 }
 
-export function createPresenceSnapshots(): PresenceSnapshots {
+/** The member lists that a connection starts with, in the order of its watched topics. */
+export type KeptLists = readonly (PresenceSnapshot | undefined)[]
+
+export function createPresenceSnapshots(kept: KeptLists = []): PresenceSnapshots {
   const known = new Map<string, PresenceSnapshot>()
+  for (const list of kept) if (list) known.set(keyOf(list), list)
 
   const next = (
     before: PresenceSnapshot | undefined,
@@ -69,12 +74,16 @@ export function createPresenceSnapshots(): PresenceSnapshots {
 
   return {
     apply(event, at) {
-      const key = 'user' in event ? `user ${event.user}` : `topic ${event.topic}`
+      const key = keyOf(event)
       const snapshot = next(known.get(key), event, at)
       if (snapshot) known.set(key, snapshot)
       return snapshot
     },
     all: () => known.values(),
-    clear: () => known.clear(),
+    list: (topic) => known.get(keyOf({topic})),
   }
+}
+
+function keyOf(target: {readonly user: string} | {readonly topic: string}): string {
+  return 'user' in target ? `user ${target.user}` : `topic ${target.topic}`
 }

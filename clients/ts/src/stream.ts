@@ -7,6 +7,7 @@ import {RefusedError, type UnavailableError} from './error.js'
 import type {Message} from './message.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
+import type {KeptLists} from './presence-snapshot.js'
 import {streamPath, union, type StartPosition} from './selection.js'
 import {sleep} from './signal.js'
 import {earliestStart, locateStarts, positionOf, TOLERANCE_MS, type Start, type TimeSample} from './start.js'
@@ -95,6 +96,8 @@ export function openStream(
   let requested: Start | undefined
   /** What the connection selects. */
   let selection = union([])
+  /** The member lists whose versions the connection has sent. */
+  let lists: KeptLists = []
   let attempts = 0
   /** Consecutive connections whose token ended within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
@@ -111,9 +114,15 @@ export function openStream(
     const sources = [stream, ...stream.replaces]
     const oldest = oldestOf(sources.flatMap(({positions}) => positions.resumeCursors()))
     selection = union(sources.flatMap(({dispatcher}) => dispatcher.wanted()))
-    dispatcher.begin(selection, oldest)
+    lists = oldest
+      ? selection.presence.map((topic) => sources.map(({dispatcher}) => dispatcher.list(topic, oldest)).find(Boolean))
+      : []
+    dispatcher.begin(selection, oldest, lists)
     requested = !oldest && from === 'now' ? earliestStart(stream.positions.unsettled) : undefined
-    return streamPath(selection, oldest ? {after: oldest} : requested ? positionOf(requested) : from, context.user)
+    const start = oldest ? {after: oldest} : requested ? positionOf(requested) : from
+    // Older nodes ignore the versions, and send whole lists.
+    const versions = lists.some(Boolean) ? `&presenceVersions=${lists.map((list) => list?.version).join('.')}` : ''
+    return streamPath(selection, start, context.user) + versions
   }
 
   /** If a loop is not reading, returns a promise that settles when it is. Warns if others wait for it for long. */
@@ -150,7 +159,10 @@ export function openStream(
           // Spread over the first third of the time. In the second half, the node closes the remaining streams.
           cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
         }
-        if (type === 'repl.ready' && stream.state.kind !== 'live') setState({kind: 'live', ...route})
+        if (type === 'repl.ready' && stream.state.kind !== 'live') {
+          dispatcher.releasePresence()
+          setState({kind: 'live', ...route})
+        }
         dispatcher.dispatch(type, body, id)
         if (type === 'repl.auth') onTokenEnded()
         return (body as Partial<Message>).createdAt
@@ -278,7 +290,7 @@ export function openStream(
           stream.positions.add(subscriber)
         }
       }
-      dispatcher.begin(selection, cursor)
+      dispatcher.begin(selection, cursor, lists)
       stream.replaces = []
     },
     wake(networkChanged) {

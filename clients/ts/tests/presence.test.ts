@@ -31,6 +31,9 @@ async function startRoom(): Promise<string> {
   return url
 }
 
+/** The same request for another node. */
+const at = (url: string, input: unknown): string => `${input}`.replace(/^http:\/\/[^/]+/, url)
+
 const ids = (members: ReadonlyMap<string, Member>): string => [...members.keys()].sort().join()
 
 test("a topic's presence log has who joined and left, until it is unset", async () => {
@@ -136,6 +139,51 @@ test('a recheck of presence interrupts nothing, and nobody leaves', async () => 
   })
   await until('all messages', () => received.length >= sent.length)
   expect([received, ids(room.members), left]).toEqual([sent, 'ada', []])
+})
+
+test.each(['stream', 'polling'] as const)('a resume on another node gets only the changes (%s)', async (transport) => {
+  const urls = (await startNodes('--presence-grace', '10m')).map(({url}) => url)
+  const [first = '', second = ''] = urls
+  await createTopic(connect(urls), 'room', {}, {presence: true})
+  const onSecond = connect(second, {fetch: (input, init) => fetch(at(second, input), init)}).presence('room')
+  const join = async (as: string): Promise<void> => {
+    connect(urls, {as}).subscribe('room', () => {}, FIXED_START)
+    await until(`the second node has ${as}`, () => onSecond.members.has(as))
+  }
+  await join('ada')
+
+  let node = first
+  let link = new AbortController()
+  let fromSecond = ''
+  const routed: typeof fetch = async (input, init) => {
+    const url = node
+    const {signal} = link
+    signal.throwIfAborted()
+    const response = await fetch(at(url, input), init)
+    const recorder = new TransformStream<Uint8Array, Uint8Array>({
+      transform(chunk, output) {
+        if (url === second) fromSecond += Buffer.from(chunk).toString()
+        output.enqueue(chunk)
+      },
+    })
+    return new Response(response.body?.pipeThrough(recorder, {signal}), response)
+  }
+  const watcher = connect(first, {fetch: routed, transport})
+  const room = watcher.presence('room')
+  await until('Ada', () => room.members.has('ada'))
+  link.abort()
+  await until('the watcher is disconnected', () => watcher.state.kind !== 'live')
+  await join('bob')
+  node = second
+  link = new AbortController()
+  await until('Bob', () => room.members.has('bob'))
+  // Another topic makes a new stream take over.
+  await watcher.subscribe('other', () => {}).ready
+  await join('carl')
+  await until('Carl', () => room.members.has('carl'))
+  expect(ids(room.members)).toBe('ada,bob,carl')
+  expect(fromSecond).toContain('"joined":[{"id":"bob"')
+  expect(fromSecond).not.toContain('"members"')
 })
 
 test('no member appears to leave while nodes are killed', async () => {
