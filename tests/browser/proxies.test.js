@@ -6,23 +6,21 @@ import test from 'node:test'
 import {createGunzip} from 'node:zlib'
 
 import {Broker, freePorts, startCluster} from './support/broker.js'
+import {Document} from './support/document.js'
 import {browse, openPage, skip, subscribe} from './support/page.js'
-import {PROXIES, startProxy, skipWithout} from './support/proxy.js'
+import {configurationOf, PROXIES, startProxy, skipWithout} from './support/proxy.js'
 import {until, untilEqual} from './support/until.js'
 
-const ROOT = new URL('../../', import.meta.url)
-const GUIDE = readFileSync(new URL('docs/reverse-proxy.md', ROOT), 'utf8')
+const EXAMPLE = readFileSync(new URL('../../examples/nginx/nginx.conf', import.meta.url), 'utf8')
 
 /** Where the guide's configurations find the nodes. */
 const NODES = [7375, 7385, 7395, 7405]
 
-for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+for (const name of Object.keys(PROXIES)) {
   test(`a page behind ${name} receives every message while nodes die`, {skip: skip || skipWithout(name)}, async (t) => {
     const nodes = await startCluster(t)
     await nodes[0].create('chat')
-    const listen = await freePorts()
-    const [settings] = examples(language)
-    const url = await startProxy(t, name, wrap(withPorts(settings, nodes, {[port]: listen})), listen)
+    const url = await startInFrontOf(t, name, nodes)
     const stream = await subscribe(await openPage(t), `${url}/sse?topic=chat`)
     await stream.next('repl.ready')
     const published = []
@@ -55,13 +53,11 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
   })
 }
 
-for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+for (const name of Object.keys(PROXIES)) {
   test(`${name} sends a publish without an idempotency key only once`, {skip: skipWithout(name)}, async (t) => {
     const published = []
     const nodes = await Promise.all([1, 2, 3].map(() => startCrashingNode(t, published)))
-    const listen = await freePorts()
-    const [settings] = examples(language)
-    const url = await startProxy(t, name, wrap(withPorts(settings, nodes, {[port]: listen})), listen)
+    const url = await startInFrontOf(t, name, nodes)
     const headers = {'Content-Type': 'application/json'}
     for (const value of [1, 2, 3]) {
       // The response is a 502, except that HAProxy closes a reused connection without one.
@@ -71,12 +67,10 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
   })
 }
 
-for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+for (const name of Object.keys(PROXIES)) {
   test(`a stream behind ${name} can have 256 topics with long names`, {skip: skipWithout(name)}, async (t) => {
     const node = await Broker.start(t)
-    const listen = await freePorts()
-    const [settings] = examples(language)
-    const url = await startProxy(t, name, wrap(withPorts(settings, [node, node, node], {[port]: listen})), listen)
+    const url = await startInFrontOf(t, name, [node, node, node])
     const topics = Array.from({length: 256}, (_, n) => `topic=${String(n).padStart(240, '-')}`)
     const {status, body} = await fetch(`${url}/sse?${topics.join('&')}`)
     await body.cancel()
@@ -84,13 +78,11 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
   })
 }
 
-for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+for (const name of Object.keys(PROXIES)) {
   test(`a stream behind ${name} stays compressed, and arrives event by event`, {skip: skipWithout(name)}, async (t) => {
     // A heartbeat would push out an event that the proxy holds back.
     const node = await Broker.start(t, '--auto-create', '--keep-alive', '10m')
-    const listen = await freePorts()
-    const [settings] = examples(language)
-    const url = await startProxy(t, name, wrap(withPorts(settings, [node, node, node], {[port]: listen})), listen)
+    const url = await startInFrontOf(t, name, [node, node, node])
     const [response] = await once(get(`${url}/sse?topic=chat&compress=gzip`, {headers: {'Accept-Encoding': 'gzip'}}), 'response')
     try {
       assert.equal(response.headers['content-encoding'], 'gzip')
@@ -108,12 +100,40 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
   })
 }
 
+for (const name of Object.keys(PROXIES)) {
+  test(`${name} tells the streams of another origin to retry until a node is back`, {skip: skip || skipWithout(name)}, async (t) => {
+    const page = await openPage(t, {host: 'other.example'})
+    const node = await Broker.start(t, '--auto-create', '--cors-origin', new URL(page.url()).origin)
+    // Caddy would wait for a node during each request.
+    const url = await startInFrontOf(t, name, [node, node, node], (settings) => settings.replaceAll('_duration 5s', '_duration 100ms'))
+    const untilAllHave = (...values) =>
+      untilEqual('the messages', () => page.evaluate(() => window.readers.map(({values}) => values)), Array(4).fill(values))
+    await node.publish('chat', {value: 'before'})
+    await page.evaluate(startReaders, url)
+    await untilAllHave('before')
+
+    await node.kill()
+    for (const path of ['/sse?topic=chat', '/topics/chat/sse?format=text', '/.well-known/mercure?topic=chat']) await assertRetry(url + path)
+    for (const [path, options] of [['/topics/chat/sse?tail=1&format=raw'], ['/topics/chat', {method: 'POST'}], ['/cursor', {headers: {}}]]) {
+      const {status, headers} = await requestStream(url + path, options)
+      assert.ok([502, 503, 504].includes(status), `${path}: ${status}`)
+      assert.equal(headers['access-control-allow-credentials'], undefined)
+    }
+    await until('a retry for each reader', () => page.evaluate(() => window.readers.every(({retries}) => retries > 0)))
+    // The client sets its clock by this header.
+    const readDate = async (url) => (await fetch(url, {headers: {Accept: 'text/event-stream'}})).headers.get('Date')
+    assert.match(await page.evaluate(readDate, `${url}/sse?topic=chat`), / GMT$/)
+
+    await node.run()
+    await node.publish('chat', {value: 'after'})
+    await untilAllHave('before', 'after')
+  })
+}
+
 test('the console and the manual work under a path prefix', {skip: skip || skipWithout('nginx')}, async (t) => {
   const node = await Broker.start(t, '--auto-create')
-  const listen = await freePorts()
-  const [server, location] = examples('nginx')
-  const settings = withPorts(server.replace(/}\n$/, `${location}}\n`), [node, node, node], {8001: listen})
-  const url = await startProxy(t, 'nginx', PROXIES.nginx.wrap(settings), listen)
+  const {location} = Document.of('docs/reverse-proxy.md').codeBlocks('Below a path of your site', 'nginx', 'location')
+  const url = await startInFrontOf(t, 'nginx', [node, node, node], (server) => server.replace(/}\n$/, `${location}}\n`))
   const page = await browse(t, `${url}/hub/console#/topics`)
   await page.getByText('Node 1', {exact: true}).waitFor()
   const published = await fetch(`${url}/hub/topics/a%2Fb`, {
@@ -128,6 +148,13 @@ test('the console and the manual work under a path prefix', {skip: skip || skipW
   await page.getByRole('link', {name: 'FAQ'}).first().click()
   await page.getByRole('heading', {level: 1, name: 'FAQ'}).waitFor()
   await page.waitForURL(`${url}/hub/docs/faq`)
+  await node.kill()
+  await assertRetry(`${url}/hub/sse?topic=chat`)
+})
+
+test("the nginx example has all settings of the manual's configuration", () => {
+  const settings = configurationOf('nginx').split('\n').map((line) => line.trim()).filter((line) => !/^(#|listen )/.test(line))
+  assert.deepEqual(settings.filter((line) => !EXAMPLE.includes(line)), [])
 })
 
 test(
@@ -141,8 +168,7 @@ test(
     nodes.push(await Broker.start(t, '--join', nodes[0].peer))
     await nodes[0].create('chat')
     const listen = await freePorts()
-    const settings = readFileSync(new URL('examples/nginx/nginx.conf', ROOT), 'utf8')
-    const url = await startProxy(t, 'nginx', withPorts(settings, nodes, {8000: listen}), listen)
+    const url = await startProxy(t, 'nginx', withPorts(EXAMPLE, nodes, {8000: listen}), listen)
     const open = async (path) => {
       const response = await fetch(url + path)
       streams.push(response)
@@ -163,9 +189,43 @@ async function openStreams(node) {
   return Number(/^repl_http_streams (\d+)$/m.exec(text)[1])
 }
 
-/** The guide's code blocks in this language. */
-function examples(language) {
-  return [...GUIDE.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms'))].map(([, code]) => code)
+/** Starts a proxy with the guide's configuration, and returns its URL. */
+async function startInFrontOf(t, name, nodes, edit = (settings) => settings) {
+  const {port, wrap} = PROXIES[name]
+  const listen = await freePorts()
+  return startProxy(t, name, wrap(withPorts(edit(configurationOf(name)), nodes, {[port]: listen})), listen)
+}
+
+/** Requests a stream. It uses a new connection, because HAProxy closes a reused one instead of sending an error. */
+async function requestStream(url, options) {
+  const [response] = await once(get(url, {headers: {Accept: 'text/event-stream'}, agent: false, ...options}), 'response')
+  return {status: response.statusCode, headers: response.headers, body: (await response.toArray()).join('')}
+}
+
+async function assertRetry(url) {
+  const {status, headers, body} = await requestStream(url)
+  assert.deepEqual([status, headers['content-type'], headers['cache-control']], [200, 'text/event-stream', 'no-store'], url)
+  assert.match(body, /^: no node is available\nretry: 2\d{3}\n$/)
+}
+
+/** Runs in a page. Subscribes with a plain `EventSource`, one with credentials, and the client with each transport. */
+async function startReaders(url) {
+  const {createClient} = await import('/dist/index.js')
+  const sources = [false, true].map((withCredentials) => {
+    const reader = {values: [], retries: -1}
+    const source = new EventSource(`${url}/sse?topic=chat&after=earliest`, {withCredentials})
+    source.onmessage = ({data}) => reader.values.push(JSON.parse(data).value)
+    source.onopen = () => reader.retries++
+    return reader
+  })
+  const clients = [undefined, 'polling'].map((transport) => {
+    const reader = {values: [], retries: 0}
+    const client = createClient({url, transport})
+    client.subscribe('chat', ({value}) => reader.values.push(value), {from: 'earliest'})
+    client.onState(({error}) => error?.code === 'ended' && reader.retries++)
+    return reader
+  })
+  window.readers = [...sources, ...clients]
 }
 
 /** A node that takes each publish, and dies before it responds. */

@@ -4,7 +4,7 @@ import test from 'node:test'
 import {freePorts} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {browse, skip} from '../browser/support/page.js'
-import {runProxy, skipWithout} from '../browser/support/proxy.js'
+import {configurationOf, runProxy, skipWithout} from '../browser/support/proxy.js'
 import {until} from '../browser/support/until.js'
 import {signIn} from './support/frameworks.js'
 import {HOST} from './support/site.js'
@@ -19,7 +19,7 @@ const FILES = {
 }
 const DEVELOPMENT = guide.codeBlocks('Run it', 'sh', 'broker', 'backend')
 const {ownTest} = guide.codeBlocks('Test it', 'sh', 'ownTest')
-const PRODUCTION = {...guide.codeBlocks('Deploy it', 'caddyfile', 'proxy'), ...guide.codeBlocks('Deploy it', 'sh', 'broker', 'backend')}
+const PRODUCTION = {...guide.codeBlocks('Deploy it', 'diff', 'proxy'), ...guide.codeBlocks('Deploy it', 'sh', 'broker', 'backend')}
 const {oneFile} = guide.codeBlocks('With another framework', 'sh', 'oneFile')
 assert.deepEqual(guide.unusedBlocks(), [])
 
@@ -82,11 +82,11 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
   await t.test('behind Caddy, a page has one origin with TLS, and needs no bundler', async (t) => {
     const unbundle = "mv repl.js public; sed 's|@repl-broker/client|/repl.js|' page.js >public/page.js"
     await workspace.runInTerminal(inProject(oneFile + unbundle)).waitForSuccess()
-    await start(t, PRODUCTION)
+    const broker = await start(t, PRODUCTION)
     const ports = {7375: new URL(workspace.brokerUrl).port, 8000: new URL(workspace.pageUrl).port}
     const probe = await browse(t, 'about:blank', {ignoreHTTPSErrors: true})
     const isUp = () => probe.goto(`https://${site}/hub/livez`).then((response) => response.ok(), () => false)
-    await runProxy(t, 'caddy', LOCAL_CADDY + substitute(PRODUCTION.proxy, {...ports, 'desk.example': site}), isUp)
+    await runProxy(t, 'caddy', LOCAL_CADDY + substitute(configurationOf('caddy', PRODUCTION.proxy), {...ports, 'desk.example': site}), isUp)
     const ada = await signIn(t, `https://${site}`, 'ada', {ignoreHTTPSErrors: true})
     const stream = ada.waitForRequest(/\/sse\?/)
     await ada.reload()
@@ -96,6 +96,10 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
     await ada.getByRole('button', {name: 'Close'}).click()
     await ada.getByText('ada closed "Deployed"').waitFor()
     assert.deepEqual((await ada.context().cookies()).map(({secure}) => secure), [true])
+
+    await broker.close()
+    const refusal = await probe.evaluate(async () => (await fetch('/hub/sse?topic=a', {headers: {Accept: 'text/event-stream'}})).text())
+    assert.match(refusal, /^retry: /m)
   })
 })
 

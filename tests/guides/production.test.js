@@ -7,7 +7,7 @@ import {promisify} from 'node:util'
 import {LONG_TIMEOUT_ENV, REPL_BINARY} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {browse} from '../browser/support/page.js'
-import {PROXIES, runProxy, skipWithout} from '../browser/support/proxy.js'
+import {configurationOf, PROXIES, runProxy, skipWithout} from '../browser/support/proxy.js'
 import {Shell} from '../browser/support/shell.js'
 import {until, untilEqual, WAIT_TIMEOUT_MS} from '../browser/support/until.js'
 import {Application} from './support/application.js'
@@ -31,6 +31,7 @@ const STEPS = {
   ...GUIDE.codeBlocks('Develop and test with the same file', 'js', 'testBroker'),
   ...GUIDE.codeBlocks('On a platform', 'sh', 'platform'),
 }
+const PROXY_DIFFS = GUIDE.codeBlocks('Put a proxy in front', 'diff', ...Object.keys(PROXIES))
 
 const HOSTS = ['10.0.0.1', '10.0.0.2', '10.0.0.3']
 const PROXY_HOST = '10.0.0.10'
@@ -168,8 +169,8 @@ function onMachine(host, commands) {
 
 /** Starts a proxy as the page says, and returns its port. Checks that it refuses the nodes if it trusts another authority. */
 async function startVerifyingProxy(t, name, dir) {
-  const {language, port, wrap} = PROXIES[name]
-  const {settings} = GUIDE.codeBlocks('Put a proxy in front', language, 'settings')
+  const {port, wrap} = PROXIES[name]
+  const settings = configurationOf(name, PROXY_DIFFS[name])
   const configure = (port, authority) =>
     wrap(substitute(settings, {443: port, 'events.example': 'localhost', '/etc/ssl/repl-ca.pem': join(dir, authority), '/etc/ssl': dir}))
   await runProxy(t, name, configure(port, 'ca.pem'), async () => (await readiness(port, dir)) === 200)

@@ -5,13 +5,10 @@ import {once} from 'node:events'
 import {request} from 'node:http'
 
 import {Broker} from '../browser/support/broker.js'
-import {Document, substitute} from '../browser/support/document.js'
-import {PROXIES, skipWithout, startProxy} from '../browser/support/proxy.js'
+import {substitute} from '../browser/support/document.js'
+import {configurationOf, PROXIES, skipWithout, startProxy} from '../browser/support/proxy.js'
 import {until, untilEqual} from '../browser/support/until.js'
 import {testInOwnNetwork} from './support/network.js'
-
-const GUIDE = Document.of('docs/reverse-proxy.md')
-const SECTIONS = {nginx: 'nginx', haproxy: 'HAProxy', caddy: 'Caddy'}
 
 /** Not loopback, which is never limited. */
 const [ADA, BOB, EVE] = ['192.0.2.1', '192.0.2.2', '192.0.2.3']
@@ -28,12 +25,12 @@ const FORGED = [
 /** One topic and six streams for each client: a quarter of its connections is reserved for other requests. */
 const LIMITS = ['--max-creation-rate', '1', '--max-connections-per-address', '8']
 
-for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+for (const [name, {port, wrap}] of Object.entries(PROXIES)) {
   const options = {addresses: [ADA, BOB, EVE], skip: skipWithout(name)}
 
   testInOwnNetwork(`behind ${name}, each client is shown and limited by its own address, whatever it claims`, options, async (t) => {
     const node = await Broker.start(t, '--trusted-proxy', '127.0.0.1', ...LIMITS)
-    const {settings} = GUIDE.codeBlocks(SECTIONS[name], language, 'settings')
+    const settings = configurationOf(name)
     // Registered before the proxy, which waits for open streams when it stops.
     const streams = []
     t.after(() => streams.forEach((stream) => stream.destroy()))
@@ -76,8 +73,8 @@ testInOwnNetwork('behind each proxy, a phone that loses its network goes offline
   await node.send('POST', '/topics', {name: 'room', presence: true})
   const members = async () => (await node.get('/topics/room/presence')).members.map(({id}) => id)
   const replacements = {7375: node.port, 7385: node.port, 7395: node.port, '50s': '5s', '30s': '1s'}
-  const urls = await Promise.all(Object.entries(PROXIES).map(async ([name, {language, port, wrap}]) => {
-    const {settings} = GUIDE.codeBlocks(SECTIONS[name], language, 'settings')
+  const urls = await Promise.all(Object.entries(PROXIES).map(async ([name, {port, wrap}]) => {
+    const settings = configurationOf(name)
     return `${await startProxy(t, name, wrap(substitute(settings, replacements)), port)}/sse?topic=room&as=${name}`
   }))
   const streams = await Promise.all(urls.map((url) => send(url, ADA)))

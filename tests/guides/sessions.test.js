@@ -7,7 +7,7 @@ import {Broker, freePorts} from '../browser/support/broker.js'
 import {issuer} from '../browser/support/console.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {browse, skip, subscribe} from '../browser/support/page.js'
-import {PROXIES, skipWithout, startProxy} from '../browser/support/proxy.js'
+import {configurationOf, PROXIES, skipWithout, startProxy} from '../browser/support/proxy.js'
 import {until} from '../browser/support/until.js'
 import {commandsOf, withoutComposer} from './support/frameworks.js'
 import {HOST, startSite} from './support/site.js'
@@ -121,7 +121,7 @@ for (const [name, framework] of Object.entries(FRAMEWORKS)) {
   })
 }
 
-for (const [name, section] of Object.entries({nginx: 'nginx', haproxy: 'HAProxy', caddy: 'Caddy'})) {
+for (const name of Object.keys(PROXIES)) {
   test(`behind ${name}, the application is told the site, whatever the client claims`, {skip: skipWithout(name)}, async (t) => {
     let told
     const app = createServer(({headers}, response) => {
@@ -131,8 +131,8 @@ for (const [name, section] of Object.entries({nginx: 'nginx', haproxy: 'HAProxy'
     await once(app.listen(0, '127.0.0.1'), 'listening')
     t.after(() => app.close().closeAllConnections())
     const node = await Broker.start(t, '--auth-url', `http://127.0.0.1:${app.address().port}`, '--trusted-proxy', '127.0.0.1')
-    const {language, port, wrap} = PROXIES[name]
-    const {settings} = Document.of('docs/reverse-proxy.md').codeBlocks(section, language, 'settings')
+    const {port, wrap} = PROXIES[name]
+    const settings = configurationOf(name)
     const ports = {7375: node.port, 7385: node.port, 7395: node.port, [port]: await freePorts()}
     const proxy = new URL(await startProxy(t, name, wrap(substitute(settings, ports)), ports[port]))
     const headers = {Cookie: 'session=1', 'X-Forwarded-Host': 'forged.example', 'X-Forwarded-Proto': 'https'}

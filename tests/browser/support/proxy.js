@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import {spawn, spawnSync} from 'node:child_process'
 import {once} from 'node:events'
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs'
@@ -5,17 +6,19 @@ import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 
 import {freePorts} from './broker.js'
+import {Document} from './document.js'
 import {until} from './until.js'
 
-/** For each proxy of docs/reverse-proxy.md: the language of its block, its port, and what makes a whole file of the block. */
+/** For each proxy of docs/reverse-proxy.md: the section and language of its block, its port, and what makes a whole file of the block. */
 export const PROXIES = {
   nginx: {
+    section: 'nginx',
     language: 'nginx',
     port: 8001,
     wrap: (text) => `daemon off; pid pid; error_log stderr; events {} http { ${text} }`,
   },
-  haproxy: {language: 'haproxy', port: 8002, wrap: (text) => text},
-  caddy: {language: 'caddyfile', port: 8003, wrap: (text) => `{\n  admin off\n  auto_https off\n}\n${text}`},
+  haproxy: {section: 'HAProxy', language: 'haproxy', port: 8002, wrap: (text) => text},
+  caddy: {section: 'Caddy', language: 'caddyfile', port: 8003, wrap: (text) => `{\n  admin off\n  auto_https off\n}\n${text}`},
 }
 
 /** Command lines of the proxies. */
@@ -23,6 +26,24 @@ const COMMANDS = {
   nginx: (dir) => ['nginx', '-p', dir, '-c', join(dir, 'config')],
   haproxy: (dir) => ['haproxy', '-db', '-f', join(dir, 'config')],
   caddy: (dir) => ['caddy', 'run', '--adapter', 'caddyfile', '--config', join(dir, 'config')],
+}
+
+/**
+ * A proxy's configuration in docs/reverse-proxy.md.
+ *
+ * @param {keyof PROXIES} name
+ * @param {string} [diff] The changes that another page makes to it. Blank lines separate the hunks.
+ */
+export function configurationOf(name, diff) {
+  const {section, language} = PROXIES[name]
+  let {text} = Document.of('docs/reverse-proxy.md').codeBlocks(section, language, 'text')
+  for (const hunk of diff?.split(/(?<=\n)\n/) ?? []) {
+    const without = (lines) => hunk.replace(lines, '').replace(/^./gm, '')
+    const around = text.split(without(/^\+.*\n/gm))
+    assert.equal(around.length, 2, `this must match the configuration of ${name} exactly once:\n${hunk}`)
+    text = around.join(without(/^-.*\n/gm))
+  }
+  return text
 }
 
 /** The reason to skip a test of this program, if it is not installed. */
