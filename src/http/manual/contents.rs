@@ -112,6 +112,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         title: "Reference",
         pages: &[
             page!("http", "HTTP API", "docs/reference/http.md"),
+            page!("typescript-api", "TypeScript API", "docs/reference/typescript.md"),
             page!("protocol", "Stream protocol", "docs/protocol.md"),
             page!("problems", "Error codes", "docs/reference/problems.md"),
             page!("settings", "Settings", "docs/reference/settings.md"),
