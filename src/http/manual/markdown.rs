@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd};
+use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd, html::push_html};
 
 use super::contents::{Page, pages, picture_named};
 
@@ -25,6 +25,13 @@ pub(super) fn relative(link: String, root: &str) -> String {
         Some(path) => format!("{root}{path}"),
         None => link,
     }
+}
+
+/// The text as HTML.
+pub(super) fn escaped(text: &str) -> String {
+    let mut html = String::new();
+    push_html(&mut html, std::iter::once(Event::Text(text.into())));
+    html
 }
 
 /// Adapts links to the manual. Links to other files of the repository, and pictures that aren't served, become plain

@@ -3,12 +3,13 @@
 //! The pages are Markdown, and each is converted to HTML at its first request. They share the console's theme,
 //! can be read without scripts, and load nothing from other servers. The search runs in the browser, on [`index`].
 
-mod colours;
+mod code;
 mod contents;
 mod index;
 mod markdown;
 mod moved;
 mod page;
+mod script;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};

@@ -1,11 +1,10 @@
 //! A page of the manual as HTML: its text, and the menus around it.
 
-use hl_lite::{Kind, Span};
 use pulldown_cmark::{Alignment, CodeBlockKind, Event, HeadingLevel, Tag, TagEnd, html::push_html};
 
-use super::colours::spans;
+use super::code;
 use super::contents::{CHAPTERS, Chapter, Page, pages};
-use super::markdown::{Heading, parsed, relative};
+use super::markdown::{Heading, escaped, parsed, relative};
 
 /// The relative path to the node's root, from `/docs` and from the paths below it. All links are relative, so that a
 /// proxy can serve the node below any path.
@@ -16,10 +15,9 @@ pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root: &str) -> String {
     let (events, headings) = parsed(page, markdown, root);
     let mut text = String::new();
-    push_html(&mut text, with_labelled_cells(with_colours(events.into_iter())));
+    push_html(&mut text, with_labelled_cells(with_code_blocks(events.into_iter())));
     let text = text
-        // Makes wide content scrollable by keyboard too.
-        .replace("<pre>", "<pre tabindex=\"0\">")
+        // Makes a wide table scrollable by keyboard too.
         .replace("<table>", "<div class=\"table\" tabindex=\"0\"><table>")
         .replace("</table>", "</table></div>");
     format!(
@@ -35,27 +33,17 @@ pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root
     )
 }
 
-fn with_colours<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
-    let html = |span: Span<'_>| match span.kind {
-        Kind::Plain | Kind::Punctuation | Kind::Operator => escaped(span.text),
-        kind => format!("<span class=\"{}\">{}</span>", kind.class(), escaped(span.text)),
-    };
-    // The language and the text of the open block. Within a list, its text comes line by line.
-    let mut block: Option<(String, String)> = None;
-    events.flat_map(move |event| match (event, &mut block) {
-        (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))), block) => {
-            *block = Some((language.to_string(), String::new()));
-            vec![Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language)))]
+fn with_code_blocks<'a>(mut events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
+    std::iter::from_fn(move || {
+        let event = events.next()?;
+        let Event::Start(Tag::CodeBlock(kind)) = &event else { return Some(event) };
+        let language: &str = if let CodeBlockKind::Fenced(language) = kind { language } else { "text" };
+        // Within a list, the text comes line by line. The loop also consumes the end of the block.
+        let mut text = String::new();
+        while let Some(Event::Text(part)) = events.next() {
+            text.push_str(&part);
         }
-        (Event::Text(text), Some((_, code))) => {
-            code.push_str(&text);
-            Vec::new()
-        }
-        (event, block) => {
-            let coloured = |(language, code): (String, String)| spans(&language, &code).into_iter().map(html).collect();
-            let code: Option<String> = block.take().map(coloured);
-            code.map(|code| Event::Html(code.into())).into_iter().chain([event]).collect()
-        }
+        Some(Event::Html(code::html(language, &text).into()))
     })
 }
 
@@ -118,12 +106,6 @@ fn outline(headings: &[Heading]) -> String {
 
 fn link(page: &Page, attributes: &str, root: &str) -> String {
     format!("<a href=\"{}\"{attributes}>{}</a>", relative(page.url(), root), escaped(page.label))
-}
-
-fn escaped(text: &str) -> String {
-    let mut html = String::new();
-    push_html(&mut html, std::iter::once(Event::Text(text.into())));
-    html
 }
 
 #[cfg(test)]

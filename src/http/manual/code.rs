@@ -1,0 +1,88 @@
+//! The code blocks of the manual as HTML, with syntax highlighting and the names of files.
+
+use hl_lite::{Kind, Lang, Span, highlight};
+
+use super::markdown::escaped;
+use super::script::{Step, steps};
+
+/// Renders a fenced block. A script that writes files becomes a titled block for each file, followed by the collapsed script.
+pub(super) fn html(language: &str, code: &str) -> String {
+    let steps = if language == "sh" { steps(code) } else { Vec::new() };
+    if !steps.iter().any(|step| matches!(step, Step::File { .. })) {
+        return block(language, code);
+    }
+    let steps: String = steps.iter().map(step_html).collect();
+    format!("{steps}<details><summary>Show as a script to paste</summary>{}</details>\n", block("text", code))
+}
+
+fn step_html(step: &Step<'_>) -> String {
+    match *step {
+        Step::Commands(commands) => block("sh", commands),
+        Step::File { path, is_appended, text } => {
+            let action = if is_appended { "Append to " } else { "" };
+            let block = block(path.rsplit('.').next().unwrap_or_default(), text);
+            format!("<figure><figcaption>{action}<code>{}</code></figcaption>{block}</figure>\n", escaped(path))
+        }
+    }
+}
+
+/// `tabindex` makes a wide block scrollable by keyboard.
+fn block(language: &str, code: &str) -> String {
+    let code = match grammar(language) {
+        Some(grammar) => highlight(grammar, code).into_iter().map(span_html).collect(),
+        None if language == "diff" => code.split_inclusive('\n').map(diff_line_html).collect(),
+        None => escaped(code),
+    };
+    format!("<pre tabindex=\"0\"><code>{code}</code></pre>\n")
+}
+
+/// `language` may be the extension of a file. One that the library lacks gets the rules of a similar one.
+fn grammar(language: &str) -> Option<Lang> {
+    Some(match language {
+        "sh" | "env" | "nginx" | "haproxy" | "caddyfile" => Lang::Bash,
+        "js" | "mjs" | "jsx" | "php" | "go" | "java" | "cs" => Lang::JavaScript,
+        "ts" | "tsx" => Lang::TypeScript,
+        "python" | "py" | "rb" => Lang::Python,
+        "html" | "vue" | "svelte" | "twig" => Lang::Html,
+        "json" => Lang::Json,
+        "toml" => Lang::Toml,
+        "yaml" | "yml" => Lang::Yaml,
+        _ => return None,
+    })
+}
+
+fn span_html(span: Span<'_>) -> String {
+    match span.kind {
+        Kind::Plain | Kind::Punctuation | Kind::Operator => escaped(span.text),
+        kind => format!("<span class=\"{}\">{}</span>", kind.class(), escaped(span.text)),
+    }
+}
+
+/// The style sheet draws the marker, so that it isn't copied with the line.
+fn diff_line_html(line: &str) -> String {
+    match line.split_at_checked(1) {
+        Some(("+", text)) => format!("<ins>{}</ins>", escaped(text)),
+        Some(("-", text)) => format!("<del>{}</del>", escaped(text)),
+        _ => escaped(line),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_has_a_title_and_the_colours_of_its_language() {
+        let script = "cat >>a.py <<'END'\nimport é\nEND\n";
+        let html = html("sh", script);
+        let (shown, collapsed) = html.split_once("<details>").expect("two parts");
+        assert!(shown.contains("<figcaption>Append to <code>a.py</code></figcaption>"), "{shown}");
+        assert!(shown.contains("<span class=\"keyword\">import</span>") && !shown.contains("END"), "{shown}");
+        assert!(collapsed.contains(&escaped(script)), "{collapsed}");
+    }
+
+    #[test]
+    fn a_diff_marks_its_changed_lines() {
+        assert!(html("diff", " a\n-b\n+<\n").contains(" a\n<del>b\n</del><ins>&lt;\n</ins>"));
+    }
+}

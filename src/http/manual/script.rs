@@ -1,0 +1,62 @@
+//! Finds the files in a guide's shell script. The guides write them with here-documents, so that they can be pasted.
+
+/// A part of a script.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step<'a> {
+    Commands(&'a str),
+    File { path: &'a str, is_appended: bool, text: &'a str },
+}
+
+/// Splits a script into commands and files. A here-document with an unquoted delimiter remains a command, because the shell
+/// expands its text.
+pub(super) fn steps(mut script: &str) -> Vec<Step<'_>> {
+    let mut steps = Vec::new();
+    while let Some((commands, file, rest)) = first_file(script) {
+        steps.extend([Step::Commands(commands.trim()), file]);
+        script = rest;
+    }
+    steps.push(Step::Commands(script.trim()));
+    steps.retain(|step| *step != Step::Commands(""));
+    steps
+}
+
+/// Splits at the first command such as `cat >app.py <<'END'`, and returns the commands before it, the file, and the rest.
+fn first_file(script: &str) -> Option<(&str, Step<'_>, &str)> {
+    script.match_indices("cat >").find_map(|(at, command)| {
+        let (before, after) = script.split_at(at);
+        let before = if before.is_empty() || before.ends_with('\n') { before } else { before.strip_suffix(" && ")? };
+        let (line, body) = after.strip_prefix(command)?.split_once('\n')?;
+        let target = line.strip_suffix(" <<'END'")?;
+        let (text, rest) = body.split_once("\nEND\n")?;
+        let path = target.trim_start_matches('>').trim_matches('\'');
+        Some((before, Step::File { path, is_appended: target.starts_with('>'), text }, rest))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_separated_from_commands() {
+        let script = "mkdir a && cat >'a/[b].js' <<'END'\none\nEND\ncat >>c.py <<'END'\n  two\nEND\nrun\n";
+        let expected = [
+            Step::Commands("mkdir a"),
+            Step::File { path: "a/[b].js", is_appended: false, text: "one" },
+            Step::File { path: "c.py", is_appended: true, text: "  two" },
+            Step::Commands("run"),
+        ];
+        assert_eq!(steps(script), expected);
+    }
+
+    #[test]
+    fn a_here_document_that_needs_the_shell_remains_a_command() {
+        for script in [
+            "cat >.env <<END\nA=$(date)\nEND\n",
+            "repl pub a <<'END'\nb\nEND\n",
+            "for a in b; do\n  cat >$a <<'END'\nc\nEND\ndone\n",
+        ] {
+            assert_eq!(steps(script), [Step::Commands(script.trim())]);
+        }
+    }
+}
