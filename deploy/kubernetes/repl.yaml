@@ -1,12 +1,11 @@
-# A cluster of three voters and 1 to 27 ephemeral nodes, with the image of deploy/docker. Clients need tokens signed with
-# `token-secret` (`repl token create --secret-file …`). Requires Kubernetes 1.30, and a metrics server for the autoscaler.
+# A cluster of three voters, with the image of deploy/docker. Clients need tokens signed with
+# `token-secret` (`repl token create --secret-file …`). Requires Kubernetes 1.30.
 #
 #   kubectl create secret generic repl \
 #     --from-literal=cluster-secret=$(openssl rand -hex 32) --from-literal=token-secret=$(openssl rand -hex 32)
 #   kubectl apply --filename deploy/kubernetes/repl.yaml
 #
-# Ephemeral nodes come and go with the load, and need no command. If three nodes are enough, delete the last two documents.
-# Before you restore, recover or start over, delete the Deployment `repl-ephemeral`: its pods would answer for the old cluster.
+# autoscaling.yaml adds nodes that come and go with the load.
 #
 # To add voters, run `kubectl scale statefulset repl --replicas 5`. Before scaling down, remove the nodes with the highest
 # numbers: `kubectl exec repl-0 -- repl cluster remove <NODE>`. Scaling down deletes their volumes, so that the pods can
@@ -15,8 +14,8 @@
 # Point your ingress at the Service `repl`, and narrow REPL_TRUSTED_PROXY below to its pods. Prometheus scrapes port 7377 of
 # each pod, which needs no token, and so is in no Service: `dns_sd_configs: [{names: [repl-peers.NAMESPACE.svc], type: A, port: 7377}]`.
 #
-# tests/it/containers.rs checks settings, names and ports without Kubernetes. Passes the schemas of Kubernetes 1.37
-# (kubernetes-validate --strict).
+# tests/it/containers.rs checks settings, names and ports without Kubernetes. The API server of Kubernetes 1.34 accepts both
+# files with strict validation, but their pods have not been run in a cluster.
 #
 # Scaling to 0 would delete all data. This refuses it. Creating it takes the rights of a cluster administrator; without it,
 # set `whenScaled: Retain` below, and delete the claims of removed nodes yourself.
@@ -133,6 +132,8 @@ spec:
             - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
             # 40 % of the volume. In messages of 500 bytes or more, it also fits the memory below: docs/production.md.
             - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
+            # Change this together with the memory limit: allow 1 GiB, plus 300 KiB for each connection (docs/security.md).
+            - {name: REPL_MAX_CONNECTIONS, value: "10000"}
             # Quotas keep one user from filling the cluster. Check that your backends are exempt: docs/access.md.
             # - {name: REPL_MAX_DAILY_BYTES_PER_USER, value: 20MB}
             # - {name: REPL_MAX_DAILY_TOPICS_PER_USER, value: "100"}
@@ -159,7 +160,7 @@ spec:
             capabilities: {drop: [ALL]}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
-            limits: {memory: 1Gi}
+            limits: {memory: 4Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/repl}
             - {name: secrets, mountPath: /etc/repl, readOnly: true}
@@ -173,100 +174,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
----
-# Give these pods the image and the settings of the voters. They store all messages too, but keep nothing when they go.
-apiVersion: apps/v1
-kind: Deployment
-metadata:
-  name: repl-ephemeral
-  labels: {app: repl}
-spec:
-  # The autoscaler sets the replicas. An update adds none, so the cluster stays within thirty nodes.
-  strategy:
-    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
-  selector:
-    matchLabels: {app: repl, ephemeral: "true"}
-  template:
-    metadata:
-      labels: {app: repl, ephemeral: "true"}
-    spec:
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 75
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
-      containers:
-        - name: repl
-          image: repl:0.5.0
-          env:
-            - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - {name: REPL_EPHEMERAL, value: "true"}
-            - {name: REPL_JOIN, value: repl-peers}
-            # With IPv6, put $(POD_IP) in brackets.
-            - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
-            - {name: REPL_ADVERTISE, value: "http://$(POD_IP):7375"}
-            - {name: REPL_CLUSTER_SECRET_FILE, value: /etc/repl/cluster-secret}
-            - {name: REPL_TOKEN_SECRET_FILE, value: /etc/repl/token-secret}
-            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
-            - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
-            - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
-            # Quotas keep one user from filling the cluster. Check that your backends are exempt: docs/access.md.
-            # - {name: REPL_MAX_DAILY_BYTES_PER_USER, value: 20MB}
-            # - {name: REPL_MAX_DAILY_TOPICS_PER_USER, value: "100"}
-          ports:
-            - {name: clients, containerPort: 7375}
-            - {name: peers, containerPort: 7376}
-            - {name: metrics, containerPort: 7377}
-          livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 2
-          lifecycle:
-            preStop: {sleep: {seconds: 5}}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          resources:
-            requests: {cpu: "1", memory: 512Mi, ephemeral-storage: 10Gi}
-            limits: {memory: 1Gi}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/repl}
-            - {name: secrets, mountPath: /etc/repl, readOnly: true}
-      volumes:
-        - name: secrets
-          secret: {secretName: repl, defaultMode: 0440}
-        - name: data
-          emptyDir: {}
----
-# It sees only the ephemeral pods. They draw their share of the streams, so their load stands for that of all nodes.
-apiVersion: autoscaling/v2
-kind: HorizontalPodAutoscaler
-metadata:
-  name: repl-ephemeral
-  labels: {app: repl}
-spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: repl-ephemeral}
-  minReplicas: 1
-  maxReplicas: 27
-  metrics:
-    - type: Resource
-      resource:
-        name: cpu
-        target: {type: Utilization, averageUtilization: 60}
-  behavior:
-    # A new pod is busy while it catches up and draws streams. That must not start the next one.
-    scaleUp: {stabilizationWindowSeconds: 120}
-    # The users of a pod that stops all reconnect, so the pods go one by one.
-    scaleDown:
-      policies: [{type: Pods, value: 1, periodSeconds: 60}]

@@ -19,6 +19,12 @@ fn yaml(path: &str) -> Vec<Value> {
     serde_saphyr::from_multiple(&read(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
+/// The objects of these kinds in a Kubernetes manifest.
+fn objects<const N: usize>(file: &str, kinds: [&str; N]) -> [Value; N] {
+    let documents = yaml(&format!("deploy/kubernetes/{file}"));
+    kinds.map(|kind| documents.iter().find(|document| document["kind"] == kind).expect("one of each kind").clone())
+}
+
 /// The arguments of all instructions with this name in the last stage of the Dockerfile.
 fn instructions(name: &str) -> Vec<String> {
     let text = read("deploy/docker/Dockerfile").replace("\\\n", "");
@@ -143,6 +149,7 @@ fn the_pods_of_the_stateful_set_find_each_other() {
     let path = "deploy/kubernetes/repl.yaml";
     let documents = yaml(path);
     let kind = |kind: &str| documents.iter().filter(|document| document["kind"] == kind).collect::<Vec<_>>();
+    assert!(kind("Deployment").is_empty(), "an ephemeral node would upgrade the data format, and prevent a rollback");
     let [set] = kind("StatefulSet").try_into().expect("exactly one");
     let pod = &set["spec"]["template"]["spec"];
     let container = &pod["containers"][0];
@@ -237,10 +244,9 @@ fn the_pods_of_the_stateful_set_find_each_other() {
 
 #[test]
 fn ephemeral_pods_are_like_the_voters_and_keep_nothing() {
-    let documents = yaml("deploy/kubernetes/repl.yaml");
-    let [set, deployment, scaler, budget] =
-        ["StatefulSet", "Deployment", "HorizontalPodAutoscaler", "PodDisruptionBudget"]
-            .map(|kind| documents.iter().find(|document| document["kind"] == kind).expect("one of each kind"));
+    let [set, budget] = &objects("repl.yaml", ["StatefulSet", "PodDisruptionBudget"]);
+    let [deployment, scaler, own_budget] =
+        &objects("autoscaling.yaml", ["Deployment", "HorizontalPodAutoscaler", "PodDisruptionBudget"]);
     let [voter, pod] = [set, deployment].map(|owner| &owner["spec"]["template"]["spec"]);
     for key in ["securityContext", "terminationGracePeriodSeconds", "enableServiceLinks"] {
         assert_eq!(pod[key], voter[key], "{key}");
@@ -263,6 +269,7 @@ fn ephemeral_pods_are_like_the_voters_and_keep_nothing() {
     // The Services select them, and the budget of the voters doesn't.
     let labels = &deployment["spec"]["template"]["metadata"]["labels"];
     assert_eq!(labels, &deployment["spec"]["selector"]["matchLabels"]);
+    assert_eq!(labels, &own_budget["spec"]["selector"]["matchLabels"]);
     assert_eq!(labels["app"], set["spec"]["template"]["metadata"]["labels"]["app"]);
     assert_eq!(text(budget, "/spec/selector/matchExpressions/0/operator"), "DoesNotExist");
     assert!(labels.get(text(budget, "/spec/selector/matchExpressions/0/key")).is_some());
@@ -272,4 +279,24 @@ fn ephemeral_pods_are_like_the_voters_and_keep_nothing() {
     let nodes =
         [&set["spec"]["replicas"], &scaler["spec"]["maxReplicas"]].map(|count| count.as_u64().expect("a number"));
     assert_eq!(nodes.iter().sum::<u64>(), 30);
+}
+
+#[test]
+fn a_full_pod_fits_its_memory_and_the_autoscaler_acts_long_before() {
+    // The worst case behind a proxy, from docs/security.md.
+    const CONNECTION_KIB: u64 = 300;
+    const KIB_PER_GIB: u64 = 1 << 20;
+    let number = |text: &str, unit: &str| text.strip_suffix(unit).expect("the unit").parse::<u64>().expect("a number");
+    let [set] = objects("repl.yaml", ["StatefulSet"]);
+    let [deployment, scaler] = objects("autoscaling.yaml", ["Deployment", "HorizontalPodAutoscaler"]);
+    assert_eq!(text(&scaler, "/spec/metrics/0/pods/metric/name"), "repl_http_streams");
+    let target_streams = 1_000 * number(text(&scaler, "/spec/metrics/0/pods/target/averageValue"), "k");
+    for owner in [set, deployment] {
+        let container = &owner["spec"]["template"]["spec"]["containers"][0];
+        let limit = list(container, "/env").iter().find(|variable| variable["name"] == "REPL_MAX_CONNECTIONS");
+        let connections = number(text(limit.expect("a limit"), "/value"), "");
+        let memory_gib = number(text(container, "/resources/limits/memory"), "Gi");
+        assert!(KIB_PER_GIB + connections * CONNECTION_KIB <= memory_gib * KIB_PER_GIB);
+        assert!(target_streams <= connections / 2);
+    }
 }

@@ -11,10 +11,10 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn every_metric_in_the_alerts_and_the_dashboard_exists() {
+fn every_metric_in_the_alerts_the_dashboard_and_the_autoscaler_exists() {
     let reference = read("docs/reference/metrics.md");
     let known = metrics(&reference);
-    for file in ["deploy/prometheus/alerts.yml", "deploy/grafana/repl.json"] {
+    for file in ["deploy/prometheus/alerts.yml", "deploy/grafana/repl.json", "deploy/kubernetes/autoscaling.yaml"] {
         let text = read(file);
         let named = metrics(&text);
         assert!(!named.is_empty(), "{file}");

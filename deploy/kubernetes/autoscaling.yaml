@@ -1,0 +1,142 @@
+# Adds 1 to 27 ephemeral nodes to the cluster of repl.yaml. They join and leave automatically as the load changes.
+#
+#   kubectl apply --filename deploy/kubernetes/autoscaling.yaml
+#
+# The first ephemeral node upgrades the cluster to data format 11, which prevents a rollback to 0.3.0 or older.
+# Before you restore, recover or start over, delete the Deployment `repl-ephemeral`: its pods would answer for the old cluster.
+#
+# The autoscaler reads CPU usage from Metrics Server, and the number of streams from Prometheus Adapter
+# (https://github.com/kubernetes-sigs/prometheus-adapter). If either is missing, it adds pods by the other metric, and never
+# removes one. Let Prometheus scrape the port `metrics` with the labels `namespace` and `pod`, as a PodMonitor does, and add this
+# to the adapter's `rules` (`rules.custom` in its Helm chart):
+#
+#   - seriesQuery: 'repl_http_streams{namespace!="",pod!=""}'
+#     resources: {overrides: {namespace: {resource: namespace}, pod: {resource: pod}}}
+#     metricsQuery: 'max by (<<.GroupBy>>) (<<.Series>>{<<.LabelMatchers>>})'
+#
+# Give these pods the image and the settings of the voters. They store all messages too, but keep nothing when they go.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: repl-ephemeral
+  labels: {app: repl}
+spec:
+  # The autoscaler sets the replicas. An update adds none, so the cluster stays within thirty nodes.
+  strategy:
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+  selector:
+    matchLabels: {app: repl, ephemeral: "true"}
+  template:
+    metadata:
+      labels: {app: repl, ephemeral: "true"}
+      # Without this, the emptyDir volume keeps Cluster Autoscaler from removing the pod's machine.
+      annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict: "true"}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 75
+      # The voters count too, so that a failed machine takes as few streams with it as possible.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: repl}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: repl
+          image: repl:0.5.0
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: REPL_EPHEMERAL, value: "true"}
+            - {name: REPL_JOIN, value: repl-peers}
+            # With IPv6, put $(POD_IP) in brackets.
+            - {name: REPL_ADVERTISE_PEER, value: "$(POD_IP):7376"}
+            - {name: REPL_ADVERTISE, value: "http://$(POD_IP):7375"}
+            - {name: REPL_CLUSTER_SECRET_FILE, value: /etc/repl/cluster-secret}
+            - {name: REPL_TOKEN_SECRET_FILE, value: /etc/repl/token-secret}
+            - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
+            - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
+            - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
+            # Change this together with the memory limit: allow 1 GiB, plus 300 KiB for each connection (docs/security.md).
+            - {name: REPL_MAX_CONNECTIONS, value: "10000"}
+            # Quotas keep one user from filling the cluster. Check that your backends are exempt: docs/access.md.
+            # - {name: REPL_MAX_DAILY_BYTES_PER_USER, value: 20MB}
+            # - {name: REPL_MAX_DAILY_TOPICS_PER_USER, value: "100"}
+          ports:
+            - {name: clients, containerPort: 7375}
+            - {name: peers, containerPort: 7376}
+            - {name: metrics, containerPort: 7377}
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: "1", memory: 512Mi, ephemeral-storage: 10Gi}
+            limits: {memory: 4Gi}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/repl}
+            - {name: secrets, mountPath: /etc/repl, readOnly: true}
+      volumes:
+        - name: secrets
+          secret: {secretName: repl, defaultMode: 0440}
+        - name: data
+          emptyDir: {}
+---
+# It sees only the ephemeral pods. They draw their share of the streams, so their load stands for that of all nodes.
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: repl-ephemeral
+  labels: {app: repl}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: repl-ephemeral}
+  minReplicas: 1
+  maxReplicas: 27
+  metrics:
+    # Idle streams fill a pod without using CPU. Half of REPL_MAX_CONNECTIONS leaves room for the streams of a failed node,
+    # and for users who arrive while a new pod starts.
+    - type: Pods
+      pods:
+        metric: {name: repl_http_streams}
+        target: {type: AverageValue, averageValue: 5k}
+    - type: Resource
+      resource:
+        name: cpu
+        target: {type: Utilization, averageUtilization: 60}
+  behavior:
+    # A new pod is busy while it catches up and draws streams. That must not start the next one.
+    scaleUp: {stabilizationWindowSeconds: 120}
+    # The users of a pod that stops all reconnect, so the pods go one by one.
+    scaleDown:
+      policies: [{type: Pods, value: 1, periodSeconds: 60}]
+---
+# Evictions also stop only one pod at a time, so that the others have room for its streams.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: repl-ephemeral
+  labels: {app: repl}
+spec:
+  maxUnavailable: 1
+  # A pod that isn't ready gets no new streams, and must not block the drain of its machine.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app: repl, ephemeral: "true"}
