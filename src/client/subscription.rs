@@ -106,6 +106,11 @@ impl Subscription<'_> {
         Self { start: start.filter(|_| cursor.is_none()), cursor, ..self }
     }
 
+    /// Replaces the parameters for the following connections.
+    pub(crate) fn set_query(&mut self, query: Vec<(&'static str, String)>) {
+        self.query = query;
+    }
+
     /// Waits for the next event. The subscription never ends by itself: it reconnects when a connection is lost. Safe to cancel.
     ///
     /// # Errors
