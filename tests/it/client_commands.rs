@@ -435,7 +435,12 @@ async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
             ["can't publish line 3", "Unknown field `foo`", "(column 18)"],
         ),
         ("\n{\"value\": 2, foo: 3}\n", ["can't publish line 2", "not valid JSON: key must be a string", "(column 14)"]),
-        ("[]\n", ["can't publish line 1", "not a JSON object", "(column 0)"]),
+        ("[]\n", ["can't publish line 1", "not a JSON object", "jq -c '.[]'"]),
+        ("{\n", ["can't publish line 1", "not valid JSON", "each object on one line"]),
+        ("{\"value\": NaN}\n", ["can't publish line 1", "(column 11)", "JSON has no NaN"]),
+        ("{\"value\": [-Infinity]}\n", ["can't publish line 1", "not valid JSON", "or Infinity"]),
+        ("# orders\n", ["can't publish line 1", "(column 1)", "doesn't allow comments"]),
+        ("{\"value\": \"é\"} // one\n", ["can't publish line 1", "not valid JSON", "doesn't allow comments"]),
     ] {
         let error = publish(lines).await;
         assert!(expected.iter().all(|part| error.contains(part)), "{expected:?} in {error}");

@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::PathBuf;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use clap::ArgMatches;
 use serde::de::IgnoredAny;
 
+use super::invalid::report_skipped;
 use super::read_ahead::{self, Receiver};
 use crate::cli::report::notice;
 use crate::client::ClientError;
@@ -22,10 +23,10 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) const LINES_ADVICE: &str = "To publish each line as a message, use --lines.";
 
-const TOO_LARGE: &str = "A message may have 64 KiB by default, and at most 1 MiB (--message-bytes-max).";
+pub(super) const TOO_LARGE: &str = "A message may have 64 KiB by default, and at most 1 MiB (--message-bytes-max).";
 
 pub(super) fn open(matches: &ArgMatches) -> anyhow::Result<Box<dyn Read + Send>> {
-    Ok(match matches.get_one::<PathBuf>("file") {
+    Ok(match matches.get_one::<PathBuf>("file").filter(|path| path.as_os_str() != "-") {
         Some(path) => Box::new(File::open(path).with_context(|| format!("can't read {}", path.display()))?),
         None => {
             if io::stdin().is_terminal() {
@@ -51,24 +52,27 @@ impl Line {
 }
 
 /// Reads lines in a thread, since standard input can't be read asynchronously. Skips empty ones, and in JSON blank ones.
-pub(super) fn read_lines(input: Box<dyn Read + Send>, is_text: bool) -> Receiver<Line> {
+pub(super) fn read_lines(input: Box<dyn Read + Send>, is_text: bool, skips_invalid: bool) -> Receiver<Line> {
     let (lines, read) = read_ahead::channel();
     std::thread::spawn(move || {
         let mut input = BufReader::new(input);
         for number in 1.. {
-            let mut line = Vec::new();
-            let limit = u64::try_from(BATCH_BYTES_MAX).unwrap_or(u64::MAX);
-            let text = match input.by_ref().take(limit).read_until(b'\n', &mut line) {
-                Ok(0) => return,
-                Ok(length) if length == BATCH_BYTES_MAX => Err(ClientError::too_large(TOO_LARGE).into()),
-                Ok(_) => decode_line(&line, number == 1),
+            let text = match read_line(&mut input, skips_invalid) {
+                Ok(bytes) if bytes.is_empty() => return,
+                Ok(bytes) => match decode_line(&bytes, number == 1) {
+                    Ok(text) if text.is_empty() || !is_text && text.trim().is_empty() => continue,
+                    // UTF-16 affects the whole input, not one line.
+                    Err(error) if skips_invalid && error.downcast_ref() != Some(&TextError::Utf16) => {
+                        report_skipped(number, error);
+                        continue;
+                    }
+                    text => text,
+                },
                 Err(error) => Err(anyhow!("can't read the input: {error}")),
             };
-            if text.as_ref().is_ok_and(|text| text.is_empty() || !is_text && text.trim().is_empty()) {
-                continue;
-            }
             let is_last = text.is_err();
-            if !lines.send(line.len(), Line { number, text }) || is_last {
+            let line = Line { number, text };
+            if !lines.send(line.len(), line) || is_last {
                 return;
             }
         }
@@ -76,7 +80,18 @@ pub(super) fn read_lines(input: Box<dyn Read + Send>, is_text: bool) -> Receiver
     read
 }
 
+/// Returns at most [`BATCH_BYTES_MAX`] of the next line, and nothing at the end of the input.
+fn read_line(input: &mut impl BufRead, discards_excess: bool) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    input.by_ref().take(BATCH_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+    if discards_excess && line.len() == BATCH_BYTES_MAX && !line.ends_with(b"\n") {
+        input.skip_until(b'\n')?;
+    }
+    Ok(line)
+}
+
 fn decode_line(line: &[u8], is_first: bool) -> anyhow::Result<String> {
+    ensure!(line.len() < BATCH_BYTES_MAX, ClientError::too_large(TOO_LARGE));
     let line = if is_first { text::strip_bom(line)? } else { line };
     let line = str::from_utf8(line).map_err(|_| TextError::Encoding)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())

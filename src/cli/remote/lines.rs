@@ -2,6 +2,10 @@
 
 use std::error::Error;
 use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::os::fd::AsFd;
+
+use tokio::io::Interest;
+use tokio::net::unix::pipe;
 
 use crate::cli::escape;
 use crate::cli::report::notice;
@@ -17,6 +21,27 @@ pub(super) fn print(line: &str) -> io::Result<()> {
 /// Separates the columns of a line: spaces on a terminal, else a tab for programs.
 pub(super) fn separator() -> &'static str {
     if io::stdout().is_terminal() { "  " } else { "\t" }
+}
+
+/// Runs `printing`, but fails with a broken pipe as soon as the reader of standard output exits. On a quiet topic, no write would
+/// notice that.
+pub(super) async fn until_reader_exits<T>(printing: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    tokio::select! {
+        biased;
+        result = printing => result,
+        Ok(()) = stdout_closed() => Err(io::Error::from(ErrorKind::BrokenPipe).into()),
+    }
+}
+
+/// Fails if standard output can't be polled, as when it is a file.
+async fn stdout_closed() -> io::Result<()> {
+    // Unlike the checked constructor, this one leaves the descriptor in blocking mode, which `print` needs.
+    let stdout = pipe::Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
+    while !stdout.ready(Interest::WRITABLE).await?.is_write_closed() {
+        // Clears the readiness, so that the next iteration waits for a new event.
+        let _: io::Result<()> = stdout.try_io(|| Err(ErrorKind::WouldBlock.into()));
+    }
+    Ok(())
 }
 
 /// Whether the reader of standard output is gone.

@@ -5,6 +5,7 @@ mod answer;
 mod check;
 mod cursor_file;
 mod input;
+mod invalid;
 mod lines;
 mod policy;
 mod presence;
@@ -57,7 +58,7 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
     let request_command = |command| with_common_options(command, &codes);
     let stream_command = |command, codes: &str| {
         let help = "How long to try to connect, at the start and after a connection is lost\n\
-                    [default: one attempt per server at the start, later without limit]";
+                    [default: one attempt per server at the start, and no limit for reconnects]";
         with_common_options(command, codes).mut_arg("retry-timeout", |arg| arg.help(help))
     };
     // Monitors have short timeouts of their own.
@@ -92,7 +93,7 @@ fn with_common_options(command: Command, codes: &str) -> Command {
 }
 
 pub(super) fn server_argument() -> Arg {
-    let help = "Server of the cluster. If there are several, each is used when the one before it fails\n\
+    let help = "URL of a node. If you give several, the command fails over between them in order\n\
                 [env: REPL_SERVER] [default: the context in use, or http://127.0.0.1:7375]";
     option("server", "URL…", help).action(ArgAction::Append).value_delimiter(',')
 }

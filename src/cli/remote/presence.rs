@@ -6,7 +6,7 @@ use clap::{Arg, ArgGroup, ArgMatches, Command};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::lines::{ConnectionNotice, print, separator};
+use super::lines::{ConnectionNotice, print, separator, until_reader_exits};
 use super::{encoded, read, route};
 use crate::api::presence::{MemberBody, PresenceEvent, RosterBody, UserBody};
 use crate::cli::arguments::{option, switch};
@@ -24,7 +24,8 @@ Examples:
 
 A user who reads only other topics, or only patterns, has no presence. `repl user` shows all their streams.
 
-It takes no patterns. To follow many topics or all users, give the topics a --presence-log, and read that with `repl sub`.";
+This command doesn't accept patterns. To follow many topics or all users, give the topics a --presence-log, and read that \
+topic with `repl sub`.";
 
 pub(super) fn command() -> Command {
     Command::new("presence")
@@ -33,15 +34,19 @@ pub(super) fn command() -> Command {
         .arg(Arg::new("topic").value_name("TOPIC").help("Show the users in this topic"))
         .arg(option("user", "USER", "Show the topics that this user is in"))
         .group(ArgGroup::new("selection").args(["topic", "user"]).required(true))
-        .arg(switch("follow", "Keep printing changes, each on a line"))
+        .arg(switch("follow", "Keep printing changes, one per line"))
         .arg(output::argument())
 }
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let argument = |name: &str| matches.get_one::<String>(name).map(String::as_str);
     match (argument("topic"), argument("user")) {
-        (Some(topic), _) if matches.get_flag("follow") => follow(matches, client, ("presence", topic)).await,
-        (_, Some(user)) if matches.get_flag("follow") => follow(matches, client, ("user", user)).await,
+        (Some(topic), _) if matches.get_flag("follow") => {
+            until_reader_exits(Box::pin(follow(matches, client, ("presence", topic)))).await
+        }
+        (_, Some(user)) if matches.get_flag("follow") => {
+            until_reader_exits(Box::pin(follow(matches, client, ("user", user)))).await
+        }
         (_, Some(user)) => {
             let route = format!("/users/{}/presence", encoded(user));
             let (user, status) = client.fetch(Method::GET, &route, Idempotent::YES, |request| request).await?;
@@ -88,10 +93,13 @@ pub(super) fn describe(UserBody { id, online, since, topics }: UserBody) -> Stri
 
 /// Prints changes until standard output is closed.
 async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str, &str)) -> anyhow::Result<String> {
-    let mut subscription = client.subscribe(vec![(parameter.0, parameter.1.to_owned())]);
+    let target = (parameter.0, parameter.1.to_owned());
+    let mut subscription = client.subscribe(vec![target.clone()]);
     let (mut known, mut connection) = (KnownUsers::default(), ConnectionNotice::new("presence"));
     loop {
-        match subscription.next().await? {
+        let step = subscription.next_step().await?;
+        let Some(event) = step.event else { continue };
+        match event {
             Event::Presence(change) => {
                 connection.connected();
                 let event = PresenceEvent::deserialize(&change);
@@ -106,6 +114,10 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
                     event.map(|event| known.update(event)).unwrap_or_default()
                 };
                 lines.iter().try_for_each(|line| print(line))?;
+                if let Some(cursor) = step.cursor.filter(|_| known.members.is_some()) {
+                    let version = known.version.to_string();
+                    subscription.set_query(vec![target.clone(), ("after", cursor), ("presenceVersions", version)]);
+                }
             }
             // This command's connection is lost; not a user who is away.
             Event::Away(error) => connection.lost(error),
@@ -117,7 +129,7 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
     }
 }
 
-/// The users in a topic. After a reconnect the server sends the full list again, but only changes are printed.
+/// The users in a topic. After a reconnect the server may send the full list again, but only changes are printed.
 #[derive(Debug, Default)]
 struct KnownUsers {
     /// `None` until the first list arrives.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -12,14 +12,13 @@ use uuid::Uuid;
 
 use super::input::{self, BATCH_BYTES_MAX, BATCH_LINES_MAX, LINES_ADVICE, Line, read_lines, read_whole, suits_lines};
 use super::read_ahead::Receiver;
-use super::{answer, route};
+use super::{answer, invalid, route};
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::escape::shell_word;
 use crate::cli::exit::UsageError;
 use crate::cli::output::{is_json, pluralize};
 use crate::cli::report::notice;
 use crate::client::{Atomic, Client, ClientError, Idempotent, Message, Method, header};
-use crate::domain::json_error;
 
 /// Takes lines that name their topics.
 const MANY_TOPICS_ROUTE: &str = "/messages";
@@ -36,23 +35,24 @@ const AFTER_HELP: &str = "\
 Examples:
   repl pub hello '{\"text\": \"world\"}'
   echo 'a line of text' | repl pub hello --text
-  tail -f access.log | repl pub logs --lines --text
+  tail -f access.log | repl pub logs --lines --text --skip-invalid
   curl -N https://provider.example/… | repl pub answers:1 --sse
   repl pub orders --jsonl <orders.jsonl     # a line: {\"value\": …, \"type\"?, \"headers\"?, \"key\"?}
   repl pub --jsonl <event.jsonl             # to many topics: each line also has its \"topic\"
   repl sub orders --from earliest --exit-at-ready --output json |  # exits once it has caught up
     repl pub orders --jsonl --context other # copy a topic to another cluster
 
-Each message is sent with a key (--key, or a random one), so that it is stored only once even if it has to be sent again. With \
---lines and --jsonl, lines that are available at the same time go in one batch, which is stored whole or not at all: up to 1,000, \
-and fewer after a batch has failed on its way.
+Each message is sent with an idempotency key (--key, or a random one), so that it is stored only once even if it has to be \
+sent again. With --lines and --jsonl, lines that are available at the same time go in one batch, which is stored \
+atomically. A batch has up to 1,000 lines, or fewer after a network or proxy error.
 
-With --jsonl and no TOPIC, the whole input is one batch: it is sent when it ends, and nothing is sent if it has more than 1,000 \
-lines or 4 MiB. For a longer input, or a pipe that stays open, add --batches. Then a failure leaves the earlier batches stored.";
+With --jsonl and no TOPIC, the whole input is one batch: it is sent when the input ends, and nothing is sent if it has more \
+than 1,000 lines or 4 MiB. For a longer input, or a pipe that stays open, add --batches. Then a failure leaves the earlier \
+batches stored.";
 
 pub(super) fn command() -> Command {
     Command::new("pub")
-        .about("Publish messages to a topic, or to many")
+        .about("Publish messages to one or more topics")
         .after_help(AFTER_HELP)
         .arg(Arg::new("topic").value_name("TOPIC").required_unless_present_any(["jsonl", "batches"]).help("Topic to publish to. Without one, each line of --jsonl names its topic"))
         .arg(
@@ -61,8 +61,8 @@ pub(super) fn command() -> Command {
                 .help("Message as JSON [default: from standard input]")
                 .conflicts_with_all(["file", "lines", "jsonl"]),
         )
-        .arg(file("file", "Read a file instead of standard input"))
-        .arg(switch("text", "The input is text, not JSON"))
+        .arg(file("file", "File to read; - for standard input [default: standard input]"))
+        .arg(switch("text", "Treat the input as text, not JSON"))
         .arg(switch("lines", "Publish each line as a message"))
         .arg(
             switch(
@@ -72,16 +72,21 @@ pub(super) fn command() -> Command {
             .conflicts_with_all(["lines", "text", "key", "type", "header"]),
         )
         .arg(
-            switch("batches", "Without a TOPIC: publish lines as they arrive, not the whole input or nothing")
+            switch("batches", "Without a TOPIC: publish lines as they arrive, instead of as one atomic batch")
                 .requires("jsonl")
                 .conflicts_with("topic"),
         )
+        .group(ArgGroup::new("line-input").args(["lines", "jsonl"]).multiple(true))
         .arg(
-            switch("sse", "Publish each Server-Sent Event as a message, and then end the topic: as failed if the input is cut or reports an error")
+            switch("skip-invalid", "With --lines or --jsonl: report and skip a line that is malformed, too large or not UTF-8, instead of exiting")
+                .requires("line-input"),
+        )
+        .arg(
+            switch("sse", "Publish each Server-Sent Event as a message, and then end the topic. If the input is truncated or reports an error, the topic ends with an error")
                 .conflicts_with_all(["value", "lines", "jsonl", "text", "key", "type", "header"]),
         )
         .arg(
-            switch("append", "With --sse: add to what the topic has, as a job does that goes on from a checkpoint, instead of writing it from the start")
+            switch("append", "With --sse: append to the topic's messages instead of writing the response from the start. Use this for a job that resumes from a checkpoint")
                 .requires("sse"),
         )
         .arg(
@@ -107,7 +112,8 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     if matches.get_flag("sse") {
         answer::write(client, &route, input, matches.get_flag("append"), is_json(matches)).await?;
     } else {
-        publish_all(matches, client, &route, &template, read_lines(input, template.is_text)).await?;
+        let lines = read_lines(input, template.is_text, matches.get_flag("skip-invalid"));
+        publish_all(matches, client, &route, &template, lines).await?;
     }
     Ok(String::new())
 }
@@ -158,21 +164,35 @@ async fn publish_all(
     let mut published = 0;
     let is_one_batch = template.mode == InputMode::Addressed && !matches.get_flag("batches");
     let atomic = if is_one_batch { Atomic::Yes } else { Atomic::No };
+    let skips_invalid = matches.get_flag("skip-invalid");
+    if is_one_batch && skips_invalid {
+        return Err(UsageError::new(
+            "--skip-invalid needs a TOPIC or --batches: otherwise the input is one atomic batch",
+        )
+        .into());
+    }
     let mut batch = Vec::new();
     loop {
-        if batch.is_empty() {
-            let lines = match atomic {
+        while batch.is_empty() {
+            let mut lines = match atomic {
                 Atomic::Yes => only_batch(&mut lines, template).await.context("nothing was published")?,
                 Atomic::No => next_batch(&mut lines, template).await,
             };
+            if lines.is_empty() {
+                return Ok(());
+            }
+            if skips_invalid {
+                invalid::skip_unpublishable(&mut lines);
+            }
             let valid = |Line { number, text }| anyhow::Ok((number, text.with_context(|| refused(number))?));
             let lines: anyhow::Result<_> = lines.into_iter().map(valid).collect();
             batch = lines.map_err(|error| with_progress(error, published))?;
         }
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let stored = publish(client, route, &batch, atomic).await.map_err(|error| with_progress(error, published))?;
+        let result = match publish(client, route, &batch, atomic).await {
+            Err(error) if skips_invalid => invalid::skip_rejected(&mut batch, error).map(|()| Vec::new()),
+            result => result,
+        };
+        let stored = result.map_err(|error| with_progress(error, published))?;
         batch.drain(..stored.len());
         published += stored.len();
         if is_json(matches) {
@@ -309,7 +329,7 @@ impl Template {
             serde_json::from_str(text)
         };
         let message = FilledTemplate {
-            value: value.map_err(|error| invalid_json(&error, "; use --text for plain text"))?,
+            value: value.map_err(|error| invalid::value_error(text, &error))?,
             headers: &self.headers,
             key: self.key.clone().map_or_else(new_key, Value::from),
             kind: self.kind.as_deref(),
@@ -321,7 +341,7 @@ impl Template {
 /// Adds an idempotency key to a message that has none.
 fn with_key(text: &str, needs_topic: bool) -> Result<String, UsageError> {
     let mut fields: BTreeMap<String, &RawValue> =
-        serde_json::from_str(text).map_err(|error| invalid_json(&error, ""))?;
+        serde_json::from_str(text).map_err(|error| invalid::object_error(text, &error))?;
     if needs_topic && !fields.contains_key(TOPIC) {
         return Err(UsageError::new("it has no \"topic\": add one, or name a TOPIC for all lines"));
     }
@@ -330,7 +350,7 @@ fn with_key(text: &str, needs_topic: bool) -> Result<String, UsageError> {
         let id = fields.remove(ID).filter(|_| !fields.contains_key(KEY));
         fields.extend(id.map(|id| (KEY.to_owned(), id)));
         fields.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()) || needs_topic && name == TOPIC);
-        return serde_json::to_string(&fields).map_err(|error| invalid_json(&error, ""));
+        return serde_json::to_string(&fields).map_err(|error| invalid::object_error(text, &error));
     }
     if fields.get(KEY).is_some_and(|key| key.get() == "null") {
         return Err(UsageError::new("the key is null: leave it out to get a random one"));
@@ -340,11 +360,6 @@ fn with_key(text: &str, needs_topic: bool) -> Result<String, UsageError> {
         Some(text) => format!("{text}{}\"key\":{}}}", if fields.is_empty() { "" } else { "," }, new_key()),
         None => text.to_owned(),
     })
-}
-
-fn invalid_json(error: &serde_json::Error, hint: &str) -> UsageError {
-    let what = if error.is_data() { "not a JSON object" } else { "not valid JSON" };
-    UsageError::new(format!("the input is {what}: {}{hint}", json_error(error)))
 }
 
 fn new_key() -> Value {

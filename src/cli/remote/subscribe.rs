@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use tokio::time::timeout;
 
 use super::cursor_file::CursorFile;
-use super::lines::{ConnectionNotice, print};
+use super::lines::{ConnectionNotice, print, until_reader_exits};
 use super::{Gap, TimedOut};
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::output::is_json;
@@ -36,8 +36,7 @@ messages and lost connections are reported on standard error. With a single topi
 publisher closes that topic.
 
 --cursor-file is updated after a message has been printed, which may be before a program at the other end of a pipe has \
-handled it. After an exit, Ctrl-C or SIGTERM, the next run starts with the next message. After a crash it may repeat the last \
-ones. With --exit-at-gap, the cursor stays before the gap.";
+handled it. After an exit, Ctrl-C or SIGTERM, the next run starts with the next message. After a crash it may repeat the last messages. With --exit-at-gap, the cursor stays before the gap.";
 
 pub(super) fn command() -> Command {
     Command::new("sub")
@@ -50,8 +49,12 @@ pub(super) fn command() -> Command {
                 .action(ArgAction::Append),
         )
         .arg(
-            option("match", "PATTERN…", "Read all matching topics: * is one level, ** at the end all remaining ones")
-                .action(ArgAction::Append),
+            option(
+                "match",
+                "PATTERN…",
+                "Read all matching topics: * matches one level, and a final ** all remaining levels",
+            )
+            .action(ArgAction::Append),
         )
         .group(ArgGroup::new("selection").args(["topic", "match"]).multiple(true).required(true))
         .arg(
@@ -67,17 +70,14 @@ pub(super) fn command() -> Command {
                 .conflicts_with("from")
                 .value_parser(value_parser!(u64).range(1..=1_000)),
         )
-        .arg(file(
-            "cursor-file",
-            "Keep the cursor in this file. If it has one, resume there instead of at --from or --tail",
-        ))
+        .arg(file("cursor-file", "Save the cursor in this file. A saved cursor overrides --from and --tail"))
         .arg(
             option("count", "NUMBER", "Exit after this number of messages")
                 .short('n')
                 .value_parser(value_parser!(u64).range(1..)),
         )
         .arg(switch("exit-at-ready", "Exit after all stored messages have arrived"))
-        .arg(switch("exit-at-gap", "Exit with code 8 if messages are missing, instead of going on"))
+        .arg(switch("exit-at-gap", "Exit with code 8 if messages are missing, instead of continuing"))
         .arg(
             option("timeout", "TIME", "Exit after this time, with code 7 if --count or --exit-at-ready is not reached")
                 .value_parser(super::duration),
@@ -93,7 +93,7 @@ pub(super) fn command() -> Command {
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let file = matches.get_one::<PathBuf>("cursor-file").map(|path| CursorFile::open(path)).transpose()?;
-    let following = Box::pin(with_timeout(matches, follow(matches, client, file.as_ref())));
+    let following = until_reader_exits(Box::pin(with_timeout(matches, follow(matches, client, file.as_ref()))));
     match &file {
         Some(file) => file.keep_during(following).await?,
         None => following.await?,

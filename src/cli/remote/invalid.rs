@@ -1,0 +1,74 @@
+//! Invalid input of `repl pub`: advice for common mistakes in JSON, and the lines that `--skip-invalid` skips.
+
+use std::fmt::Display;
+
+use super::input::{Line, MESSAGE_BYTES_MAX, TOO_LARGE};
+use crate::cli::exit::UsageError;
+use crate::cli::report::notice;
+use crate::client::ClientError;
+use crate::domain::json_error;
+
+/// The error for a value that is not JSON.
+pub(super) fn value_error(text: &str, error: &serde_json::Error) -> UsageError {
+    let advice = syntax_advice(text, error).unwrap_or_default();
+    UsageError::new(format!("the input is not valid JSON: {}{advice}; use --text for plain text", json_error(error)))
+}
+
+/// The error for a line of `--jsonl` that is not a JSON object.
+pub(super) fn object_error(line: &str, error: &serde_json::Error) -> UsageError {
+    if line.trim_start().starts_with('[') {
+        return UsageError::new(
+            "the input is an array, not a JSON object: --jsonl needs one object per line, so convert it with `jq -c '.[]'`",
+        );
+    }
+    let what = if error.is_data() { "not a JSON object" } else { "not valid JSON" };
+    let incomplete = error.is_eof().then_some("; --jsonl needs each object on one line, as `jq -c` prints it");
+    let advice = incomplete.or_else(|| syntax_advice(line, error)).unwrap_or_default();
+    UsageError::new(format!("the input is {what}: {}{advice}", json_error(error)))
+}
+
+/// Recognises extensions of JSON that other programs write.
+fn syntax_advice(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    let line = text.lines().nth(error.line().checked_sub(1)?)?;
+    let rest = line.get(error.column().checked_sub(1)?..)?;
+    let starts_with_any = |prefixes: &[&str]| prefixes.iter().any(|prefix| rest.starts_with(prefix));
+    if starts_with_any(&["NaN", "Infinity"]) {
+        Some("; JSON has no NaN or Infinity, so write null or a string")
+    } else {
+        starts_with_any(&["//", "/*", "#"]).then_some("; JSON doesn't allow comments")
+    }
+}
+
+/// Removes and reports the encoded lines that no node would accept. A failure to read the input stays in the list.
+pub(super) fn skip_unpublishable(lines: &mut Vec<Line>) {
+    lines.retain(|line| {
+        match &line.text {
+            Ok(text) if text.len() > MESSAGE_BYTES_MAX => {
+                report_skipped(line.number, ClientError::too_large(TOO_LARGE));
+            }
+            Err(error) if error.is::<UsageError>() => report_skipped(line.number, error),
+            Ok(_) | Err(_) => return true,
+        }
+        false
+    });
+}
+
+/// Removes and reports the line whose content or size made the node reject a batch.
+///
+/// # Errors
+/// Returns `error` if it has any other cause, such as a missing permission.
+pub(super) fn skip_rejected(batch: &mut Vec<(u64, String)>, error: anyhow::Error) -> anyhow::Result<()> {
+    if let Some(rejection @ ClientError::Problem { status, .. }) = error.downcast_ref()
+        && matches!(status.as_u16(), 400 | 413)
+        && let Some(line) = rejection.line().filter(|line| (1..=batch.len()).contains(line))
+    {
+        let (number, _) = batch.remove(line - 1);
+        report_skipped(number, rejection);
+        return Ok(());
+    }
+    Err(error)
+}
+
+pub(super) fn report_skipped(line: u64, reason: impl Display) {
+    notice("pub", &format!("skipped line {line}: {reason}"));
+}
