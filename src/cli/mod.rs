@@ -16,6 +16,7 @@ mod context;
 mod dev;
 mod escape;
 mod exit;
+mod hangup;
 mod health;
 mod outbox;
 mod output;

@@ -1,11 +1,12 @@
-//! Runs a node until a signal stops it.
+//! Runs a node until a signal arrives or its terminal is closed.
 
-use std::io;
+use std::io::{self, IsTerminal};
 
 use anyhow::Context;
 use clap::ArgMatches;
 use tokio::runtime::Runtime;
 
+use super::hangup::{self, Job};
 use super::service::SystemdNotifier;
 use super::signal::{self, Signals};
 use super::start_advice::StartAdvice;
@@ -41,7 +42,7 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
     // `fan_out` delivers messages to subscribers, on threads of its own.
     let (runtime, fan_out) = (new_runtime()?, new_runtime()?);
     let Signals { stop, reload } = signal::listen().context("can't listen for signals")?;
-    let served = runtime.block_on(server.run(fan_out.handle().clone(), report, stop, reload));
+    let served = runtime.block_on(server.run(fan_out.handle().clone(), report, signal_or_hangup(stop), reload));
     // The server has waited for everything that matters. A DNS lookup may still be running for a long time.
     runtime.shutdown_background();
     fan_out.shutdown_background();
@@ -49,6 +50,14 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
         Some(remedy) => anyhow::Error::new(error).context(StartAdvice { remedy, data_dir }),
         None => error.into(),
     })
+}
+
+/// A node outlives its terminal if it runs in the background or logs elsewhere, since it may then be meant as a service.
+async fn signal_or_hangup(signal: impl Future<Output = ()>) {
+    tokio::select! {
+        () = signal => {}
+        Some(Job::Foreground) = hangup::wait(), if io::stderr().is_terminal() => {}
+    }
 }
 
 pub(super) fn check_log(config: &Config) -> anyhow::Result<()> {

@@ -348,3 +348,12 @@ fn a_development_cluster_that_can_not_start_says_why() {
     let output = repl(&["dev", "--data-dir", "here"]).output().expect("it runs");
     assert!(printed(output).contains("takes no --data-dir"));
 }
+
+#[test]
+fn a_development_cluster_stops_its_first_node_if_the_second_can_not_start() {
+    let (first, _reservation) = reserve_ports();
+    let _taken = TcpListener::bind(("127.0.0.1", first + 10)).expect("a reserved port");
+    let cluster = Running::start(repl(&["dev", "--port", &first.to_string()]).stdin(Stdio::null()));
+    cluster.read_until("node 1 is ready");
+    assert_eq!(cluster.wait_for_exit(), Some(1));
+}

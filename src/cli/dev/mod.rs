@@ -22,7 +22,7 @@ use self::keys::Key;
 use self::node::Node;
 use self::watch::Watch;
 use super::arguments::{option, switch};
-use super::signal;
+use super::{hangup, signal};
 use crate::config::CONFIG;
 use crate::platform;
 
@@ -36,16 +36,16 @@ const AFTER_HELP: &str = "\
 Keys:
   1-9  kill the node of this number (SIGKILL), or restart it if it is down
   a    add a node
-  q    stop all nodes, and delete their data
+  q    stop all nodes, and delete their data; Ctrl-C and closing the terminal do the same
 
 If standard input is not a terminal, the same letters are read from it. Options after -- are passed to every node:
 
   repl dev --nodes 5 -- --auto-create --cors-origin http://localhost:5173
 
 The nodes read the variables and the --config file as any node does, but ignore the file's addresses, data directory and \
-cluster. They take the table of an outbox over from an earlier `repl dev` or test.
+cluster settings. They take over the outbox table from an earlier `repl dev` or test.
 
-Each node has a directory of its own, by which other commands find it. The first line says where:
+Each node has its own data directory, which other commands use to find it. The first line of the output has the path:
 
   repl cluster status --data-dir /tmp/repl-dev-…/node1";
 
@@ -63,7 +63,10 @@ pub(super) fn command() -> Command {
                 .default_value("7375")
                 .value_parser(value_parser!(u16).range(1..=i64::from(u16::MAX - NODES_MAX * PORT_STEP))),
         )
-        .arg(switch("mercure", "Run as a Mercure hub with a new secret, and print what an application's .env needs"))
+        .arg(switch(
+            "mercure",
+            "Run as a Mercure hub with a new secret, and print the variables for the application's .env",
+        ))
         .arg(Arg::new("options").value_name("OPTIONS").help("Options for every node").num_args(0..).last(true))
 }
 
@@ -88,11 +91,11 @@ enum Event {
     /// A description of a change in the cluster.
     Changed(String),
     Key(Key),
-    /// A signal.
+    /// A signal has arrived, or the terminal was closed.
     Stop,
 }
 
-/// Runs a cluster until `q` or a signal.
+/// Runs a cluster until `q`, a signal, or the closing of its terminal.
 pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
     let number = |name: &str| matches.get_one::<u16>(name).copied().context("it has a default");
     let mut options: Vec<OsString> =
@@ -126,9 +129,16 @@ pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
 
 fn listen_for_stop(events: Sender<Event>) -> anyhow::Result<()> {
     let stop = signal::listen().context("can't listen for signals")?.stop;
-    let runtime = Builder::new_current_thread().build()?;
+    let hangup = hangup::wait();
+    let is_detached = hangup::is_detached();
+    let runtime = Builder::new_current_thread().enable_time().build()?;
     std::thread::Builder::new().name("stop".to_owned()).spawn(move || {
-        runtime.block_on(stop);
+        runtime.block_on(async {
+            tokio::select! {
+                () = stop => {}
+                Some(_) = hangup, if !is_detached => {}
+            }
+        });
         let _ = events.send(Event::Stop);
     })?;
     Ok(())
@@ -190,8 +200,6 @@ impl Cluster {
             }
         }
         print_line("stopping");
-        // Their data is deleted, so there is nothing to save or to hand over.
-        self.nodes.iter_mut().for_each(Node::kill);
         Ok(())
     }
 

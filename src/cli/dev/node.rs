@@ -104,6 +104,8 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        // The data is deleted afterwards, so there is nothing to save or to hand over.
+        self.kill();
         self.wait();
     }
 }
