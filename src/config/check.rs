@@ -131,8 +131,14 @@ impl Config {
         let lookalikes = SETTINGS.iter().filter_map(|setting| self.lookalike_warning(setting));
         let combinations = self.warnings().into_iter().map(str::to_owned);
         let patterns = SETTINGS.iter().filter_map(|setting| self.wildcard_warning(setting));
-        let of_values = lookalikes.chain(patterns).chain(self.policy_warnings()).chain(self.secret_warnings());
+        let syntax = SETTINGS.iter().filter_map(|setting| self.syntax_warning(setting));
+        let of_values =
+            lookalikes.chain(syntax).chain(patterns).chain(self.policy_warnings()).chain(self.secret_warnings());
         combinations.chain(self.guard_warnings()).chain(of_values).collect()
+    }
+
+    fn syntax_warning(&self, setting: &Setting) -> Option<String> {
+        self.sources.literal_syntax(setting).map(|mistake| format!("{} {mistake}", self.sources.name(setting)))
     }
 
     fn wildcard_warning(&self, setting: &Setting) -> Option<String> {

@@ -135,6 +135,23 @@ impl Sources {
         V::read(setting, &self.texts(setting)).map_err(|error| self.invalid_value(setting, &error.text, error.reason))
     }
 
+    /// Describes syntax that the user probably expected to be parsed: a JSON list, or a comment in a variable.
+    pub(super) fn literal_syntax(&self, setting: &Setting) -> Option<&'static str> {
+        let values = self.values(setting);
+        let has_comment = values.iter().any(|value| value.contains(" #") || value.contains("\t#"));
+        // Policies are TOML, which has comments.
+        if has_comment && self.origin(setting) == Origin::Environment && setting.field != "policies" {
+            return Some("has a `#` comment, which counts as a part of its value: move the comment to its own line");
+        }
+        let Kind::Many(item) = setting.kind else { return None };
+        let has_quotes = values.iter().any(|value| value.trim_start_matches(['[', ' ']).starts_with(['"', '\'']));
+        // In other kinds of lists, brackets may enclose an IPv6 address.
+        let has_brackets =
+            matches!(item, "PATTERN" | "TEXT") && values.first()?.starts_with('[') && values.last()?.ends_with(']');
+        (has_quotes || has_brackets)
+            .then_some("has brackets or quotes, which count as a part of its values: write the list as a,b")
+    }
+
     /// The error for a value that another module rejects, such as an invalid log filter.
     #[must_use]
     pub fn invalid_value(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
@@ -146,7 +163,8 @@ impl Sources {
             None => reason,
         };
         let remark = Lookalike::remark(text);
-        let reason = if reason.ends_with(&remark) { reason } else { reason + &remark };
+        let mut reason = if reason.ends_with(&remark) { reason } else { reason + &remark };
+        reason.extend(self.literal_syntax(setting).map(|mistake| format!("; the setting {mistake}")));
         ConfigError::Value { name: self.name(setting), text: shown, reason }
     }
 }

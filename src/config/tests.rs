@@ -178,6 +178,30 @@ fn a_policy_or_a_pattern_that_misleads_has_a_warning() {
 }
 
 #[test]
+fn a_json_list_or_a_comment_in_a_variable_is_reported() {
+    let load = |name: &str, value: &str| Config::load([], [(name.into(), value.into())]);
+    for (name, value, mistake) in [
+        ("REPL_ANONYMOUS_SUBSCRIBE", r#"["news","status"]"#, "has brackets or quotes"),
+        ("REPL_PRESENCE", "[news, status]", "has brackets or quotes"),
+        ("REPL_PRESENCE", "'news', 'status'", "has brackets or quotes"),
+        ("REPL_PRESENCE", "news # public", "has a `#` comment"),
+        ("REPL_DATA_DIR", "/data\t# the volume", "has a `#` comment"),
+    ] {
+        let warnings = load(name, value).expect(value).all_warnings().concat();
+        assert!(warnings.contains(&format!("{name} {mistake}")), "{value}: {warnings}");
+    }
+    for (name, value, mistake) in [("REPL_PRESENCE", r#"["a:*"]"#, "brackets"), ("REPL_MAX_AGE", "1d # x", "comment")] {
+        assert!(load(name, value).expect_err(value).to_string().contains(mistake), "{value}");
+    }
+    for (name, value) in
+        [("REPL_PRESENCE", "'news, #rust'"), ("REPL_JOIN", "[::1]"), ("REPL_POLICIES", "{a = {presence = true}} # x")]
+    {
+        let sources = load(name, value).expect(value).sources;
+        assert_eq!(SETTINGS.iter().find_map(|setting| sources.literal_syntax(setting)), None, "{value}");
+    }
+}
+
+#[test]
 fn the_default_settings_give_the_default_retention() {
     assert_eq!(Config::default().retention(), Retention::default());
 }
