@@ -31,7 +31,7 @@ pub enum KeyError {
     Private,
     /// A public key as a secret would let everybody sign tokens.
     #[error(
-        "this is not a secret, which is random and has no spaces or line breaks. If `openssl rand -base64` has broken it into \
+        "this is not a secret, which is random, doesn't look like JSON or PEM, and has no spaces or line breaks. If `openssl rand -base64` has broken it into \
          lines, join them, also for those who sign. Keys go into --token-key-file"
     )]
     NotSecret,
@@ -216,7 +216,7 @@ impl Key {
 pub(super) fn secret_bytes(text: &[u8]) -> Result<&[u8], KeyError> {
     let secret = text.trim_ascii();
     // Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
-    let is_document = secret.iter().any(|byte| byte.is_ascii_whitespace()) || secret.starts_with(b"{");
+    let is_document = secret.iter().any(|byte| byte.is_ascii_whitespace()) || resembles_json(secret);
     if is_document
         || secret.starts_with(b"-----")
         || secret.starts_with(&[0x30, 0x82])
@@ -225,6 +225,11 @@ pub(super) fn secret_bytes(text: &[u8]) -> Result<&[u8], KeyError> {
         return Err(KeyError::NotSecret);
     }
     long_enough(secret)
+}
+
+/// Also recognises an object that is truncated, or whose quotes a shell has removed. A random secret may begin with `{` too.
+fn resembles_json(text: &[u8]) -> bool {
+    text.starts_with(b"{") && (text.ends_with(b"}") || text.windows(2).any(|pair| pair == b"\":"))
 }
 
 /// Whether a text is one line of words, and neither public nor a document: JSON, XML or PEM.

@@ -481,3 +481,12 @@ fn a_passphrase_is_a_secret_of_the_hub_and_no_form_of_a_public_key_is() {
         assert!(!is_secret, "{text}");
     }
 }
+
+#[test]
+fn a_secret_may_begin_with_a_brace_unless_it_resembles_json() {
+    let random = "x7#k2+q!9^z4&m*1w=8r@5t-3y_6u%0i";
+    for parse in [KeySet::secret, KeySet::secret_or_keys] {
+        let texts = [format!("{{{random}"), format!("{{\"n\":\"{random}"), format!("{{n:{random}}}")];
+        assert_eq!(texts.map(|text| parse(text.as_bytes()).is_ok()), [true, false, false]);
+    }
+}

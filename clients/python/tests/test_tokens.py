@@ -56,6 +56,7 @@ LONG = b"s" * 32
     [
         *[SECRET, b" \t" + LONG + b"\x0c\n", b"\x0b" + LONG, b"\xff\xfe\x01\x02" + LONG],
         *[LONG[1:] + b"\n", LONG + b" " + LONG, b"{" + LONG, b"-----" + LONG, b"\x30\x82" + LONG],
+        *[b"{" + LONG + b"}", b'{"n":"' + LONG],
         *[LONG.decode().encode(encoding) for encoding in ["utf-16", "utf-16-le", "utf-16-be"]],
     ],
     ids=lambda secret: ascii(secret[:4] + secret[-2:]),

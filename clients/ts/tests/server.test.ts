@@ -110,6 +110,7 @@ describe('signToken', () => {
     const secrets = [
       [`\ufeff ${SECRET}\r\n`, SECRET],
       ['ü'.repeat(16), 'ü'.repeat(16)],
+      [`{${SECRET}`, `{${SECRET}`],
       [binary, binary],
       [quoted, quoted],
     ] as const

@@ -88,7 +88,8 @@ def _without_bom(text: bytes) -> bytes:
 def _secret(text: bytes) -> bytes:
     secret = text.strip(WHITESPACE)
     # Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
-    if any(byte in WHITESPACE for byte in secret) or secret.startswith((b"{", b"-----", b"\x30\x82")):
+    resembles_json = secret.startswith(b"{") and (secret.endswith(b"}") or b'":' in secret)
+    if resembles_json or any(byte in WHITESPACE for byte in secret) or secret.startswith((b"-----", b"\x30\x82")):
         raise ValueError("this is a key or a document, not a secret: name the `algorithm` of a private key")
     if len(secret) < SECRET_BYTES_MIN:
         raise ValueError(

@@ -24,7 +24,7 @@ const VARIABLE_PADDING = /^\ufeff*\p{White_Space}*|\p{White_Space}+$/gu
 const QUOTED = /^(["'])(.*)\1$/s
 
 /** Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public. */
-const DOCUMENT = /[ \t\n\f\r]|^(\{|-----|\x30\x82)/
+const DOCUMENT = /[ \t\n\f\r]|^(\{.*(":|\}$)|-----|\x30\x82)/
 
 /** Signs a text with a key, which it reads as a node reads a variable or a file. No error quotes the key. */
 export async function sign(text: string, key: string | Uint8Array, algorithm: SigningAlgorithm): Promise<Uint8Array> {
