@@ -20,6 +20,9 @@ const SOURCES = 'deploy/packages/cli'
 const SUMMARY = 'The program of the repl message broker'
 const README = readFileSync(join(SOURCES, 'README.md'), 'utf8')
 const LICENCE = {LICENSE: {copy: 'LICENSE'}}
+const SPDX = 'Apache-2.0'
+/** A static binary contains glibc. */
+const STATIC_SPDX = `${SPDX} AND LGPL-2.1-or-later`
 
 /** For other platforms. */
 const BUILD = `Build it with Rust and a C compiler, on Windows in WSL 2:
@@ -35,11 +38,12 @@ const CPUS = {x86_64: 'x64', aarch64: 'arm64'}
 const programs = readdirSync(join(folder, 'prefixes')).map(inspect).filter(({arch}) => arch in CPUS)
 
 for (const {path, arch, glibc, licences} of programs) {
-  const manifest = {os: ['linux'], cpu: [CPUS[arch]], libc: glibc && ['glibc'], preferUnplugged: true}
+  const spdx = glibc ? SPDX : STATIC_SPDX
+  const manifest = {license: spdx, os: ['linux'], cpu: [CPUS[arch]], libc: glibc && ['glibc'], preferUnplugged: true}
   writeNpm(`cli-linux-${CPUS[arch]}`, manifest, {repl: {copy: path}, ...licences})
   // Installers take these tags on every Linux that Rust supports, with glibc or with musl.
   const platforms = glibc ? [`manylinux_2_${glibc}`] : ['manylinux_2_17', 'manylinux2014', 'musllinux_1_1']
-  writeWheel(platforms.map((platform) => `${platform}_${arch}`), licences, (name) => ({[`${name}.data/scripts/repl`]: {copy: path}}))
+  writeWheel(platforms.map((platform) => `${platform}_${arch}`), spdx, licences, (name) => ({[`${name}.data/scripts/repl`]: {copy: path}}))
 }
 
 const optionalDependencies = Object.fromEntries(programs.map(({arch}) => [`@repl-broker/cli-linux-${CPUS[arch]}`, version]))
@@ -49,7 +53,7 @@ writeNpm('cli', {bin: {repl: 'launcher.cjs'}, main: 'index.cjs', engines: {node:
   'build.txt': BUILD,
   ...LICENCE,
 })
-writeWheel(['any'], LICENCE, (name) => ({
+writeWheel(['any'], SPDX, LICENCE, (name) => ({
   'repl_broker_cli/__init__.py': {copy: join(SOURCES, 'repl_broker_cli.py')},
   'repl_broker_cli/build.txt': BUILD,
   [`${name}.dist-info/entry_points.txt`]: '[console_scripts]\nrepl = repl_broker_cli:main\n',
@@ -81,7 +85,7 @@ function writeNpm(name, fields, files) {
     name: `@repl-broker/${name}`,
     version,
     description: SUMMARY,
-    license: 'Apache-2.0',
+    license: SPDX,
     repository: repository ? {type: 'git', url: `git+${repository}.git`} : undefined,
     ...fields,
   }
@@ -93,10 +97,11 @@ function writeNpm(name, fields, files) {
  * Writes all of a wheel but its RECORD, which `wheel pack` adds.
  *
  * @param {string[]} platforms
+ * @param {string} spdx The licence expression.
  * @param {Files} licences
  * @param {(name: string) => Files} files Gets the name with which the wheel's own folders begin.
  */
-function writeWheel(platforms, licences, files) {
+function writeWheel(platforms, spdx, licences, files) {
   // Python spells 1.0.0-rc.1 as 1.0.0rc.1.
   const release = version.replace('-', '')
   const name = `repl_broker_cli-${release}`
@@ -105,7 +110,7 @@ function writeWheel(platforms, licences, files) {
     'Name: repl-broker-cli',
     `Version: ${release}`,
     `Summary: ${SUMMARY}`,
-    'License-Expression: Apache-2.0',
+    `License-Expression: ${spdx}`,
     ...Object.keys(licences).map((file) => `License-File: ${file}`),
     ...(repository ? [`Project-URL: Repository, ${repository}`] : []),
     'Description-Content-Type: text/markdown',

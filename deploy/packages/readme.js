@@ -1,6 +1,6 @@
 // Writes the README of the client's tarball: node readme.js FOLDER [REPOSITORY]
-// Its links lead to the repository. If that has no URL, the pages that it links to are packed with it, and links to
-// other files become plain text.
+// The pages that it links to are packed with it. Links to other files lead to the repository, or become plain text if
+// that has no URL.
 import {mkdirSync, readFileSync, writeFileSync} from 'node:fs'
 import {dirname, join, relative} from 'node:path'
 
@@ -11,7 +11,7 @@ const README = 'clients/ts/README.md'
 /** A block of code, which has no links, or a relative link or image: its label, path and anchor. */
 const LINK = /```[^]*?```|!?\[([^[\]]*)\]\(([^):#]+)(#[^)]*)?\)/g
 
-const paths = repository ? [] : [...readFileSync(README, 'utf8').matchAll(LINK)].map(([, , path]) => path)
+const paths = [...readFileSync(README, 'utf8').matchAll(LINK)].map(([, , path]) => path)
 const pages = paths.filter((path) => path?.endsWith('.md')).map((path) => join(dirname(README), path))
 
 /** The path of each page in the package. */
@@ -21,7 +21,9 @@ for (const [page, place] of places) {
   const text = readFileSync(page, 'utf8').replace(LINK, (code, label, path, anchor = '') => {
     if (!path) return code
     const file = join(dirname(page), path)
-    if (places.has(file)) return `[${label}](${relative(dirname(place), places.get(file))}${anchor})`
+    // A registry shows the README without the packed pages, so the README prefers the repository.
+    const prefersRepository = repository && page === README
+    if (places.has(file) && !prefersRepository) return `[${label}](${relative(dirname(place), places.get(file))}${anchor})`
     return repository ? `[${label}](${repository}/blob/HEAD/${file}${anchor})` : label
   })
   mkdirSync(join(folder, dirname(place)), {recursive: true})

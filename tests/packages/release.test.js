@@ -64,7 +64,7 @@ test('the service of the Debian package can publish and deliver a message', {ski
 
   const isStatic = !sh(root, 'readelf --dynamic usr/bin/repl').includes('libc.so')
   assert.equal(/^Depends: .*libc6/m.test(read(root, 'DEBIAN/control')), !isStatic)
-  assert.equal(read(root, 'usr/share/doc/repl/THIRD-PARTY.txt').includes('LGPL-2.1-or-later: glibc'), isStatic)
+  assert.equal(read(root, 'usr/share/doc/repl/copyright').includes('LGPL-2.1-or-later: glibc'), isStatic)
 
   const unit = read(root, 'usr/lib/systemd/system/repl.service')
   assert.match(read(root, 'DEBIAN/postinst'), new RegExp(`useradd .* ${/^User=(.*)/m.exec(unit)[1]}\n`))
@@ -108,6 +108,16 @@ test('the wheel installs a Python client that receives a message', {skip: NO_PYT
   checkPythonClient(`pip install ${join(release, WHEEL)}`)
 })
 
+test('the packages of a static binary declare the licence of glibc', {skip: NO_PYTHON}, () => {
+  const isStatic = !sh(prefix, 'readelf --dynamic bin/repl').includes('libc.so')
+  const expected = isStatic ? 'Apache-2.0 AND LGPL-2.1-or-later' : 'Apache-2.0'
+  const manifest = sh(release, `tar -xOf repl-broker-cli-linux-${process.arch}-${version}.tgz package/package.json`)
+  assert.equal(JSON.parse(manifest).license, expected)
+  const metadata = sh(newFolder(), `python3 -m zipfile -e ${release}/repl_broker_cli-*${machine()}.whl .; cat */METADATA`)
+  assert.ok(metadata.includes(`License-Expression: ${expected}\n`), metadata)
+  assert.ok(sh(release, `tar -xOf ${IMAGE} ./Dockerfile`).includes(`image.licenses="${expected}"`))
+})
+
 testInstallers(release)
 
 test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => {
@@ -119,6 +129,7 @@ test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => 
   assert.ok(sh(named, `tar -xOf ${IMAGE} ./Dockerfile`).includes(`image.source="${url}"`))
   assert.equal(JSON.parse(sh(named, `tar -xOf ${CLIENT} package/package.json`)).repository.url, `git+${url}.git`)
   assert.ok(sh(named, `tar -xOf ${CLIENT} package/README.md`).includes(`](${url}/blob/HEAD/docs/presence.md)`))
+  assert.match(sh(named, `tar -xOf ${CLIENT} package/manual/docs/presence.md`), /^# /)
   assert.ok(sh(named, `tar -xOf repl-broker-cli-${version}.tgz package/build.txt`).includes(`--git ${url} repl`))
 })
 
