@@ -2,7 +2,7 @@
 // sentences, so `repl user` says the same.
 
 import {request} from './api.js'
-import {badge, heading, panel, userText} from './components.js'
+import {badge, heading, panel, userText, withInlineCode} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
 import {field, input} from './form.js'
 import {dateTime, inLocalTime, plural} from './format.js'
@@ -18,6 +18,7 @@ const KINDS = /** @type {const} */ ({opened: 'ok', ended: '', gap: 'warning', re
 
 /**
  * @typedef {{time: string, node: number, kind: keyof KINDS, text: string}} Entry
+ * @typedef {{outcome: keyof OUTCOMES, text: string, explanation?: {headline: string, fix: string, evidence: string}}} Verdict
  * @typedef {object} Report The response of `GET /users/{user}`.
  * @property {string} id
  * @property {object[]} streams
@@ -26,7 +27,7 @@ const KINDS = /** @type {const} */ ({opened: 'ok', ended: '', gap: 'warning', re
  * @property {{revokedAt: string}} [revocation]
  * @property {Entry[]} history Oldest first.
  * @property {{node: number, answered: boolean, text: string}[]} nodes
- * @property {{outcome: keyof OUTCOMES, text: string}} [verdict]
+ * @property {Verdict} [verdict]
  */
 
 /** The question is in the page's address, so that operators can share it. @returns {import('./console.js').View} */
@@ -40,8 +41,8 @@ export function userView() {
   const feedback = h('p', {class: 'feedback critical', role: 'alert'})
   const search = h('form', {class: 'panel question', role: 'search', onsubmit: ask},
     field('User', user, 'The subject of their tokens.'),
-    field('Message id', message, 'Optional. Was it sent to them?'),
-    field('Topic', topic, 'Optional. Without an id, its newest message.'),
+    field('Message id', message, 'Optional. The message to check.'),
+    field('Topic', topic, 'Optional. Without an id, its newest message is checked.'),
     h('button', {class: 'primary'}, 'Look up'), feedback)
   const report = reportPanels()
 
@@ -68,7 +69,7 @@ export function userView() {
 
   return {
     title: 'Users',
-    content: [heading('Users', h('p', {class: 'summary'}, "Find out why a message didn't arrive. All nodes are asked.")), search, report.element],
+    content: [heading('Users', h('p', {class: 'summary'}, "Find out why a message didn't arrive. The search covers all nodes.")), search, report.element],
     update(sample) {
       now = /** @type {{now: number}} */ (sample).now
       if (performance.now() >= refreshAt) load()
@@ -80,7 +81,7 @@ function reportPanels() {
   const [answer, summary, streamCount] = [h('div', {role: 'status'}), h('div', {class: 'bar user'}), h('small')]
   const streams = streamsTable()
   const presence = h('p', {class: 'note'})
-  const timeline = h('ol', {class: 'history', 'data-empty': 'No node that answered remembers anything about this user.'})
+  const timeline = h('ol', {class: 'history', 'data-empty': 'No node that answered has a record of this user.'})
   const reach = h('ul', {class: 'note'})
   const element = h('div', {class: 'stack', hidden: true},
     answer, summary,
@@ -94,7 +95,7 @@ function reportPanels() {
       const {verdict, moreStreams} = report
       setAttributes(element, {hidden: false})
       setAttributes(answer, {hidden: !verdict, class: verdict && `panel verdict ${OUTCOMES[verdict.outcome]}`})
-      if (verdict) setChildren(answer, statusIcon(OUTCOMES[verdict.outcome]), h('p', {}, ...isolateListItems(inLocalTime(verdict.text, names))))
+      if (verdict) setChildren(answer, statusIcon(OUTCOMES[verdict.outcome]), explain(verdict, names))
       setChildren(summary, h('h2', {}, userText(report.id)), ...badgesOf(report), revokeButton(report.id))
       setChildren(streamCount, moreStreams && `and ${plural(moreStreams, 'more stream')}`)
       streams.show(report.streams, now, 'No node that answered has a stream of this user.')
@@ -103,6 +104,16 @@ function reportPanels() {
       setChildren(reach, ...report.nodes.map(({text}) => h('li', {}, inLocalTime(text))))
     },
   }
+}
+
+/** A node of an older release sends only `text`. @param {Verdict} verdict @param {string} names */
+function explain({text, explanation}, names) {
+  const evidence = isolateListItems(inLocalTime(explanation?.evidence ?? text, names))
+  if (!explanation) return h('p', {}, ...evidence)
+  return h('div', {},
+    h('h2', {}, explanation.headline),
+    h('p', {}, h('strong', {}, 'Fix: '), ...withInlineCode(explanation.fix)),
+    h('p', {class: 'evidence'}, h('strong', {}, 'Evidence: '), ...evidence))
 }
 
 /** @param {Report} report */

@@ -20,7 +20,7 @@ pub(crate) struct UserReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) revocation: Option<ListedRevocation>,
-    /// What lately happened to the user, oldest first.
+    /// The user's recent events, oldest first.
     pub(crate) history: Vec<UserRecord>,
     /// How far back the history of each node reaches.
     pub(crate) nodes: Vec<AskedNode>,
@@ -65,6 +65,21 @@ pub(crate) struct VerdictBody {
     pub(crate) outcome: String,
     /// Such as `narrowed` or `token-expired`. The manual's page on operations lists them; more may be added.
     pub(crate) cause: String,
-    /// For people. Its wording may change.
+    /// The outcome and the evidence, for people. Its wording may change.
     pub(crate) text: String,
+    /// Absent in releases before 0.5.0.
+    #[schema(nullable = false)]
+    pub(crate) explanation: Option<Explanation>,
+}
+
+/// A verdict as `repl user` and the console show it. Its wording may change.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = VerdictExplanation)]
+pub(crate) struct Explanation {
+    /// The outcome and its cause in one short sentence.
+    pub(crate) headline: String,
+    /// What to do next.
+    pub(crate) fix: String,
+    /// The records that support the verdict.
+    pub(crate) evidence: String,
 }

@@ -55,12 +55,25 @@ impl<'a> Evidence<'a> {
         if best.outcome != Outcome::Sent {
             return Some(best);
         }
-        let lacking = self.streams.iter().rfind(|stream| {
-            let has_sent = stream.written(self.message).is_some_and(|verdict| verdict.outcome == Outcome::Sent);
-            !has_sent && (stream.end.is_none() || stream.is_stalled && stream.outlasts(self.message))
-        });
-        let lacking = lacking.map(|stream| format!("But {stream}, perhaps in another tab or device, may lack it"));
-        Some(best.and(lacking).and(Some("A proxy can hold it back, or hide that a device has lost its network")))
+        let doubt = self.lacking().map(|stream| format!("But {stream}, perhaps in another tab or device, may lack it"));
+        Some(best.and(doubt).and(Some("A proxy can buffer the message, or hide that a device has lost its network")))
+    }
+
+    /// A stream whose client may lack the message, although another stream has sent it.
+    fn lacking(&self) -> Option<&Stream<'a>> {
+        let message = self.message;
+        let (senders, others): (Vec<_>, Vec<_>) = self
+            .streams
+            .iter()
+            .partition(|stream| stream.written(message).is_some_and(|verdict| verdict.outcome == Outcome::Sent));
+        others.into_iter().rfind(|stream| match stream.end {
+            None => !(stream.starts_after(message) && senders.iter().any(|sender| stream.may_resume(sender, message))),
+            Some(_) => {
+                stream.is_stalled
+                    && stream.outlasts(message)
+                    && !senders.iter().any(|sender| sender.may_resume(stream, message))
+            }
+        })
     }
 
     /// Why a stream that has sent the message might be missing from the reports.
@@ -76,9 +89,9 @@ impl<'a> Evidence<'a> {
                 }
                 Horizon::Started(time) => unknown(
                     Cause::Restarted,
-                    &format!("remembers since {}, and the time of the message is forgotten", Time(time)),
+                    &format!("has records since {}, and the time of the message is unknown", Time(time)),
                 ),
-                Horizon::Dropped(time) => unknown(Cause::Forgotten, &format!("remembers only since {}", Time(time))),
+                Horizon::Dropped(time) => unknown(Cause::Forgotten, &format!("has records only since {}", Time(time))),
                 Horizon::Off => unknown(Cause::Forgotten, "keeps no history of users"),
             }
         })
@@ -205,7 +218,7 @@ impl<'a> Evidence<'a> {
         };
         // A client may go on without the topic that its token lacks.
         let holds = !self.has_other_stream_after(time) || cause == Cause::Forbidden && self.may_read() == Some(false);
-        let text = format!("node {node} refused a {} at {}, because {reason}", refusal.request(), Time(time));
+        let text = format!("node {node} rejected a {} at {}, because {reason}", refusal.request(), Time(time));
         may_include_topic.then(|| Obstacle { time, holds, verdict: Verdict::not_sent(cause, text) })
     }
 

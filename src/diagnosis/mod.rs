@@ -12,6 +12,7 @@
 //! Reports travel between nodes as postcard, so a change of their types needs a new call, or a part that follows
 //! the others, as [`TopicReport`] does.
 
+mod advice;
 mod evidence;
 mod history;
 mod names;

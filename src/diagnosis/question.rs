@@ -72,7 +72,7 @@ impl Question {
         let Some(newest) = &self.newest else { return stored };
         if let Some(refused) = newest.refusal(message, reports) {
             return match (message, refused.outcome) {
-                (Some(_), _) => refused.and(Some(format!("Of those that were stored, {}", stored.text))),
+                (Some(_), _) => refused.and(Some(format!("Among the stored messages, {}", stored.text))),
                 (None, Outcome::Unknown) => refused.over(&stored),
                 (None, Outcome::Sent | Outcome::NotSent) => refused,
             };
@@ -99,23 +99,20 @@ impl Lookup {
                 let premise = match message.premise {
                     Some(Premise::Topic) => format!("if it was published to {}, ", message.topic),
                     Some(Premise::Newest(id)) => {
-                        format!("the newest message is {id} of {}, and ", Time(message.not_before))
+                        format!("the newest message is {id} from {}, and ", Time(message.not_before))
                     }
                     None => String::new(),
                 };
                 let verdict = Evidence::new(message, reports, removal).verdict();
                 Verdict { text: premise + &verdict.text, ..verdict }
             }
-            Self::EmptyTopic(topic) => Verdict::not_sent(
-                Cause::NoMessage,
-                format!("nothing was published to {topic}, so check the name that the backend uses, and its errors"),
-            ),
+            Self::EmptyTopic(topic) => Verdict::not_sent(Cause::NoMessage, format!("nothing was published to {topic}")),
             Self::EmptyBesideHub(topic) => unknown(&format!(
                 "nothing was published to {topic}, unless at the Mercure hub; for an update, give its id"
             )),
-            Self::DeletedTopic(topic) => {
-                unknown(&format!("{topic} may have been deleted with its messages, so give a message's id too"))
-            }
+            Self::DeletedTopic(topic) => unknown(&format!(
+                "the topic {topic} may have been deleted with its messages, so give a message's id too"
+            )),
             Self::NoSuchMessage => unknown("no message has this id, or it is of another topic or another cluster"),
             Self::TopicForgotten => unknown("the message is no longer kept, so give its topic too"),
             Self::OutOfDate => unknown("this node knows no such message, and can't reach a leader"),
@@ -136,7 +133,7 @@ impl Newest {
         if let Some((node, refused)) = named.filter(is_later).max_by_key(|(_, refused)| refused.time) {
             let RefusedPublish { time, after, source, reason } = refused;
             let text =
-                |which| format!("node {node} refused {which} {source} {topic} at {}, because {reason}", Time(*time));
+                |which| format!("node {node} rejected {which} {source} {topic} at {}, because {reason}", Time(*time));
             return Some(if self.is_current && *after >= self.position && *source != Source::Doubtful {
                 Verdict::not_sent(Cause::Refused, text("the last"))
             } else {
@@ -149,7 +146,7 @@ impl Newest {
         let what = format!("a publish to many topics, perhaps also to {topic},");
         Some(Verdict::unknown(
             Cause::Refused,
-            format!("node {node} refused {what} at {}, because {reason}", Time(*time)),
+            format!("node {node} rejected {what} at {}, because {reason}", Time(*time)),
         ))
     }
 
@@ -169,5 +166,5 @@ fn unknown_refusals(message: &Published, reports: &Reports) -> Option<String> {
         let since = report.as_ref().and_then(|report| report.topic.as_ref()?.publishes.horizon.time());
         since.is_none_or(|since| since >= message.not_before)
     })?;
-    Some(format!("Node {node} can't tell whether it has refused a later publish"))
+    Some(format!("Node {node} can't tell whether it has rejected a later publish"))
 }

@@ -168,7 +168,7 @@ impl Record {
             }
             Event::Refused { refusal, count, first } => {
                 let times = if *count > 1 { format!(" {count} times since {}", Time(*first)) } else { String::new() };
-                format!("A {} was refused{times}, because {}.", refusal.request(), refusal.reason)
+                format!("A {} was rejected{times}, because {}.", refusal.request(), refusal.reason)
             }
         }
     }

@@ -73,9 +73,11 @@ pub(super) fn answered(reports: &Reports) -> impl Iterator<Item = (NodeId, &Node
 /// A sentence that says how much a node's report is worth.
 pub(crate) fn describe_node(node: NodeId, report: Option<&NodeReport>) -> String {
     match report.map(|report| report.horizon) {
-        None => format!("Node {node} didn't answer: it is down or out of reach, or runs an older release."),
-        Some(Horizon::Started(time)) => format!("Node {node} remembers since it started at {}.", Time(time)),
-        Some(Horizon::Dropped(time)) => format!("Node {node} remembers since {}, for lack of room.", Time(time)),
+        None => format!("Node {node} didn't answer: it is down or unreachable, or runs an older release."),
+        Some(Horizon::Started(time)) => format!("Node {node} has records since it started at {}.", Time(time)),
+        Some(Horizon::Dropped(time)) => {
+            format!("Node {node} has records since {}. Older ones were evicted.", Time(time))
+        }
         Some(Horizon::Off) => format!("Node {node} knows only its open streams: --user-history-bytes is 0."),
     }
 }

@@ -94,6 +94,12 @@ impl<'a> Stream<'a> {
         self.coverage.after.is_some_and(|after| after >= message.position)
     }
 
+    /// Whether this stream looks like a reconnect of `earlier` after the message was published. Records don't identify clients.
+    pub(super) fn may_resume(&self, earlier: &Self, message: &Published) -> bool {
+        let opened_later = self.coverage.opened >= earlier.coverage.opened.max(message.not_before);
+        self.has_topic == Some(true) && earlier.end.is_some() && opened_later
+    }
+
     /// Whether it had certainly not ended when the message was published.
     pub(super) fn outlasts(&self, message: &Published) -> bool {
         self.end.is_none_or(|end| message.is_kept && end.time > message.not_before)

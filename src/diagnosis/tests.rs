@@ -204,6 +204,25 @@ fn a_message_that_one_tab_has_got_may_be_missing_in_another() {
     assert_eq!([stream(7, 60, 5, 20), stream(8, 60, 5, 20)].map(names_another), [false, true]);
 }
 
+#[test]
+fn a_reconnect_is_not_taken_for_another_tab() {
+    let suspects = |past: &[Record], open: &[Coverage]| {
+        let verdict = with_present(past, open.to_vec());
+        assert_eq!(verdict.outcome, Outcome::Sent);
+        verdict.text.contains("another tab")
+    };
+    let rechecks =
+        [ended(200, EndReason::Moved, stream(7, 50, 5, 20)), ended(300, EndReason::Moved, stream(7, 210, 20, 25))];
+    assert!(!suspects(&rechecks, &[stream(7, 310, 25, 25)]));
+    assert!(suspects(&rechecks, &[stream(8, 310, 25, 25)]), "it reads another topic");
+    assert!(suspects(&rechecks, &[stream(7, 310, 5, 5)]), "it has yet to reach the message");
+    assert!(suspects(&[], &[stream(7, 50, 5, 20), stream(7, 310, 20, 20)]), "both are open");
+
+    let stalled = [ended(200, EndReason::Stalled, stream(7, 50, 5, 8))];
+    assert!(!suspects(&stalled, &[stream(7, 210, 8, 20)]));
+    assert!(suspects(&stalled, &[stream(7, 60, 5, 20)]), "both were open");
+}
+
 /// The verdict on the newest message of topic 7, which node 1 has sent, after a change to what node 2 has refused.
 fn by_topic(change: impl FnOnce(&mut RefusedPublishes, &mut Newest)) -> Verdict {
     let mut newest = Newest { topic: topic(7), position: 10.into(), is_current: true, is_outbox_failing: false };
@@ -244,7 +263,7 @@ fn a_node_keeps_so_many_refused_publishes_and_admits_that_it_has_dropped_others(
         })
     };
     assert_eq!(after_others(TOPICS_MAX - 1).cause, Cause::Refused);
-    assert!(after_others(TOPICS_MAX).text.ends_with("Node 2 can't tell whether it has refused a later publish"));
+    assert!(after_others(TOPICS_MAX).text.ends_with("Node 2 can't tell whether it has rejected a later publish"));
     assert!(!by_topic(|_, _| {}).text.contains("can't tell"));
 }
 

@@ -56,6 +56,12 @@ impl Verdict {
         Self { outcome: Outcome::Unknown, cause, text: text.into() }
     }
 
+    /// The records that support the verdict, as complete sentences.
+    pub(crate) fn evidence(&self) -> String {
+        let mut letters = self.text.chars();
+        letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).chain(['.']).collect()
+    }
+
     /// With a further sentence, if there is one.
     pub(super) fn and(mut self, sentence: Option<impl fmt::Display>) -> Self {
         self.text.extend(sentence.map(|sentence| format!(". {sentence}")));
@@ -99,11 +105,16 @@ impl Cause {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let outcome = match self.outcome {
-            Outcome::Sent => "Sent",
-            Outcome::NotSent => "Not sent",
-            Outcome::Unknown => "Unknown",
-        };
-        write!(f, "{outcome}: {}.", self.text)
+        write!(f, "{}: {}.", self.outcome, self.text)
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sent => "Sent",
+            Self::NotSent => "Not sent",
+            Self::Unknown => "Unknown",
+        })
     }
 }

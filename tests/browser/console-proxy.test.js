@@ -72,7 +72,7 @@ test('behind a proxy, the console shows the whole cluster', {skip: skip || skipW
     await lookUp({user: ' ada ', message: sent.id})
     await page.locator('.verdict.ok', {hasText: 'Sent: '}).waitFor()
     await lookUp({user: 'ada', message: withheld.id})
-    await page.locator('.verdict.critical', {hasText: /Not sent: .*orders:/}).waitFor()
+    await page.locator('.verdict.critical', {hasText: /^Not sent: .*Fix: Add the topic .*Evidence: .*orders:/}).waitFor()
     await page.reload()
     const {history} = await seed.send('GET', '/users/ada', undefined, {Authorization: `Bearer ${operator}`})
     await shows('.history .badge', ['opened', 'refused'])
@@ -101,7 +101,7 @@ test('behind a proxy, the console shows the whole cluster', {skip: skip || skipW
   await t.test("a node that doesn't answer is named", async () => {
     await nodes[2].kill()
     await lookUp({user: 'chen', topic: 'orders:7'})
-    await page.locator('.verdict.warning', {hasText: /Unknown: .*node 3/}).waitFor()
+    await page.locator('.verdict.warning', {hasText: /Unknown: .*Evidence: .*node 3/i}).waitFor()
     assert.doesNotMatch(await page.locator('.user').textContent(), /connected/)
     await follow('Streams')
     await page.getByText("Node 3 didn't answer, so its streams are missing.").waitFor()

@@ -96,8 +96,16 @@ impl Site {
     }
 
     /// Waits until a command prints a line of this form, in which `…` stands for any text. Returns all that it has printed.
+    /// For a verdict, give the outcome and the evidence: `Sent: node … wrote it …`.
     async fn expect(&self, arguments: &str, line: &str) -> String {
-        let form = regex::Regex::new(&format!("(?m)^{}$", regex::escape(line).replace('…', ".*"))).expect("valid");
+        let lines = match line.split_once(": ") {
+            Some((outcome @ ("Sent" | "Not sent" | "Unknown"), evidence)) => {
+                let (first, rest) = evidence.split_at(evidence.ceil_char_boundary(1));
+                format!("{outcome}: ….\nFix: ….\nEvidence: {}{rest}", first.to_uppercase())
+            }
+            _ => line.to_owned(),
+        };
+        let form = regex::Regex::new(&format!("(?m)^{}$", regex::escape(&lines).replace('…', ".*"))).expect("valid");
         let mut last = String::new();
         wait_until(line, async || {
             let output = self.run(arguments).await;
@@ -138,30 +146,32 @@ async fn the_command_names_each_cause_on_three_nodes_behind_a_proxy() {
     for (user, verdict) in [
         (
             "lacking",
-            "Not sent: node … refused a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.",
+            "Not sent: node … rejected a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.",
         ),
         (
             "hidden",
-            "Not sent: node … refused a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.",
+            "Not sent: node … rejected a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.",
         ),
-        ("expired", "Not sent: node … refused a stream for orders:8 at …, because the token or ticket had expired."),
+        ("expired", "Not sent: node … rejected a stream for orders:8 at …, because the token or ticket had expired."),
         ("revoked", "Not sent: the user's last stream with the topic ended at …, because its token was revoked."),
         ("narrowed", "Not sent: the stream asked for orders:*, but its token or ticket allows only orders:7."),
-        ("limited", "Not sent: node … refused …, because the limit --max-streams-per-subject was reached."),
+        ("limited", "Not sent: node … rejected …, because the limit --max-streams-per-subject was reached."),
         ("late", "Not sent: the stream that the user opened at … began after the message."),
         ("stranger", "Not sent: no node remembers a connection that it could attribute to this user. …"),
         ("served", "Sent: node … wrote it to the stream that the user opened at …."),
     ] {
         site.expect(&format!("user {user} --message {id}"), verdict).await;
     }
-    site.expect("user served --topic orders:8", &format!("Sent: the newest message is {id} of …, and node …")).await;
+    let output = site.run(&format!("user narrowed --message {id}")).await;
+    assert!(output.contains("\nNot sent: the user lacks permission for this topic.\nFix: Add the topic "), "{output}");
+    site.expect("user served --topic orders:8", &format!("Sent: the newest message is {id} from …, and node …")).await;
     for path in ["/users/served?topic=orders:*", "/cluster/streams?topic=orders:*", "/users/served?message=1"] {
         site.admin.get(url, path).await.expect(400);
     }
     site.expect("user revoked", "The tokens that revoked got until … are revoked").await;
     let elsewhere = "Not sent: the message went to order:8, but the user now asks for orders:8.";
     site.expect(&format!("user served --message {misspelt}"), elsewhere).await;
-    site.expect("user limited --topic news", "Not sent: nothing was published to news, ….").await;
+    site.expect("user limited --topic news", "Not sent: nothing was published to news.").await;
     expire_while_away(&site).await;
     stall(&site).await;
 }
@@ -210,7 +220,7 @@ async fn the_verdict_begins_with_the_present_on_any_node() {
     let mut streams = Vec::new();
     for (user, allowed) in [("lacking", "order:*"), ("allowed", "**")] {
         assert_eq!(get(one, "/sse?topic=orders:8", &token(user, "news")).await.status(), 403);
-        site.expect(&format!("user {user}"), "…was refused…").await;
+        site.expect(&format!("user {user}"), "…was rejected…").await;
         streams.push(open(other, "/sse?topic=order:8", &token(user, allowed)).await);
     }
     drop(open(one, "/sse?topic=orders:8", &token("reloaded", "**")).await);
@@ -220,7 +230,7 @@ async fn the_verdict_begins_with_the_present_on_any_node() {
     let id = site.publish("orders:8").await;
     let misspelt = "Not sent: the message went to orders:8, but the user now asks for order:8. Earlier, …";
     let lacking =
-        "Not sent: node 1 refused a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.";
+        "Not sent: node 1 rejected a stream for orders:8 at …, because the token or ticket doesn't allow orders:8.";
     for (user, verdict) in [("lacking", lacking), ("allowed", misspelt), ("reloaded", misspelt)] {
         site.expect(&format!("user {user} --message {id}"), verdict).await;
     }
@@ -233,9 +243,9 @@ async fn refuse_publishes(site: &Site) {
     let (expired, reader) = (expired_token("the-backend"), token("the-backend", "news"));
     let (good, quoted) = (r#"{"value": 1}"#, r#"{"value": 1, "end": "the content"}"#);
     let lines = "{\"topic\": \"to:ada\", \"value\": 1}\n{\"topic\": \"news\", \"value\": 1}";
-    let last = "Not sent: node 3 refused the last publish to to:ada at …";
-    let (forged, doubtful) = (sign("a-secret-of-nobody", json!({})), "Unknown: node 3 refused what may be the last …");
-    let unread = "Unknown: node 3 refused a publish to many topics, perhaps also to to:ada, at …";
+    let last = "Not sent: node 3 rejected the last publish to to:ada at …";
+    let (forged, doubtful) = (sign("a-secret-of-nobody", json!({})), "Unknown: node 3 rejected what may be the last …");
+    let unread = "Unknown: node 3 rejected a publish to many topics, perhaps also to to:ada, at …";
     for (path, token, body, verdict, reason) in [
         ("/topics/to%3Aada", &backend, quoted, last, "of the error \"invalid-body: …\""),
         ("/topics/to:ada", &expired, good, last, "the token or ticket had expired"),
@@ -251,7 +261,7 @@ async fn refuse_publishes(site: &Site) {
         let response = request.bearer_auth(token).header("content-type", media_type).body(body).send().await;
         assert!(response.expect("a response").status().is_client_error());
 
-        let stored = format!("Of those that were stored, the newest message is {id} …");
+        let stored = format!("Among the stored messages, the newest message is {id} …");
         let output = site.expect("user ada --topic to:ada", &format!("{verdict}, because {reason}. {stored}")).await;
         assert!(!output.contains("the content") && !output.contains("the-backend"), "{output}");
         site.expect(&format!("user ada --topic to:ada --message {id}"), "Sent: …").await;
@@ -308,7 +318,7 @@ async fn counts_lists_and_verdicts_are_the_clusters_or_name_the_node_that_is_mis
     site.expect("streams", "…node 3 didn't answer…").await;
     site.expect("topic list", "…SUBSCRIBERS may be of one node only…").await;
     site.expect("user eve --topic room:1", "Unknown: … node 3 didn't answer.").await;
-    site.expect("user ada --topic room:1", "Sent: … Node 3 can't tell whether it has refused a later publish.").await;
+    site.expect("user ada --topic room:1", "Sent: … Node 3 can't tell whether it has rejected a later publish.").await;
     site.cluster.nodes[2].start().await;
     site.expect("user eve --topic room:1", "Unknown: … node 3 has restarted or joined since then.").await;
     site.cluster.nodes[0].admin(&["remove", "3"]).await;
@@ -329,9 +339,10 @@ async fn only_verified_names_are_remembered_and_logged_and_only_admins_see_them(
     for path in ["/sse?topic=b", "/sse?topic=b", "/users/ada", "/cluster/streams"] {
         assert_eq!(get(&site.url, path, &ada).await.status(), 403, "{path}");
     }
-    site.expect("user ada", "…A stream for b was refused 2 times since …").await;
+    site.expect("user ada", "…A stream for b was rejected 2 times since …").await;
     get(&site.url, &format!("{PATH}?topic=a%0ASent:"), &expired_token("ada")).await;
-    site.expect("user ada", "…A stream for a\u{fffd}Sent: was refused, because the token or ticket had expired.").await;
+    site.expect("user ada", "…A stream for a\u{fffd}Sent: was rejected, because the token or ticket had expired.")
+        .await;
     drop(open(&site.url, &format!("{PATH}?topic=/books/1&repl=events"), &ada).await);
     site.expect("user ada", "…Stream 1 opened for /books/1, after …").await;
 

@@ -4,31 +4,32 @@ use anyhow::Context;
 use clap::{Arg, ArgMatches, Command};
 
 use super::{encoded, given, presence, streams};
-use crate::api::users::{UserRecord, UserReport};
+use crate::api::users::{Explanation, UserRecord, UserReport, VerdictBody};
 use crate::cli::arguments::option;
 use crate::cli::escape::single_line;
 use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-It asks all nodes, and needs the admin permission. With --message or --topic, the last line says whether a node wrote the \
-message to one of the user's streams, or why not. No node knows what the client did with it.
+This command queries all nodes, and needs the admin permission. With --message or --topic, the output ends with a verdict: \
+whether a node wrote the message to one of the user's streams, the fix, and the evidence. Nodes can't see what the client \
+did with the message.
 
 Examples:
-  repl user ada                            # her streams, and what lately happened to her
+  repl user ada                            # her streams and recent events
   repl user ada --message 7k2m9x4q-1041    # whether this message was sent to her
   repl user ada --topic orders:7           # the same for the topic's newest message";
 
 pub(super) fn command() -> Command {
     Command::new("user")
-        .about("Show what happened to a user, and why a message didn't reach them")
+        .about("Show a user's recent events, and why a message didn't reach them")
         .after_help(AFTER_HELP)
         .arg(Arg::new("name").value_name("USER").required(true).help("Subject of the user's tokens"))
-        .arg(option("message", "ID", "Say whether the message with this id was sent to the user"))
+        .arg(option("message", "ID", "Check whether the message with this id was sent to the user"))
         .arg(option(
             "topic",
             "TOPIC",
-            "Say so for this topic's newest message, or name the topic of an expired --message",
+            "Check the newest message of this topic. With --message: the topic of an expired message",
         ))
         .arg(output::argument())
 }
@@ -52,9 +53,16 @@ fn describe(report: UserReport) -> String {
         revocation.map(|revocation| format!("The tokens that {id} got until {} are revoked\n", revocation.revoked_at)),
         (!history.is_empty()).then(|| timeline(history)),
         Some(nodes.into_iter().map(|node| single_line(&node.text) + "\n").collect()),
-        verdict.map(|verdict| single_line(&verdict.text) + "\n"),
+        verdict.map(explain),
     ];
     paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n")
+}
+
+fn explain(verdict: VerdictBody) -> String {
+    let Some(Explanation { headline, fix, evidence }) = verdict.explanation else {
+        return single_line(&verdict.text) + "\n";
+    };
+    format!("{}\nFix: {}\nEvidence: {}\n", single_line(&headline), single_line(&fix), single_line(&evidence))
 }
 
 fn timeline(history: Vec<UserRecord>) -> String {

@@ -10,7 +10,7 @@ use utoipa::IntoParams;
 use uuid::Uuid;
 
 use super::{presence, revocations, streams};
-use crate::api::users::{AskedNode, UserRecord, UserReport, VerdictBody};
+use crate::api::users::{AskedNode, Explanation, UserRecord, UserReport, VerdictBody};
 use crate::diagnosis::{self, NodeReport, Outcome, Record, Reports, Verdict};
 use crate::domain::{Cursor, Epoch, NodeId, RevocationTarget, TopicName, UserId};
 use crate::http::access::{Admin, Caller};
@@ -103,6 +103,13 @@ impl From<Verdict> for VerdictBody {
             Outcome::NotSent => "not-sent",
             Outcome::Unknown => "unknown",
         };
-        Self { outcome: outcome.to_owned(), cause: verdict.cause.as_str().to_owned(), text: verdict.to_string() }
+        let explanation =
+            Explanation { headline: verdict.headline(), fix: verdict.fix().to_owned(), evidence: verdict.evidence() };
+        Self {
+            outcome: outcome.to_owned(),
+            cause: verdict.cause.as_str().to_owned(),
+            text: verdict.to_string(),
+            explanation: Some(explanation),
+        }
     }
 }

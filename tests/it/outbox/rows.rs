@@ -89,7 +89,7 @@ async fn a_verdict_on_a_topic_says_that_its_last_row_was_refused_or_that_rows_wa
     let rows =
         "('late', '1', null), ('late', '2', '[]'), ('early', '1', '[]'), ('early', '2', null), ('missing', '1', null)";
     database.postgres.query(&format!("insert into repl_outbox (topic, value, headers) values {rows}")).await;
-    let refused = "Not sent: node 1 refused the last row of the outbox for";
+    let refused = "Not sent: node 1 rejected the last row of the outbox for";
     expect("late", refused, "headers must be an object whose values are strings\" in row 2").await;
     expect("missing", refused, "topic-not-found").await;
     expect("early", "Sent", "wrote it").await;
