@@ -17,7 +17,7 @@ const REQUEST_TIMEOUT_MS = 10_000
 /** A node refused a request. */
 export class RefusedError extends Error {
   constructor(status, problem) {
-    const detail = problem.code === 'route-not-found' ? 'The node that answered runs an older version, which lacks this.' : problem.detail
+    const detail = problem.code === 'route-not-found' ? 'The node that answered runs an older version, which does not support this feature.' : problem.detail
     super(detail || problem.title || `The node responded with status ${status}.`)
     this.status = status
     /** The service that checks session cookies (forward auth) is unavailable, but a token would work. */

@@ -27,7 +27,7 @@ const TILES = [
 
 /** @param {{topicCount: number, load: {refused: number}}} sample @returns {Node | string} */
 function messagesNote({topicCount, load}) {
-  if (load.refused) return h('a', {href: '#/load'}, `${rate(load.refused)} publishes / s refused`)
+  if (load.refused) return h('a', {href: '#/load'}, `${rate(load.refused)} publishes / s rejected`)
   return topicCount ? `in ${plural(topicCount, 'topic')}` : h('a', {href: '#/topics'}, 'Create a topic')
 }
 

@@ -78,7 +78,12 @@ export function tabs(sections, changed) {
 
 /** A message from a node, in which backticks mark code. @param {string} text */
 export function withInlineCode(text) {
-  return text.split('`').map((part, n) => (n % 2 ? h('code', {}, part) : part))
+  return text.split('`').map((part, n) => (n % 2 ? h('code', {}, ...withUnbrokenFlags(part)) : part))
+}
+
+/** Browsers would otherwise break a line at the hyphens of a flag. @param {string} code */
+function withUnbrokenFlags(code) {
+  return code.split(/(--[a-z-]+)/).map((part, n) => (n % 2 ? h('span', {class: 'flag'}, part) : part))
 }
 
 /**

@@ -113,13 +113,13 @@ function signInView() {
   const token = input({type: 'password', required: true})
   const content = [
     heading('Sign in'),
-    h('p', {class: 'summary'}, ...withInlineCode("This node requires a token with the `admin` right. To read topics too, create one with `repl token create --admin --subscribe '**' --secret-file …`. With `--publish` and `--manage` you can also change them.")),
+    h('p', {class: 'summary'}, ...withInlineCode("This node requires a token with the `admin` permission. To read topics too, create one with `repl token create --admin --subscribe '**' --secret-file …`. With `--publish` and `--manage` you can also change them.")),
     h('p', {class: 'feedback critical', role: 'alert'}, ...withInlineCode(session.token || authError.isAuthServiceDown ? authError.message : '')),
-    field('Token', token, 'Kept in this tab, and only sent to this node.'),
+    field('Token', token, 'The token stays in this tab, and is only sent to this node.'),
   ]
   const signIn = () => {
     // Anything else can't be sent in a header, which would look like an outage.
-    if (!/^[!-~]+$/.test(token.value.trim())) throw new Error('This is not a token. Was all of it copied, and nothing else?')
+    if (!/^[!-~]+$/.test(token.value.trim())) throw new Error('This is not a token. Copy the whole token, without any other text.')
     session.token = token.value.trim()
     run()
   }

@@ -67,7 +67,7 @@ export function unreachable(nodes, since, cause) {
     findings: [{
       code: 'unreachable',
       text: 'The figures below are out of date.',
-      advice: 'Check the nodes and your network. This page reconnects by itself.',
+      advice: 'Check the nodes and your network. This page reconnects automatically.',
       links: others.map(({id, clientUrl}) => [`Console of node ${id}`, `${clientUrl}/console`]),
       since,
       cause,

@@ -9,12 +9,12 @@ import {table} from './table.js'
 /** Title, format, and for each line its field, colour and name. */
 const CHARTS = [
   ['Stored per second', rate, ['messages', 'accent', 'Messages']],
-  ['Publishes per second', rate, ['publishes', 'accent', 'Accepted'], ['refused', 'violet', 'Refused']],
+  ['Publishes per second', rate, ['publishes', 'accent', 'Accepted'], ['refused', 'violet', 'Rejected']],
   ['Delivered per second', rate, ['deliveries', 'teal', 'Messages']],
   ['Publish latency', duration, ['medianMicros', 'violet', 'Median'], ['p99Micros', 'teal', 'p99']],
   ['Disk latency', duration, ['fsyncMicros', 'violet', 'Mean fsync']],
   ['Clients', count, ['streams', 'teal', 'Streams'], ['connections', 'accent', 'Connections']],
-  ['Slow streams per second', rate, ['behind', 'teal', 'Fell behind'], ['stalled', 'violet', 'Cut off']],
+  ['Slow streams per second', rate, ['behind', 'teal', 'Fell behind'], ['stalled', 'violet', 'Disconnected']],
 ]
 
 const METRICS = [
@@ -35,7 +35,7 @@ export function loadView() {
   return {
     title: 'Load',
     content: [
-      heading('Load', h('p', {class: 'summary'}, 'The whole cluster. Unhealthy periods are shaded.'), range.element),
+      heading('Load', h('p', {class: 'summary'}, 'The charts cover the whole cluster. Unhealthy periods are shaded.'), range.element),
       h('div', {class: 'halves'}, ...charts.map(({element}) => element)),
       panel('By node', '', nodes.element),
     ],

@@ -75,12 +75,12 @@ function edit(policy, onSuccess, suggested) {
   const settings = settingsFields('policy', policy)
   dialog({
     title: policy ? 'Edit policy' : 'New policy',
-    text: 'It applies to topics that are created from now on. Existing ones stay as they are.',
-    fields: [field('Pattern', pattern, '* matches one level of a name, a final ** all the rest.'), settings.element],
+    text: 'The policy applies to topics that are created from now on. Existing topics are not changed.',
+    fields: [field('Pattern', pattern, '* matches one level of a name, and a final ** matches all remaining levels.'), settings.element],
     submitLabel: 'Save',
     async action() {
       const others = policy ? [] : (await request('GET', '/policies')).policies
-      if (others.some((other) => other.pattern === pattern.value && !other.declared)) throw new Error('This pattern has a policy. Edit that one instead.')
+      if (others.some((other) => other.pattern === pattern.value && !other.declared)) throw new Error('This pattern already has a policy. Edit that one instead.')
       return onSuccess(await request('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
     },
   })
@@ -89,7 +89,7 @@ function edit(policy, onSuccess, suggested) {
 function remove(pattern, onSuccess) {
   const action = () => request('DELETE', pathOf(pattern)).then(onSuccess)
   const title = ['Delete the policy for ', userText(pattern), '?']
-  dialog({title, text: 'Existing topics stay as they are.', submitLabel: 'Delete', isDanger: true, action})
+  dialog({title, text: 'Existing topics are not changed.', submitLabel: 'Delete', isDanger: true, action})
 }
 
 function pathOf(pattern) {

@@ -15,7 +15,7 @@ export function publishPanel(name) {
   const add = button('Add a header', () => addHeader().firstChild.focus())
   const fields = [
     field('Value, as JSON', value),
-    h('div', {class: 'pairs'}, field('Type', type, 'The name of the event'), field('Idempotency key', key, 'Stored once per key')),
+    h('div', {class: 'pairs'}, field('Type', type, 'The name of the event'), field('Idempotency key', key, 'Prevents duplicates')),
     headers,
   ]
 

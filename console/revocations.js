@@ -8,7 +8,7 @@ import {age, count, dateTime, plural} from './format.js'
 import {revokeButton} from './revoke.js'
 import {table} from './table.js'
 
-/** The filter finds the others. */
+/** Use the filter to find older ones. */
 const ROWS_MAX = 50
 
 /** Longer than a sample's second, since the list comes whole, with up to 10,000 entries. */
@@ -55,7 +55,7 @@ export function revocationsView() {
     const all = plural(revocations.length, 'revocation')
     setChildren(summary, filter.value ? `${count(matches.length)} of ${all}` : `${all} in the cluster`)
     setAttributes(note, {hidden: matches.length <= ROWS_MAX})
-    setChildren(note, `These are the newest ${ROWS_MAX}. The filter finds the others.`)
+    setChildren(note, `These are the newest ${ROWS_MAX}. Use the filter to find older ones.`)
     rows.show(matches.slice(0, ROWS_MAX), filter.value ? 'No revocation matches.' : 'Nothing is revoked.')
   }
 
@@ -65,7 +65,7 @@ export function revocationsView() {
       h('a', {class: 'back', href: '#/streams'}, 'All streams'),
       heading('Revocations', summary, revokeButton(undefined, load)),
       h('div', {class: 'panel'}, h('header', {}, filter), rows.element, note, h('div', {class: 'pages'}, feedback)),
-      h('small', {}, "A user's revocation refuses the tokens that were issued before it. It is kept until those have expired."),
+      h('small', {}, "Revoking a user invalidates the tokens that were issued until then. The revocation is kept until those tokens have expired."),
     ],
     update(sample) {
       now = /** @type {{now: number}} */ (sample).now
@@ -79,7 +79,7 @@ export function revocationsView() {
 function lift(revocation, onSuccess) {
   dialog({
     title: ['Lift the revocation of ', userText(describe(revocation)), '?'],
-    text: 'Tokens and tickets that it refuses are valid again on all nodes, until they expire. That includes any that were stolen.',
+    text: 'The revoked tokens and tickets become valid again on all nodes, until they expire. That includes any that were stolen.',
     submitLabel: 'Lift',
     isDanger: true,
     action: () => request('DELETE', `/revocations?${queryOf(revocation)}`).then(onSuccess),

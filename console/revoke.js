@@ -14,13 +14,13 @@ function revoke(user, onSuccess) {
   dialog({
     title: "Revoke a user's tokens",
     // Tickets are short-lived read credentials, for clients that can't send a token.
-    text: 'Their streams end on all nodes, and the tokens and tickets that they have are refused. Tokens issued later are valid, so stop issuing them first.',
+    text: 'All nodes close the streams of this user, and reject their current tokens and tickets. Tokens issued later are valid, so stop issuing them first.',
     fields: [field('User', subject, 'The subject of their tokens.')],
     submitLabel: 'Revoke',
     isDanger: true,
     successMessage: 'Revoked.',
     async action() {
-      if (await isAuthDisabled()) throw new Error('This node asks for no tokens, so there are none to revoke.')
+      if (await isAuthDisabled()) throw new Error('This node does not require tokens, so there are none to revoke.')
       await request('POST', '/revocations', {body: JSON.stringify({subject: subject.value})})
       await onSuccess?.()
     },

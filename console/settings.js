@@ -23,7 +23,7 @@ const SETTINGS = [
   {key: 'maxAgeSeconds', label: 'Max age', example: '10 min or 7 d', units: TIME},
   {key: 'expireAfterSeconds', label: 'Deleted when idle for', example: '90 d, or never', units: TIME, unset: 'never'},
   {key: 'endAfterSeconds', label: 'Ended when idle for', example: '2 min, or never', units: TIME, unset: 'never'},
-  {key: 'endPermission', label: 'Right to end', choices: {publish: 'publish', manage: 'manage'}, unset: 'publish'},
+  {key: 'endPermission', label: 'Permission to end', choices: {publish: 'publish', manage: 'manage'}, unset: 'publish'},
   {key: 'presence', label: 'Presence', choices: ON_OFF},
   {key: 'presenceLog', label: 'Presence log', example: 'visits: a topic for joins and leaves', isName: true},
   {key: 'autoCreate', label: 'Auto-create', choices: ON_OFF},

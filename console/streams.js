@@ -32,7 +32,7 @@ export function streamsView() {
     setChildren(element, id ? `Node ${id} ` : 'All nodes ', badge(count(streams)))
   })
   const inputs = ['user', 'topic'].map((name) => input({
-    type: 'search', 'aria-label': `Filter by ${name}`, placeholder: `A ${name}'s whole name`,
+    type: 'search', 'aria-label': `Filter by ${name}`, placeholder: `Exact ${name} name`,
     oninput: ({target}) => filterBy({[name]: target.value.trim()}),
   }))
   const missing = h('p', {class: 'feedback warning', role: 'status'})

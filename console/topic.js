@@ -99,7 +99,7 @@ function membersPanel(path) {
   ], ({id}) => id)
   const list = pages('members', MEMBERS_PAGE, () => [`${path}/presence`, {}], (page) => {
     setChildren(counter, plural(page.count, 'member'))
-    members.show(page.members, 'Nobody is here. Users are members while they have a stream that names this topic.')
+    members.show(page.members, 'Nobody is here. Users are members while they subscribe to this topic by name.')
   })
   function refresh(topic) {
     if (topic?.presence) return list.refresh()

@@ -137,7 +137,7 @@ export function createTopic(suggested) {
   const settings = settingsFields('topic')
   dialog({
     title: 'New topic',
-    text: 'It keeps its newest messages within all of these limits. Defaults come from the policy that matches its name, or from the node.',
+    text: 'The topic keeps its newest messages within all of these limits. Defaults come from the policy that matches its name, or from the node.',
     fields: [field('Name', name), settings.element],
     submitLabel: 'Create',
     async action() {

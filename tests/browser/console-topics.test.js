@@ -16,7 +16,7 @@ test('a time in the name of a topic is not shown as a local time', {skip}, async
   await node.publish(due, {value: 1})
   const page = await open(t, node, `#/users?${new URLSearchParams({user: 'ada', topic: due})}`)
   await page.locator('.history li', {hasText: slot}).filter({hasText: due}).first().waitFor()
-  await page.getByText(/^Node 1 remembers since it started at [^Z]+$/).waitFor()
+  await page.getByText(/^Node 1 has records since it started at [^Z]+$/).waitFor()
 })
 
 test('topics are created, found and deleted', {skip}, async (t) => {
@@ -79,7 +79,7 @@ test('topic policies (defaults by pattern) are created, changed and deleted', {s
   await page.getByLabel('Pattern').fill('orders:*')
   await page.getByLabel('Deleted when idle for').fill('90 d')
   await page.getByLabel('Ended when idle for').fill('2 min')
-  await page.getByLabel('Right to end').selectOption('manage')
+  await page.getByLabel('Permission to end').selectOption('manage')
   await page.getByLabel('Presence log').fill('visits')
   await page.getByLabel('Auto-create').selectOption('on')
   await press(page, 'Save')

@@ -111,7 +111,7 @@ test('streams are listed with their subscribers, and slow ones are marked', {ski
   await press(page, 'Revoke a user…')
   await page.getByRole('textbox', {name: 'User'}).fill('ada')
   await press(page, 'Revoke')
-  await page.getByText('This node asks for no tokens, so there are none to revoke.').waitFor()
+  await page.getByText('This node does not require tokens, so there are none to revoke.').waitFor()
 })
 
 test('where a token is required, the page asks for one, and shows an operator everything', {skip}, async (t) => {
@@ -152,7 +152,7 @@ test('the first view shows free disk space, and publishes that are refused', {sk
   const request = {method: 'POST', headers: {'Content-Type': 'application/json'}, body: '{"value": "more than ten bytes"}'}
   await until('refused publishes', async () => {
     assert.equal((await fetch(`${node.url}/topics/news`, request)).status, 507)
-    return page.getByRole('link', {name: /publishes \/ s refused/}).isVisible()
+    return page.getByRole('link', {name: /publishes \/ s rejected/}).isVisible()
   })
 })
 
