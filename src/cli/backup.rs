@@ -22,11 +22,10 @@ use crate::platform::SyncingWriter;
 use crate::server::{self, BackupSummary};
 
 const AFTER_HELP: &str = "\
-A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
-meanwhile, and needs no disk space for it. It first catches up with the leader; without one it saves what it has, with a \
-warning. Restoring it creates a new cluster, with a new id and a \
-single node that others can join. Clients that resume with a cursor of the old cluster are told that \
-messages may be missing (repl.gap).";
+A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving meanwhile, \
+and needs no extra disk space. It first catches up with the leader. If there is no leader, it saves its own data, with a \
+warning. Restoring a backup creates a new cluster, with a new id and a single node that others can join. Clients that resume \
+with a cursor of the old cluster are told that messages may be missing (repl.gap).";
 
 const STDIN: &str = "/dev/stdin";
 
@@ -41,7 +40,10 @@ pub(super) fn command() -> Command {
                 .about("Save the data of a running node (--data-dir)")
                 .arg(file("File to write; - for standard output"))
                 .arg(switch("force", "Replace an existing file, once the backup is complete"))
-                .arg(switch("force-stale", "As --force, even if there is no leader, and the file has newer data")),
+                .arg(switch(
+                    "force-stale",
+                    "Replace an existing file even if it has newer data and there is no leader",
+                )),
         )
         .subcommand(
             Command::new("verify")

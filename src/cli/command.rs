@@ -20,13 +20,13 @@ const HELP_TEMPLATE: &str = "\
 Examples:
   repl --auto-create                 start a node on 127.0.0.1:7375; a publish creates its topic
   repl sub news                      in a second terminal: print the messages of a topic
-  repl pub news --text hello         in a third: publish one
+  repl pub news --text hello         in a third terminal: publish a message
   repl dev                           try a cluster of three nodes, with temporary data
   repl config defaults >repl.toml    write a file with all settings, to edit
   repl --config repl.toml            start a node with it
 
 A node keeps its data in ./repl-data. It serves the manual and a console: http://127.0.0.1:7375
-Until you give it a key for tokens (--token-secret-file), everyone may do everything.
+Until you give it a key for tokens (--token-secret-file), every client has full access.
 All commands and settings follow. Each command has its own help: repl pub --help
 
 {all-args}{after-help}";
@@ -41,7 +41,8 @@ Settings:
 Signals:
   SIGINT (Ctrl-C) and SIGTERM stop the node. If there are other nodes, they take over its leadership and streams.
   A second signal ends the process at once. No acknowledged message is lost.
-  SIGHUP reloads certificates and token keys. Without it, changed files are noticed within seconds.";
+  SIGHUP reloads certificates and token keys. Without it, changed files are detected within seconds.
+  Closing the terminal stops a node that runs in the foreground and logs to that terminal.";
 
 /// Settings that are accepted before and after every command: `repl --data-dir X cluster status`.
 const GLOBAL: [&str; 3] = ["admin_socket", "config", "data_dir"];

@@ -25,7 +25,7 @@ pub(super) const GAP: u8 = 8;
 pub(super) const UNKNOWN: u8 = 3;
 
 pub const EXIT_CODES: [(u8, &str); 8] = [
-    (DONE, "success, or a regular stop"),
+    (DONE, "success, or a graceful shutdown"),
     (FAILED, "failure"),
     (USAGE_ERROR, "invalid command line, environment variable, file or input"),
     (REMOVED, "the cluster has removed this node; restarting it doesn't help"),

@@ -11,15 +11,16 @@ use crate::config::Config;
 use crate::outbox;
 
 const AFTER_HELP: &str = "\
-It connects to nothing, and a node never creates tables. Run the SQL, or put it into a migration of your application.
+This command doesn't connect to the database, and a node never creates tables. Run the SQL, or put it into a migration of \
+your application.
 
 Examples:
   repl outbox schema | psql \"$DATABASE_URL\"
   repl outbox schema --outbox-table repl.outbox --role repl --app-role app >outbox.sql";
 
 pub(super) fn command() -> Command {
-    let role = option("role", "NAME", "Database role of the broker, to which the SQL grants what it needs");
-    let app_role = option("app-role", "NAME", "Database role of the application, which the SQL lets insert rows");
+    let role = option("role", "NAME", "Database role of the broker, which is granted the privileges that it needs");
+    let app_role = option("app-role", "NAME", "Database role of the application, which is allowed to insert rows");
     command_group("outbox", "Set up the outbox: a table in PostgreSQL whose rows are published").subcommand(
         Command::new("schema")
             .about("Print the SQL that creates the tables")

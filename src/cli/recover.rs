@@ -17,9 +17,10 @@ use crate::server::{Loss, RecoveredCluster, RecoveryPlan, RecoveryPoint};
 
 const AFTER_HELP: &str = "\
 Use this after restoring a data directory from a snapshot or a copy, when damage keeps a single node from starting, or when \
-most voters are lost for good. The node of --data-dir must not be running. It becomes the only node of a new cluster, with all \
-data that can be read. Files that can't be used are moved to set-aside-<n> in the directory, and nothing is deleted. Clients \
-that resume with an old cursor are told that messages may be missing (repl.gap). If the command is interrupted, run it again.
+most voters are permanently lost. The node of --data-dir must not be running. It becomes the only node of a new cluster, \
+with all data that can be read. Files that can't be used are moved to set-aside-<n> in the directory, and nothing is \
+deleted. Clients that resume with an old cursor are told that messages may be missing (repl.gap). If the command is \
+interrupted, run it again.
 
 In a cluster, bringing a majority back is always better. Otherwise choose the most up-to-date node: messages that it never \
 received are lost, even if they were acknowledged. Never start the other nodes with their old data: if most of them ran again, \

@@ -23,11 +23,11 @@ use crate::server;
 use crate::text::{self, Input, Placeholders, PublicText};
 
 const AFTER_HELP: &str = "\
-To create a key pair, of which nodes need the public key (--token-key-file public.pem):
+Create a key pair, and give the nodes its public key (--token-key-file public.pem):
   openssl genpkey -algorithm ed25519 -out private.pem
   openssl pkey -in private.pem -pubout -out public.pem
 
-To create a secret instead, which nodes need as well (--token-secret-file secret):
+Or create a shared secret, and give it to the nodes (--token-secret-file secret):
   openssl rand -hex 32 >secret";
 
 /// The settings for the verification of tokens.
@@ -64,17 +64,13 @@ pub(super) fn command() -> Command {
                 .arg(patterns("manage", "Topics that can be created, changed and deleted"))
                 .arg(patterns("presence", "Users whose presence can be seen"))
                 .arg(option("data", "JSON", "Data that others see about the user in presence lists").value_parser(data))
-                .arg(switch("admin", "Allow what operators do: metrics, revocations, the console"))
+                .arg(switch("admin", "Grant the admin permission: metrics, revocations and the console"))
                 .arg(switch("lift", "Allow lifting revocations").requires("admin"))
-                .arg(switch("service", "Mark a backend, to which the limits for one user don't apply"))
+                .arg(switch("service", "Create a backend's token, which is exempt from per-user limits"))
                 .arg(
-                    option(
-                        "expires-in",
-                        "TIME",
-                        "How long the token is valid, at most REPL_TOKEN_LIFE_MAX unless given",
-                    )
-                    .default_value("1h")
-                    .value_parser(ttl),
+                    option("expires-in", "TIME", "Lifetime of the token. The default is capped at REPL_TOKEN_LIFE_MAX")
+                        .default_value("1h")
+                        .value_parser(ttl),
                 )
                 .arg(option("id", "TEXT", "Id by which the token can be revoked (jti) [default: a random one]"))
                 .arg(option("key-id", "TEXT", "Id of the signing key (kid)"))

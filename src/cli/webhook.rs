@@ -22,12 +22,14 @@ const AFTER_HELP: &str = "\
 The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
 
 pub(super) fn command() -> Command {
-    let id = Arg::new("id").value_name("ID").help("Skip only if this is the id of that message");
-    command_group("webhook", "Show how the webhook is doing, or skip a message that stops it")
+    let id = Arg::new("id").value_name("ID").help("Skip the failing message only if it has this id");
+    command_group("webhook", "Show the webhook's status, or skip a message that blocks it")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
-        .subcommand(Command::new("status").about("Show the lag, the last answer, and a message that keeps failing"))
+        .subcommand(Command::new("status").about("Show the lag, the last response, and any message that keeps failing"))
         .subcommand(
-            Command::new("skip").about("Pass over the message that keeps failing; the receiver gets a gap").arg(id),
+            Command::new("skip")
+                .about("Skip the message that keeps failing. The receiver is notified of the gap")
+                .arg(id),
         )
         .mut_subcommands(|command| command.arg(output::argument()))
 }

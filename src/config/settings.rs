@@ -33,7 +33,7 @@ settings! {
     "Addresses" => {
         /// Address that clients connect to, for requests and event streams. Port 0 picks a free port.
         listen: SocketAddr = Value("127.0.0.1:7375");
-        /// Address that other nodes connect to. Anything but loopback needs a cluster secret or --peer-tls-cert.
+        /// Address that other nodes connect to. Any address other than loopback requires a cluster secret or --peer-tls-cert.
         peer_listen: Option<SocketAddr> = Unset("the port after --listen, on the same host if nodes authenticate each other, else on loopback");
         /// URL or host at which clients reach this node, if it differs from --listen (behind a proxy or NAT).
         advertise: Option<Advertised> = Unset("the address of --listen");
@@ -49,29 +49,31 @@ settings! {
         /// Origin of web pages and apps that may use the API from a browser. `https://*.app.example` allows all
         /// subdomains, `*` all origins.
         cors_origin: Vec<CorsOrigin> = Unset("pages served from localhost");
-        /// Run without authentication on purpose: for other machines, behind a proxy, or although other settings are for tokens.
+        /// Allow the node to run without authentication even if other machines can reach it, it is behind a proxy, or it has
+        /// token settings.
         insecure: bool = Unset("off");
         /// Address or network of a reverse proxy. Its connections are not limited by address. Limits and logs use the client
         /// that it names in X-Forwarded-For or Forwarded.
-        trusted_proxy: Vec<IpNet> = Unset("none: these headers mean nothing");
+        trusted_proxy: Vec<IpNet> = Unset("none: these headers are ignored");
         /// The only header in which a --trusted-proxy names the client, such as X-Forwarded-For, Forwarded or X-Real-IP. The
         /// proxy that clients connect to must write it.
         trusted_proxy_header: Option<HeaderName> = Unset("X-Forwarded-For and Forwarded, if they agree");
-        /// Address at which monitors get /metrics, /livez, /readyz and /cluster, without a token and without TLS.
+        /// Address at which monitoring systems can read /metrics, /livez, /readyz and /cluster, without a token and without
+        /// TLS.
         metrics_listen: Option<SocketAddr> = Unset("none");
     }
     "Access" => {
-        /// Public key that verifies tokens (JWT), in PEM, or several keys as JWK or JWKS; for EdDSA, ES256 and RS256. Reloaded
-        /// when it changes.
+        /// Public key that verifies tokens (JWT), in PEM, or several keys as JWK or JWKS. EdDSA, ES256 and RS256 are
+        /// supported. The file is reloaded when it changes.
         /// The variable REPL_TOKEN_KEY can hold the key itself.
-        token_key_file: Vec<Input> = Unset("none; without keys and anonymous rights, everyone may do everything");
-        /// Secret that verifies tokens signed with HS256, at least 32 bytes. Reloaded when it changes.
+        token_key_file: Vec<Input> = Unset("none; without keys and anonymous permissions, every client has full access");
+        /// Secret that verifies tokens signed with HS256, at least 32 bytes. The file is reloaded when it changes.
         /// The variable REPL_TOKEN_SECRET can hold the secret itself.
         token_secret_file: Vec<Input> = Unset("none");
-        /// URL at which a token issuer publishes its keys (JWKS). Fetched every minute.
+        /// URL at which a token issuer publishes its keys (JWKS). The keys are fetched every minute.
         token_jwks_url: Option<JwksUrl> = Unset("none");
-        /// URL of your application that says who a request without a token is from. It gets the request's Cookie and
-        /// Authorization, and responds with the claims of a token.
+        /// URL of your application that authenticates requests without a token (forward auth). It receives the request's
+        /// Cookie and Authorization headers, and responds with the claims of a token.
         auth_url: Option<AuthUrl> = Unset("none");
         /// Additional request header to send to --auth-url.
         auth_header: Vec<HeaderName> = Unset("none");
@@ -79,24 +81,25 @@ settings! {
         token_audience: Option<String> = Unset("not checked");
         /// Issuer that tokens must name (`iss`).
         token_issuer: Option<String> = Unset("not checked");
-        /// Longest time until a token expires. Tokens that are valid for longer are refused. A revocation lasts this long, and a minute.
+        /// Maximum lifetime of a token. Tokens that are valid for longer are rejected. A revocation lasts for this time plus
+        /// one minute.
         token_life_max: Duration = Value("1d"), from "1s";
         /// Topics that clients without a token may read, as patterns.
         anonymous_subscribe: Vec<Pattern> = Unset("none");
         /// Topics that clients without a token may publish to, as patterns.
         anonymous_publish: Vec<Pattern> = Unset("none");
-        /// Claim of tokens that names the user.
+        /// Token claim that identifies the user.
         token_subject_claim: String = Value("sub");
         /// Public site of your application, such as `https://app.example` or `https://*.app.example`. Calls to --auth-url name it in
         /// Host, X-Forwarded-Host and X-Forwarded-Proto.
-        auth_site: Vec<OriginPattern> = Unset("what a --trusted-proxy names, else none");
+        auth_site: Vec<OriginPattern> = Unset("the site that a --trusted-proxy reports, otherwise none");
     }
     "Mercure" => {
-        /// Key that verifies the tokens of publishers: a secret of at least 32 bytes, or a public key. Turns the Mercure hub on,
-        /// at /.well-known/mercure. Reloaded when it changes.
+        /// Key that verifies the tokens of publishers: a secret of at least 32 bytes, or a public key. Setting it enables the
+        /// Mercure hub at /.well-known/mercure. The file is reloaded when it changes.
         /// The variable REPL_MERCURE_PUBLISHER_KEY can hold the key itself.
         mercure_publisher_key_file: Vec<Input> = Unset("none: no hub");
-        /// Key that verifies the tokens of subscribers. May be the same file.
+        /// Key that verifies the tokens of subscribers. It can be the same as the publishers' key.
         /// The variable REPL_MERCURE_SUBSCRIBER_KEY can hold the key itself.
         mercure_subscriber_key_file: Vec<Input> = Unset("none");
         /// Send public updates to subscribers without a token.
@@ -105,70 +108,74 @@ settings! {
         mercure_legacy_tokens: bool = Unset("off");
         /// Issuer that tokens of Mercure 1.x may name (`iss`).
         mercure_issuer: Vec<String> = Unset("not checked");
-        /// Public URL of the hub, which tokens of Mercure 1.x must name (`aud`). If there are several, any of them.
+        /// Public URL of the hub, which tokens of Mercure 1.x must name (`aud`). If you list several URLs, a token can name
+        /// any of them.
         mercure_audience: Option<AudienceUrl> = Unset("the URL of each request");
         /// Name of the cookie that holds a token.
-        mercure_cookie: Option<String> = Unset("those of Mercure 0.x and 1.x");
+        mercure_cookie: Option<String> = Unset("the cookie names of Mercure 0.x and 1.x");
         /// List active subscriptions, and publish an update when one begins or ends.
         mercure_subscriptions: bool = Unset("off");
         /// Maximum number of active subscriptions that the cluster lists. The leader's setting applies.
         mercure_max_subscriptions: u64 = Value("100000"), from "1";
-        /// Number of updates that the hub keeps. The leader's setting applies.
+        /// Maximum number of updates that the hub retains. The leader's setting applies.
         mercure_history: u64 = Value("100000"), from "1";
-        /// Bytes of updates that the hub keeps. The leader's setting applies.
+        /// Maximum total size of the updates that the hub retains. The leader's setting applies.
         mercure_history_bytes: Size = Value("256MiB"), from "4MiB";
-        /// How long the hub keeps updates. The leader's setting applies.
+        /// How long the hub retains updates. The leader's setting applies.
         mercure_history_age: Duration = Value("1d"), from "1s";
-        /// URL of keys (JWKS) that verify the tokens of publishers. Turns the hub on, too. Fetched every minute.
+        /// URL of keys (JWKS) that verify the tokens of publishers. Setting it enables the hub. The keys are fetched every
+        /// minute.
         mercure_publisher_jwks_url: Option<JwksUrl> = Unset("none");
-        /// URL of keys (JWKS) that verify the tokens of subscribers. May be the same URL.
+        /// URL of keys (JWKS) that verify the tokens of subscribers. It can be the same as the publishers' URL.
         mercure_subscriber_jwks_url: Option<JwksUrl> = Unset("none");
     }
     "Outbox" => {
-        /// File with the URL of a PostgreSQL database: `postgresql://USER:PASSWORD@HOST/DATABASE`. Turns the outbox on: the
-        /// leader publishes the rows of a table there. Give it to every node. Read again for each connection.
+        /// File with the URL of a PostgreSQL database: `postgresql://USER:PASSWORD@HOST/DATABASE`. Setting it enables the
+        /// transactional outbox: the leader publishes the rows of a table in that database. Set it on every node. The file is
+        /// read again for each connection.
         /// The variable REPL_OUTBOX_URL can hold the URL itself.
         outbox_url_file: Option<Input> = Unset("none: no outbox");
         /// Certificate authority that verifies the database, in PEM.
         /// The variable can also hold the PEM itself.
-        outbox_ca: Option<Input> = Unset("`sslrootcert` of the URL, else those of the system");
-        /// Table of the outbox. `repl outbox schema` prints the SQL that creates it.
+        outbox_ca: Option<Input> = Unset("`sslrootcert` of the URL, otherwise the system's CA certificates");
+        /// Name of the outbox table. `repl outbox schema` prints the SQL that creates it.
         outbox_table: TableName = Value("repl_outbox");
-        /// How often the leader looks for new rows.
+        /// How often the leader polls for new rows.
         outbox_poll: Duration = Value("50ms"), from "1ms", to "1h";
-        /// Topics that rows may be published to, as patterns. Other rows are refused.
+        /// Topics that rows may be published to, as patterns. Other rows are rejected.
         outbox_publish: Vec<Pattern> = Value("**");
     }
     "Webhook" => {
-        /// URL of your application to which the leader posts the messages of --webhook-match. Give it to every node.
+        /// URL of your application to which the leader posts the messages of --webhook-match. Set it on every node.
         webhook_url: Option<WebhookUrl> = Unset("none: no webhook");
         /// Topics whose messages are posted, as patterns.
         webhook_match: Vec<Pattern> = Unset("none");
-        /// File with the secret that signs the requests, as Standard Webhooks: `whsec_` and at least 24 bytes in base64. Read
-        /// again for each request.
+        /// File with the secret that signs the requests, in the Standard Webhooks format: `whsec_` followed by at least 24
+        /// bytes in base64. The file is read again for each request.
         /// The variable REPL_WEBHOOK_SECRET can hold the secret itself.
         webhook_secret_file: Option<Input> = Unset("none");
     }
     "Cluster" => {
-        /// Create a cluster that other nodes can join. No effect once the data directory belongs to a cluster.
+        /// Create a cluster that other nodes can join. This has no effect once the data directory belongs to a cluster.
         bootstrap: bool = Unset("off");
-        /// Create a cluster together with other nodes: how many nodes are started with the same --join. They wait until all of
-        /// them see each other, and become its voters. A node that finds an existing cluster joins it instead. No effect once
-        /// the data directory belongs to a cluster.
+        /// Number of nodes that create a cluster together. Start all of them with the same --join. They wait until they can
+        /// all reach each other, and then become the voters. A node that finds an existing cluster joins it instead. This has
+        /// no effect once the data directory belongs to a cluster.
         bootstrap_expect: Option<u64> = Unset("off"), from "2", to "5";
-        /// Let releases before 0.4.0 join the cluster that this node creates, at the cost of some guarantees: see "Upgrading" in
-        /// the manual. No effect once the data directory belongs to a cluster.
+        /// Let releases before 0.4.0 join the cluster that this node creates, at the cost of some guarantees: see "Upgrading"
+        /// in the manual. This has no effect once the data directory belongs to a cluster.
         bootstrap_compatible: bool = Unset("off");
-        /// Join the cluster of the node at this peer address (port 7376 if omitted). If the name has several addresses, all are
-        /// tried; `srv:_NAME._tcp.DOMAIN` takes hosts and ports from DNS SRV records. No effect once the data directory belongs
-        /// to that cluster; if it belongs to another one, the node does not start.
+        /// Join the cluster of the node at this peer address (port 7376 if omitted). If the name has several addresses, all
+        /// are tried; `srv:_NAME._tcp.DOMAIN` takes hosts and ports from DNS SRV records. This has no effect once the data
+        /// directory belongs to that cluster; if it belongs to another one, the node does not start.
         join: Vec<JoinTarget> = Unset("a stand-alone node");
-        /// Join without a vote, as a copy of the data close to its readers. `repl cluster promote` gives the node a vote later.
+        /// Join as a non-voting replica, for example to serve subscribers in another region. `repl cluster promote` makes the
+        /// node a voter later.
         learner: bool = Unset("off");
-        /// Join as a node that comes and goes, as under an autoscaler. It never votes, and leaves the cluster when it is stopped.
-        /// Once it was removed, it deletes its data and joins anew.
+        /// Join as an ephemeral node, for autoscaling. It never votes, and leaves the cluster when it is stopped. If the
+        /// cluster has removed it, it deletes its data and joins again.
         ephemeral: bool = Unset("off");
-        /// How long an --ephemeral node may be silent before it is removed. The leader's setting applies.
+        /// How long an --ephemeral node may be unreachable before it is removed. The leader's setting applies.
         ephemeral_timeout: Duration = Value("5m"), from "1s";
         /// File with the secret that nodes authenticate each other with: at least 16 bytes, the same on every node.
         /// The variable REPL_CLUSTER_SECRET can hold the secret itself.
@@ -188,16 +195,16 @@ settings! {
     "Data" => {
         // In the working directory, as etcd and Prometheus have it: the data is easy to find and delete, and two directories
         // are two brokers. A service file names a path anyway.
-        /// Directory for the data of this node. Created if it doesn't exist.
+        /// Directory for the data of this node. It is created if it doesn't exist.
         data_dir: PathBuf = Value("./repl-data");
-        /// Save the state, and delete the log before it, once the log has grown by this much. Up to eight times this
-        /// size can be in memory meanwhile.
+        /// Write a checkpoint and truncate the Raft log when the log has grown by this size. Up to eight times this size can
+        /// be in memory until the checkpoint is complete.
         checkpoint_bytes: Size = Value("16MiB"), from "1KiB";
-        /// Save the state after this time, even if the log has grown by less.
+        /// Write a checkpoint after this time, even if the log has grown by less than --checkpoint-bytes.
         checkpoint_interval: Duration = Value("1m"), from "100ms";
-        /// Bytes of messages that all topics together may keep. Publishes that would exceed it are refused.
-        max_total_bytes: Option<Size> = Unset("no limit but the disks");
-        /// Remove messages from the files of the node within this time after they have expired, or their topic was deleted.
+        /// Maximum total size of the messages in all topics. Publishes that would exceed it are rejected.
+        max_total_bytes: Option<Size> = Unset("limited only by disk space");
+        /// Erase messages from the node's files within this time after they expire or their topic is deleted.
         erase_within: Duration = Value("1d"), from "1s";
     }
     "Topics" => {
@@ -206,36 +213,39 @@ settings! {
         /// Give every user an inbox, the topic `inbox:USER`: only that user can read it, and everyone with a token can publish
         /// to it. It is created on first use.
         inboxes: bool = Unset("off");
-        /// Number of messages that a topic keeps, unless it has its own limit. 0 keeps none.
+        /// Maximum number of messages that a topic retains, unless it has its own limit. With 0, messages are only delivered
+        /// live.
         max_messages: u64 = Value("1000");
-        /// Bytes of messages that a topic keeps, unless it has its own limit.
+        /// Maximum total size of the messages that a topic retains, unless it has its own limit.
         max_bytes: Size = Value("16MiB");
-        /// How long a topic keeps messages, unless it has its own limit.
+        /// How long a topic retains messages, unless it has its own limit.
         max_age: Duration = Value("1d"), from "1s";
-        /// Topics that track who is subscribed (presence), as patterns. Applies to new topics, unless their creator chooses
-        /// otherwise.
+        /// Topics that track who is subscribed (presence), as patterns. This applies to new topics, unless their creator
+        /// chooses otherwise.
         presence: Vec<Pattern> = Unset("none");
-        /// How long users still count as present after they disconnect. After a fault, it begins when clients can be back.
+        /// Grace period during which users still count as present after they disconnect. After an outage, it starts when
+        /// clients are able to reconnect.
         presence_grace: Duration = Value("10s"), from "100ms";
-        /// Make the clients of members reconnect within this time, for a proxy that doesn't notice when one vanishes. With 50s, a
-        /// phone that loses its network is offline within 90 s.
+        /// Make the clients of presence members reconnect within this time. Use it behind a proxy that doesn't detect dead
+        /// connections. With 50s, a phone that loses its network is offline within 90 s.
         presence_recheck: Option<Duration> = Unset("never, unless a proxy sends Repl-Presence-Recheck"), from "1s";
         /// How long idempotency keys are remembered.
         key_max_age: Duration = Value("10m"), from "1s";
         /// Number of idempotency keys that are remembered per topic.
         key_max_count: u64 = Value("100000"), from "1";
-        /// Number of idempotency keys that all topics together remember. Those with the most forget their oldest first. The
-        /// leader's setting applies.
+        /// Maximum number of idempotency keys in all topics. At this limit, the oldest keys of the topics with the most keys
+        /// are evicted. The leader's setting applies.
         key_max_total: u64 = Value("1000000"), from "1";
-        /// Topics whose messages name their sender, as patterns: the node adds the header `repl.sender` with the subject of the
-        /// publisher's token, in place of any that was sent. Give all nodes the same.
+        /// Topics whose messages name their sender, as patterns: the node adds the header `repl.sender` with the subject of
+        /// the publisher's token, and overwrites any value that the publisher sent. Use the same patterns on all nodes.
         sender: Vec<Pattern> = Unset("only inboxes");
-        /// Policies that the cluster sets once all nodes that are up declare the same: for each pattern, the options of
-        /// `repl policy set`. In the file, each can be a table at its end: `[policies."room:*"]`.
+        /// Topic policies, which map each pattern to the options of `repl policy set`. The cluster applies them once all
+        /// running nodes declare the same policies. Each policy can be a table at the end of the configuration file:
+        /// `[policies."room:*"]`.
         policies: DeclaredPolicies = Unset("none");
     }
     "Limits" => {
-        /// Largest message: the body of a publish, or a line of a batch.
+        /// Maximum size of a message: the body of a publish, or a line of a batch.
         message_bytes_max: Size = Value("64KiB"), from "1B", to "1MiB";
         /// How long a publish waits for a majority of the nodes. After that, the client is told that the outcome is unknown.
         publish_timeout: Duration = Value("5s"), from "10ms";
@@ -243,16 +253,17 @@ settings! {
         keep_alive: Duration = Value("15s"), from "100ms";
         /// Maximum number of client connections, including streams. A few are reserved for other requests.
         max_connections: u64 = Value("10000"), from "1";
-        /// Maximum number of client connections per IP address (IPv6: per /64). Connections from this machine and
-        /// from a --trusted-proxy are not counted; each stream through the latter counts for its client.
+        /// Maximum number of client connections per IP address (IPv6: per /64). Connections from this machine and from a
+        /// --trusted-proxy are not counted, but each stream through such a proxy counts towards its client's address.
         max_connections_per_address: u64 = Value("1000"), from "1";
-        /// How long a connection is kept without a request. Must exceed the idle timeout of load balancers, or clients
+        /// How long a connection is kept without a request. It must exceed the idle timeout of load balancers, or clients
         /// occasionally get a 502.
         idle_timeout: Duration = Value("16m"), from "1s";
         /// New connections allowed per second and IP address, with bursts of up to ten seconds' worth.
         max_connection_rate: u64 = Value("100"), from "1", to "1000000";
-        /// Messages allowed per second and user (the token's subject; without a token, the IP address), with bursts of up to ten
-        /// seconds' worth. A larger batch passes, and the user then waits for the rest.
+        /// Messages allowed per second and user (the token's subject; without a token, the IP address), with bursts of up to
+        /// ten seconds' worth. A larger batch is accepted, but the user must then wait correspondingly longer before the next
+        /// publish.
         max_publish_rate: Option<u64> = Unset("no limit"), from "1", to "1000000";
         /// New topics and short-lived stream tickets allowed per minute and user (the token's subject; without a token,
         /// the IP address), with bursts of up to one minute's worth.
@@ -263,9 +274,9 @@ settings! {
         max_daily_topics_per_user: Option<u64> = Unset("no limit"), from "1", to "1000000";
         /// Maximum number of topics in the cluster. The leader's setting applies.
         max_topics: u64 = Value("100000"), from "1";
-        /// Maximum number of members (users who are present) of all topics together. The leader's setting applies.
+        /// Maximum number of presence members in all topics. The leader's setting applies.
         max_members: u64 = Value("200000"), from "1";
-        /// Maximum number of revocations that are in force in the cluster. The leader's setting applies.
+        /// Maximum number of active revocations in the cluster. The leader's setting applies.
         max_revocations: u64 = Value("10000"), from "1";
         /// Maximum number of stream tickets in the cluster. The leader's setting applies.
         max_tickets: u64 = Value("50000"), from "1";
@@ -274,7 +285,7 @@ settings! {
         max_tickets_per_subject: u64 = Value("1000"), from "1";
         /// Maximum number of streams on this node per user (the token's subject; without a token, the IP address).
         max_streams_per_subject: u64 = Value("1000"), from "1";
-        /// History that a stream sends at once. After that it ends, and the client reconnects to get more.
+        /// Maximum size of the history that one stream replays. The stream then ends, and the client reconnects to get more.
         replay_bytes_max: Size = Value("256MiB"), from "64KiB";
     }
     "Running" => {
@@ -283,23 +294,25 @@ settings! {
         /// How long a node takes to move streams to other nodes, when it stops or balances the load. A node without streams or
         /// without other nodes skips this window when it stops; open connections still get up to 5 s to finish.
         drain_window: Duration = Value("10s");
-        /// How long a node with more than 10,000 streams may take instead. It sends them away as fast as the other nodes take them,
-        /// and faster if this time would run out. Keep it 30 s below the time after which the process is killed.
+        /// Maximum drain time for a node with more than 10,000 streams. The node moves streams as fast as the other nodes
+        /// accept them, or faster if necessary to finish in time. Keep it 30 s below the timeout after which the process is
+        /// killed.
         drain_window_max: Duration = Value("25s");
         /// File to write once the node is ready: JSON with its addresses and ids.
         ready_file: Option<PathBuf> = Unset("none");
-        /// Run for development or a test, as `repl dev` does: ignore the addresses, the data directory and the cluster in the
-        /// --config file. A cluster that this node creates takes the outbox over from other temporary ones.
+        /// Run for development or a test, as `repl dev` does: ignore the addresses, the data directory and the cluster
+        /// settings in the --config file. A cluster that this node creates takes the outbox over from other temporary
+        /// clusters.
         temporary: bool = Unset("off");
         /// Format of the log on standard error: text, json, or auto (text on a terminal, else JSON).
         log_format: LogFormat = Value("auto");
         /// Log level: error, warn, info, debug or trace; or filter directives such as `info,openraft=debug`.
         log_level: String = Value("info");
-        /// Memory for what lately happened to users, which `repl user` shows: their streams, gaps and refusals. 0 keeps nothing.
+        /// Memory for the recent events that `repl user` shows: streams, gaps and rejected requests. 0 disables this history.
         user_history_bytes: Size = Value("16MiB");
         /// OpenTelemetry collector to send traces to, by OTLP over HTTP.
         otlp_endpoint: Option<CollectorUrl> = Unset("none: nothing is recorded");
-        /// Share of requests to trace. Does not apply to requests whose traceparent carries a sampling decision.
+        /// Fraction of requests to trace. It does not apply to requests whose traceparent carries a sampling decision.
         trace_ratio: f64 = Value("1"), from "0", to "1";
     }
     Setting::HIDDEN => {

@@ -32,18 +32,18 @@ pub(super) fn command() -> Command {
         .subcommand(Command::new("verify").about("Check that all nodes have the same data"))
         .subcommand(
             Command::new("add")
-                .about("Show how to start another node, which then joins by itself")
-                .arg(switch("learner", "Start it as a learner, without a vote"))
-                .arg(switch("ephemeral", "Start it as a node that comes and goes by itself")),
+                .about("Show how to start another node, which then joins automatically")
+                .arg(switch("learner", "Start the node as a learner, which doesn't vote"))
+                .arg(switch("ephemeral", "Start an ephemeral node, which leaves automatically when it stops")),
         )
         .subcommand(
-            Command::new("promote").about("Give a learner a vote").arg(node("Id of the learner").required(true)),
+            Command::new("promote").about("Promote a learner to a voter").arg(node("Id of the learner").required(true)),
         )
         .subcommand(
             Command::new("remove")
-                .about("Remove a node for good, running or not; its id is never used again")
+                .about("Remove a node permanently, even if it is down. Its id is never reused")
                 .arg(node("Id of the node").required(true))
-                .arg(switch("force", "Remove it even if the remaining nodes have no majority to write")),
+                .arg(switch("force", "Remove the node even if the cluster then lacks the majority that writes need")),
         )
         .subcommand(
             Command::new("transfer-leader")
@@ -56,10 +56,9 @@ pub(super) fn command() -> Command {
                 .about("Move a node's clients to other nodes and stop it, as SIGTERM does")
                 .arg(node("Id of the node [default: the node of --data-dir]")),
         )
-        .subcommand(
-            Command::new("upgrade-format")
-                .about("Begin the newest data format now; older releases can't read it, and this can't be undone"),
-        )
+        .subcommand(Command::new("upgrade-format").about(
+            "Upgrade to the newest data format now. Older releases can't read it, so rollback is no longer possible",
+        ))
         .mut_subcommands(|command| command.arg(output::argument()))
 }
 

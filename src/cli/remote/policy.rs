@@ -20,12 +20,12 @@ pub(super) fn command() -> Command {
         .subcommand(Command::new("list").about("List all policies").arg(output::argument()))
         .subcommand(settings::add(
             Command::new("set")
-                .about("Create or replace the whole policy for a pattern. Existing topics stay as they are")
+                .about("Create or replace the whole policy for a pattern. Existing topics are not changed")
                 .arg(pattern())
                 .arg(auto_create),
         ))
         .subcommand(Command::new("show").about("Show a policy").arg(pattern()).arg(output::argument()))
-        .subcommand(Command::new("delete").about("Delete a policy. Its topics stay as they are").arg(pattern()))
+        .subcommand(Command::new("delete").about("Delete a policy. Existing topics are not changed").arg(pattern()))
 }
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {

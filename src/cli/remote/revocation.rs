@@ -14,14 +14,14 @@ const ROUTE: &str = "/revocations";
 pub(super) fn command() -> Command {
     let with_target = |command: Command| {
         command
-            .arg(option("subject", "TEXT", "User whose tokens it covers (sub)"))
-            .arg(option("id", "TEXT", "Id of the one token that it covers (jti)"))
+            .arg(option("subject", "TEXT", "User whose tokens the revocation covers (sub)"))
+            .arg(option("id", "TEXT", "Id of the token that the revocation covers (jti)"))
             .group(ArgGroup::new("target").args(["subject", "id"]).required(true))
     };
-    let lift = "Make the tokens of a revocation valid again. Needs a token with --admin and --lift";
+    let lift = "Make revoked tokens valid again. This needs a token with --admin and --lift";
     command_group("revocation", "Revoke tokens, and list and lift revocations")
-        .subcommand(Command::new("list").about("List the revocations in force, newest first").arg(output::argument()))
-        .subcommand(with_target(Command::new("add").about("Revoke a token, or those issued to a user until now")))
+        .subcommand(Command::new("list").about("List the active revocations, newest first").arg(output::argument()))
+        .subcommand(with_target(Command::new("add").about("Revoke a token, or all tokens issued to a user so far")))
         .subcommand(with_target(Command::new("lift").about(lift)))
 }
 

@@ -18,23 +18,23 @@ use crate::domain::Expiry;
 pub(super) fn add(command: Command) -> Command {
     command
         .arg(
-            option("max-messages", "NUMBER", "Number of messages to keep; 0 keeps none")
+            option("max-messages", "NUMBER", "Maximum number of messages to retain. With 0, messages are only delivered live")
                 .value_parser(value_parser!(u64)),
         )
-        .arg(option("max-bytes", "SIZE", "Size of the messages to keep").value_parser(size))
-        .arg(option("max-age", "TIME", "How long to keep messages").value_parser(super::duration))
+        .arg(option("max-bytes", "SIZE", "Maximum total size of the messages to retain").value_parser(size))
+        .arg(option("max-age", "TIME", "How long to retain messages").value_parser(super::duration))
         .arg(
             option("presence", "BOOL", "Whether to track which users are subscribed").value_parser(value_parser!(bool)),
         )
         .arg(option("presence-log", "TOPIC", "Topic to which joins and leaves of users are published"))
-        .arg(switch("no-presence-log", "Publish joins and leaves to no topic").conflicts_with("presence-log"))
+        .arg(switch("no-presence-log", "Don't publish joins and leaves").conflicts_with("presence-log"))
         .arg(
-            option("expire-after", "TIME", "Delete a topic after this long without a publish, but not before its idempotency keys are forgotten; or `never`")
+            option("expire-after", "TIME", "Delete a topic after this long without a publish, but not before its idempotency keys expire. `never` disables this")
                 .value_parser(expiry),
         )
-        .arg(option("end-after", "TIME", "End a topic after this long without a publish, as when its writer has died; or `never`").value_parser(expiry))
+        .arg(option("end-after", "TIME", "End a topic after this long without a publish, for example because its writer crashed. `never` disables this").value_parser(expiry))
         .arg(
-            option("end-permission", "PERMISSION", "Permission that a message needs to end a topic")
+            option("end-permission", "PERMISSION", "Permission that a publisher needs to end a topic")
                 .value_parser(["publish", "manage"]),
         )
         .arg(output::argument())

@@ -13,19 +13,15 @@ use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-It needs the admin permission. BEHIND counts the messages of all topics by which a stream lags behind its node. BLOCKED is how \
-long its client has taken no data.";
+This command needs the admin permission. BEHIND is how far a stream lags behind its node, counted in messages of all \
+topics. BLOCKED is how long its client has not read any data.";
 
 pub(super) fn command() -> Command {
     Command::new("streams")
         .about("List the open streams of all nodes")
         .after_help(AFTER_HELP)
         .arg(option("user", "USER", "List only this user's streams"))
-        .arg(option(
-            "topic",
-            "TOPIC",
-            "List only streams that read the topic of this name, also through their patterns",
-        ))
+        .arg(option("topic", "TOPIC", "List only streams that read this topic, by name or through a pattern"))
         .arg(switch("slow", "List only streams whose clients don't keep up"))
         .arg(output::argument())
 }

@@ -25,7 +25,9 @@ pub(super) fn command() -> Command {
                 .arg(output::argument()),
         )
         .subcommand(settings::add(
-            Command::new("create").about("Create a topic. It may already exist with the same settings").arg(name()),
+            Command::new("create")
+                .about("Create a topic. This also succeeds if it exists with the same settings")
+                .arg(name()),
         ))
         .subcommand(Command::new("show").about("Show a topic").arg(name()).arg(output::argument()))
         .subcommand(settings::add(one_or_all(

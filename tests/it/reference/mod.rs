@@ -43,7 +43,7 @@ fn the_settings_page_is_up_to_date() {
         "Each setting is a flag (`--data-dir`), an environment variable (`REPL_DATA_DIR`) and a key of the TOML file that\n\
          `--config` names (`data-dir = \"…\"`). Flags take precedence over variables, variables over the file, and the file over\n\
          defaults. Settings with several values are repeated flags, lists in the file, and separated by commas in variables.\n\
-         Unknown names are refused.\n\n\
+         Unknown names are rejected.\n\n\
          SIZE is 65536, 64KiB, 16MiB or 1GB; TIME is 500ms, 15s, 10m, 24h, 7d or 1h30m.",
     );
     let mut group = "";
@@ -114,7 +114,16 @@ fn the_commands_page_is_up_to_date() {
         "topic show",
         "topic set",
         "topic delete",
+        "policy",
+        "policy list",
+        "policy set",
+        "policy show",
+        "policy delete",
         "presence",
+        "revocation",
+        "revocation list",
+        "revocation add",
+        "revocation lift",
         "user",
         "streams",
         "top",
@@ -148,6 +157,10 @@ fn the_commands_page_is_up_to_date() {
         "config show",
         "config check",
         "config defaults",
+        "outbox schema",
+        "webhook",
+        "webhook status",
+        "webhook skip",
         "version",
         "dev",
     ];

@@ -1,4 +1,4 @@
-//! `repl check`: checks the health of the cluster, for monitors that run commands and use their exit codes.
+//! `repl check`: checks the health of the cluster, for monitoring systems that run commands and use their exit codes.
 
 mod certificates;
 mod verdict;
@@ -32,11 +32,11 @@ Exit codes, as in Nagios and similar monitors:
      state of the cluster";
 
 const AFTER_HELP: &str = "\
-Asks each server whether it is ready (/readyz: it has caught up, has a leader that can commit, and has free disk space), and one of them \
-for the health of the cluster (/cluster). Without --lag-warning, a node that is five seconds behind is a warning, too. \
-Also checks the certificate of each server and, with an `admin` token, its \
-peer certificate (/metrics). Prints one line, with performance data after a pipe (|). It is always critical if most voters are \
-down.
+This command asks each server whether it is ready (/readyz: it has caught up, has a leader that can commit, and has free \
+disk space), and one of them for the health of the cluster (/cluster). Without --lag-warning, a node that is five seconds \
+behind also causes a warning. The command checks the certificate of each server and, with an `admin` token, its peer \
+certificate (/metrics). It prints one line, with performance data after a pipe (|). The state is always critical if most \
+voters are down.
 
 Examples:
   repl check --server https://node1:7375,https://node2:7375,https://node3:7375
@@ -45,15 +45,18 @@ Examples:
 pub(super) fn command() -> Command {
     let number = |name, help| option(name, "NUMBER", help).value_parser(value_parser!(u64));
     Command::new("check")
-        .about("Check the health of the cluster, for monitors")
+        .about("Check the health of the cluster, for monitoring systems")
         .after_help(AFTER_HELP)
-        .arg(number("lag-warning", "Warning if a node is this many messages behind").default_value("1000"))
-        .arg(number("lag-critical", "Critical if a node is this many messages behind").default_value("10000"))
-        .arg(number("down-warning", "Warning if this many nodes don't respond").default_value("1"))
-        .arg(number("down-critical", "Critical if this many nodes don't respond"))
-        .arg(number("nodes", "Warning if the cluster has fewer nodes"))
+        .arg(number("lag-warning", "Warn if a node is this many messages behind").default_value("1000"))
         .arg(
-            number("certificate-warning", "Warning if a certificate expires within this many days")
+            number("lag-critical", "Report a critical state if a node is this many messages behind")
+                .default_value("10000"),
+        )
+        .arg(number("down-warning", "Warn if this many nodes don't respond").default_value("1"))
+        .arg(number("down-critical", "Report a critical state if this many nodes don't respond"))
+        .arg(number("nodes", "Warn if the cluster has fewer nodes"))
+        .arg(
+            number("certificate-warning", "Warn if a certificate expires within this many days")
                 .default_value(CERTIFICATE_WARNING_DAYS.to_string()),
         )
         .arg(output::argument())
