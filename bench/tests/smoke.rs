@@ -269,7 +269,7 @@ fn a_cluster_recovers_each_time_its_leader_is_killed() {
 #[test]
 fn a_crowd_stays_online_and_loses_nothing_while_nodes_are_killed_and_restarted() {
     let systems = and_if_installed("repl-3", "centrifugo");
-    let load = "--users 250 --rate 30 --group-rate 3 --seconds 0.3 --settle 0.3 --flag --drain-window=2s";
+    let load = "--users 250 --rate 30 --group-rate 3 --seconds 0.3 --settle 0.3 --leavers 0 --flag --drain-window=2s";
     let Output { status, stdout, stderr } = bench(&format!("crowd --systems {systems} {load} --json"));
     let stderr = String::from_utf8_lossy(&stderr);
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
@@ -286,6 +286,27 @@ fn a_crowd_stays_online_and_loses_nothing_while_nodes_are_killed_and_restarted()
     assert!(phases.iter().any(|phase| phase["elections_caused"].as_f64() > Some(0.0)), "{row}");
     // A busy machine may cause an election, and refusals with it. Then the run must fail.
     assert_eq!(status.success(), row["elections_without_fault"] == 0.0 && row["refused"] == 0, "{stderr}");
+}
+
+/// Runs a crowd on one node, where a busy machine can't cause an election. The run fails if it breaks a promise.
+fn crowd_on_one_node(arguments: &str) -> Value {
+    rows(&format!("crowd --nodes 1 --rate 1 --group-rate 0.1 --settle 0 --patience 120 {arguments}")).remove(0)
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn twice_as_many_pages_as_places_wait_behind_nginx_and_are_served_once_there_is_room() {
+    let row = crowd_on_one_node("--scenario overload --proxy nginx --users 40 --seconds 2");
+    assert!((13..=20).contains(&count(&row, "served")), "{row}");
+    assert_eq!((count(&row, "online"), count(&row, "closed_for_good")), (16, 0), "{row}");
+    assert_positive(&row, &["acknowledged", "delivered", "true_leaves"]);
+}
+
+#[test]
+fn a_crowd_signs_in_through_an_application_and_its_leavers_are_logged() {
+    let row = crowd_on_one_node("--scenario sign-in --users 20 --leavers 10");
+    assert_eq!((count(&row, "online"), count(&row, "true_leaves")), (20, 2), "{row}");
+    assert!(count(&row["application"], "calls") >= 20, "{row}");
 }
 
 #[test]

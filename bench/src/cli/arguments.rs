@@ -7,7 +7,8 @@ use clap::builder::{PossibleValuesParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, Command, value_parser};
 
 use crate::load::message::PayloadCodec;
-use crate::systems::System;
+use crate::modes::crowd::Scenario;
+use crate::systems::{ProxyKind, System};
 use crate::wire::Transport;
 
 pub(super) const SERVE_AXUM: &str = "serve-axum";
@@ -146,15 +147,29 @@ pub(super) fn command() -> Command {
         Command::new("failover")
             .about("Time from killing the leader to the next acknowledgement")
             .args([count("rounds", "20", "Number of leaders to kill"), value_bytes("150")]),
-        Command::new("crowd").about("Users stay online while the leader is killed and every node restarts").args([
+        Command::new("crowd").about("Simulated users stay online while nodes fail or are overloaded").args([
             systems_argument("repl-3"),
+            argument("scenario", "failover", "What happens to the users", one_of(&Scenario::ALL, Scenario::name))
+                .value_name("NAME"),
+            count("nodes", "3", "Nodes in the cluster"),
+            Arg::new("proxy")
+                .long("proxy")
+                .value_name("NAME")
+                .value_parser(one_of(&ProxyKind::ALL, ProxyKind::name))
+                .help("Send all requests through this proxy, configured as in the manual"),
+            file("manual", "The page with the proxy's configuration [default: docs/reverse-proxy.md]")
+                .requires("proxy"),
+            percent("event-sources", "50", "Users behind the proxy who have a plain EventSource").requires("proxy"),
+            percent("leavers", "1", "Users who leave at the end, as a control; 60 % leave to end an overload"),
+            count("auth-workers", "4", "Workers of the application that checks sessions in `sign-in`"),
+            seconds("auth-seconds", "0.1", "Seconds that a worker takes for each session"),
             list("users", "10000,100000", "Users, each with a stream of their own topic and that of a group"),
             rate("rate", "1000", "Messages per second to single users, regardless of responses"),
             rate("group-rate", "10", "Messages per second to groups"),
             count("keep-alive", "15", "Seconds between the heartbeats of a stream"),
-            seconds("seconds", "30", "Seconds to measure the load on three nodes, and on two"),
+            seconds("seconds", "30", "Seconds of load before the kill and after it, or of overload"),
             flag("failover-only", "Leave out the rolling restart"),
-            seconds("settle", "75", "Seconds to go on after the last restart, so that users can be seen to leave"),
+            seconds("settle", "75", "Seconds to go on after the scenario, so that users can be seen to leave"),
             seconds("patience", "600", "Seconds to wait for all users to arrive, or to return"),
             Arg::new("flag")
                 .long("flag")
@@ -224,9 +239,7 @@ fn common() -> [Arg; 7] {
 }
 
 fn client_arguments() -> [Arg; 3] {
-    let by_name = |name: String| Transport::ALL.into_iter().find(|transport| transport.name() == name);
-    let transport =
-        PossibleValuesParser::new(Transport::ALL.map(Transport::name)).map(by_name).map(Option::unwrap_or_default);
+    let transport = one_of(&Transport::ALL, Transport::name);
     [
         argument(
             "transport",
@@ -257,6 +270,16 @@ fn file(name: &'static str, help: &'static str) -> Arg {
 
 fn argument(name: &'static str, default: &'static str, help: &'static str, parser: impl Into<ValueParser>) -> Arg {
     Arg::new(name).long(name).default_value(default).help(help).value_parser(parser)
+}
+
+/// Parses the name of one of these values.
+fn one_of<T: Copy + Send + Sync>(values: &'static [T], name: fn(T) -> &'static str) -> ValueParser {
+    let by_name = move |text: String| *values.iter().find(|value| name(**value) == text).expect("the name was checked");
+    PossibleValuesParser::new(values.iter().copied().map(name)).map(by_name).into()
+}
+
+fn percent(name: &'static str, default: &'static str, help: &'static str) -> Arg {
+    argument(name, default, help, value_parser!(u8).range(..=100)).value_name("PERCENT")
 }
 
 fn positive(text: &str) -> Result<usize, String> {

@@ -9,13 +9,14 @@ use clap::ArgMatches;
 
 use self::arguments::{ALL, SERVE_AXUM, SERVE_BASELINE, command};
 use crate::load::audience::Audience;
+use crate::load::crowd::{Capacity, Percent};
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{
     costs, crowd, failover, idle, many_topics, outbox, publish, replay, resume, scale, slowloris, storage, targets,
     topics,
 };
 use crate::report::Output;
-use crate::systems::{Clients, Setup, System, SystemsUnderTest};
+use crate::systems::{Clients, Proxy, Setup, System, SystemsUnderTest};
 use crate::wire::Transport;
 
 /// The parsed command line.
@@ -164,7 +165,16 @@ pub(crate) fn parse() -> Invocation {
                 let flags = matches.get_many("flag").into_iter().flatten().cloned().collect();
                 under_test(matches, Setup { flags, ..setup }, |system| crowd::SYSTEMS.contains(&system))
             },
+            scenario: one(matches, "scenario"),
+            nodes: one(matches, "nodes"),
+            proxy: matches.get_one("proxy").copied().map(|kind| Proxy {
+                kind,
+                manual: matches.get_one("manual").cloned().unwrap_or_else(|| PathBuf::from(Proxy::MANUAL)),
+            }),
             users: many(matches, "users"),
+            event_sources: Percent(one(matches, "event-sources")),
+            leavers: Percent(one(matches, "leavers")),
+            application: Capacity { workers: one(matches, "auth-workers"), call_seconds: one(matches, "auth-seconds") },
             rate: one(matches, "rate"),
             group_rate: one(matches, "group-rate"),
             keep_alive_seconds: one(matches, "keep-alive"),
@@ -201,7 +211,8 @@ pub(crate) fn parse() -> Invocation {
 /// The clients of a mode. Those without arguments for them have the default.
 fn clients(mode: &str, matches: &ArgMatches) -> Clients {
     if mode == "crowd" {
-        return Clients { transport: Transport::Http2, tokens: true, compress: false, audience: Audience::OneUser };
+        let transport = if matches.contains_id("proxy") { Transport::Http1 } else { Transport::Http2 };
+        return Clients { transport, tokens: true, compress: false, audience: Audience::OneUser };
     }
     if !matches.ids().any(|id| id == "transport") {
         return Clients::default();

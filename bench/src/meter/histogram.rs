@@ -5,8 +5,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Longer latencies are recorded as this.
-const MAX: Duration = Duration::from_secs(60);
+const DEFAULT_MAX: Duration = Duration::from_secs(60);
 
 /// A histogram with three significant digits.
 #[derive(Clone, Debug)]
@@ -23,7 +22,12 @@ pub(crate) struct Summary {
 
 impl Latencies {
     pub(crate) fn new() -> Self {
-        let max = u64::try_from(MAX.as_micros()).unwrap_or(u64::MAX);
+        Self::up_to(DEFAULT_MAX)
+    }
+
+    /// Longer latencies are recorded as `max`.
+    pub(crate) fn up_to(max: Duration) -> Self {
+        let max = u64::try_from(max.as_micros()).unwrap_or(u64::MAX);
         Self(Histogram::new_with_bounds(1, max, 3).expect("bounds and digits are in range"))
     }
 

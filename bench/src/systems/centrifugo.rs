@@ -7,12 +7,18 @@ use anyhow::Result;
 use serde_json::{Map, Value, json};
 
 use super::clients::write_identity;
+use super::fleet::Fleet;
 use super::server::{Server, configure, free_address};
 use super::{Clients, Setup, StartedSystem};
 use crate::wire::http::{self, Body};
 use crate::wire::{Client, PublishEndpoint, SubscribeEndpoint, SubscribedWhen, TOKEN_SECRET};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["centrifugo"];
+
+/// The defaults of Centrifugo 6.
+const PRESENCE_UPDATE_SECONDS: usize = 27;
+const PRESENCE_TTL_SECONDS: usize = 60;
+const POSITION_CHECK_SECONDS: usize = 40;
 
 pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let address = free_address()?;
@@ -39,23 +45,28 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     })
 }
 
-/// Starts a node of a [`Fleet`](super::Fleet), with TLS and tokens.
+/// Starts a node of a [`Fleet`], with TLS and tokens.
 pub(super) async fn start_with_redis(
     setup: &Setup,
     dir: &Path,
     number: usize,
     redis: SocketAddr,
-    keep_alive: &str,
+    keep_alive_seconds: usize,
 ) -> Result<(Server, SocketAddr)> {
     let (address, file) = (free_address()?, dir.join(format!("{number}.toml")));
     let [certificate, key] = write_identity(dir)?;
+    // The heartbeat is all that `repl` does for an idle stream. If it is slowed, so are all of Centrifugo's timers for one.
+    let slowed = |default: usize| format!("{}s", default.max(default * keep_alive_seconds / Fleet::KEEP_ALIVE_SECONDS));
     let values = [
         ("port", &*address.port().to_string()),
         ("certificate", &certificate),
         ("key", &key),
         ("secret", TOKEN_SECRET),
         ("redis", &redis.to_string()),
-        ("keep_alive", keep_alive),
+        ("keep_alive", &format!("{keep_alive_seconds}s")),
+        ("presence_update", &slowed(PRESENCE_UPDATE_SECONDS)),
+        ("presence_ttl", &slowed(PRESENCE_TTL_SECONDS)),
+        ("position_check", &slowed(POSITION_CHECK_SECONDS)),
     ];
     configure(&file, include_str!("../../peers/centrifugo/crowd.toml"), &values)?;
     Ok((run(setup, &file, address).await?, address))

@@ -1,4 +1,4 @@
-//! Three nodes that are killed, stopped and started one by one: of `repl`, or of Centrifugo with Redis.
+//! Nodes that are killed, stopped and started one by one: of `repl`, or of Centrifugo with Redis. They may be behind a proxy.
 
 use std::net::SocketAddr;
 
@@ -7,17 +7,18 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::server::Server;
-use super::{Cluster, Setup, System, centrifugo, redis};
-use crate::load::crowd::NODES;
+use super::{Cluster, Proxy, Setup, System, centrifugo, redis};
+use crate::load::crowd::Route;
 use crate::meter::counts::Counters;
 
 #[derive(Debug)]
 pub(crate) struct Fleet {
     nodes: Nodes,
-    pub(crate) addresses: [SocketAddr; NODES],
+    addresses: Vec<SocketAddr>,
+    proxy: Option<(Server, SocketAddr)>,
     /// The versions, and the settings that differ from the defaults.
     pub(crate) configuration: String,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 #[derive(Debug)]
@@ -27,18 +28,21 @@ enum Nodes {
 }
 
 impl Fleet {
-    /// Only Centrifugo gets `keep_alive` from here: `repl` has it among the flags of `setup`.
-    pub(crate) async fn start(system: System, setup: &Setup, keep_alive: &str) -> Result<Self> {
+    /// The default of `repl`.
+    pub(crate) const KEEP_ALIVE_SECONDS: usize = 15;
+
+    /// Only Centrifugo gets its heartbeat from here: `repl` has it among the flags of `setup`.
+    pub(crate) async fn start(system: System, setup: &Setup, count: usize, keep_alive_seconds: usize) -> Result<Self> {
         let dir = setup.temporary_dir()?;
         let (addresses, configuration, nodes) = if system == System::Centrifugo {
             let (server, address) =
                 redis::run(setup, dir.path(), include_str!("../../peers/redis/pubsub.conf")).await?;
             let mut nodes = Vec::new();
-            for number in 0..NODES {
-                nodes.push(centrifugo::start_with_redis(setup, dir.path(), number, address, keep_alive).await?);
+            for number in 0..count {
+                nodes.push(centrifugo::start_with_redis(setup, dir.path(), number, address, keep_alive_seconds).await?);
             }
             let configuration = format!(
-                "Centrifugo {} with peers/centrifugo/crowd.toml, pings every {keep_alive}; Redis {}, which stores nothing \
+                "Centrifugo {} with peers/centrifugo/crowd.toml, pings every {keep_alive_seconds}s; Redis {}, which stores nothing \
                  on disk and never fails",
                 setup.version("centrifugo", "version")?,
                 redis::version(address).await?
@@ -46,11 +50,26 @@ impl Fleet {
             let addresses: Vec<_> = nodes.iter().map(|(_, address)| *address).collect();
             (addresses, configuration, Nodes::Centrifugo { nodes, _redis: server })
         } else {
-            let cluster = Cluster::start(setup, dir.path(), NODES, &[]).await?;
+            let cluster = Cluster::start(setup, dir.path(), count, &[]).await?;
             let configuration = format!("repl {} {}", cluster.version(), cluster.settings().join(" "));
             (cluster.addresses(), configuration, Nodes::Repl(cluster))
         };
-        Ok(Self { nodes, addresses: addresses.as_slice().try_into()?, configuration, _dir: dir })
+        Ok(Self { nodes, addresses, proxy: None, configuration, dir })
+    }
+
+    /// Puts a proxy for this many users in front of the nodes.
+    pub(crate) async fn add_proxy(&mut self, proxy: &Proxy, setup: &Setup, users: usize) -> Result<()> {
+        self.proxy = Some(proxy.start(setup, self.dir.path(), &self.addresses, users).await?);
+        self.configuration = format!("{}, behind {}", self.configuration, proxy.describe(setup)?);
+        Ok(())
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        self.proxy.as_ref().map_or_else(|| Route::Nodes(self.addresses.clone()), |(_, address)| Route::Proxy(*address))
+    }
+
+    pub(crate) fn proxy_pid(&self) -> Option<u32> {
+        self.proxy.as_ref().map(|(server, _)| server.pid())
     }
 
     /// `None` for Centrifugo, whose nodes are all alike.

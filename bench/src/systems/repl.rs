@@ -27,6 +27,9 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 /// Concurrent requests when creating or counting topics.
 const CONCURRENCY: usize = 64;
 
+/// Further nodes stay learners.
+const VOTERS_MAX: usize = 5;
+
 /// For the modes with many topics.
 const MAX_TOPICS: &str = "--max-topics=100000000";
 
@@ -77,7 +80,7 @@ struct Topic {
 }
 
 impl Cluster {
-    /// Starts nodes, and waits until all are ready and voters. `flags` apply to each node.
+    /// Starts nodes, and waits until the cluster is complete. `flags` apply to each node.
     pub(super) async fn start(setup: &Setup, dir: &Path, nodes: usize, flags: &[&str]) -> Result<Self> {
         ensure!(setup.repl.is_file(), "there is no server at {}: build it, or pass --repl", setup.repl.display());
         let setup = &for_clients(setup, dir)?;
@@ -96,18 +99,19 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Waits until every node sees all others as up and as voters.
+    /// Waits until every node sees all others as up, and as many voters as there can be.
     pub(crate) async fn wait_for_voters(&self) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         for node in &self.nodes {
             loop {
                 let status: ClusterStatus = node.get("/cluster").await?;
-                let voting =
-                    status.nodes.iter().filter(|member| member.role != "learner" && member.state == "up").count();
-                if status.leader.is_some() && voting == self.nodes.len() {
+                let up = || status.nodes.iter().filter(|member| member.state == "up");
+                let voting = up().filter(|member| member.role != "learner").count();
+                let nodes = self.nodes.len();
+                if status.leader.is_some() && up().count() == nodes && voting == nodes.min(VOTERS_MAX) {
                     break;
                 }
-                ensure!(Instant::now() < deadline, "only {voting} of {} nodes are voters", self.nodes.len());
+                ensure!(Instant::now() < deadline, "only {voting} of {nodes} nodes are voters");
                 sleep(POLL_EVERY).await;
             }
         }

@@ -92,8 +92,8 @@ impl Client {
     pub(crate) fn subscriber(transport: Transport) -> Self {
         match transport {
             Transport::Http1 => Self::default(),
-            Transport::Tls => Self::backend(transport).with_headers(BROWSER_HEADERS),
-            Transport::Http2 => Self::http2().with_headers(BROWSER_HEADERS),
+            Transport::Tls => Self::backend(transport).with_browser_headers(),
+            Transport::Http2 => Self::http2().with_browser_headers(),
         }
     }
 
@@ -106,6 +106,10 @@ impl Client {
     pub(crate) fn with_headers(mut self, headers: &str) -> Self {
         self.headers.push_str(headers);
         self
+    }
+
+    pub(crate) fn with_browser_headers(self) -> Self {
+        self.with_headers(BROWSER_HEADERS)
     }
 
     pub(crate) fn accepting_gzip(self) -> Self {

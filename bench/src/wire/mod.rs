@@ -1,10 +1,11 @@
 //! Minimal protocol clients, written by hand so that the load generator uses little CPU. A request is one write, and a
-//! response usually one read. Only TLS, HTTP/2 and gzip come from libraries.
+//! response usually one read. Only TLS, HTTP/2, gzip and the HTTP/1.1 of a [`Link`] come from libraries.
 
 mod client;
 pub(crate) mod http;
 mod http2;
 pub(crate) mod jetstream;
+mod link;
 mod multiplex;
 mod nats;
 pub(crate) mod redis;
@@ -17,7 +18,8 @@ use std::net::SocketAddr;
 use anyhow::{Error, Result};
 
 pub(crate) use self::client::{Client, TOKEN_SECRET, Transport, token};
-pub(crate) use self::multiplex::{Call, Multiplexer, next_chunk};
+pub(crate) use self::link::{Call, Link, ResponseBody};
+pub(crate) use self::multiplex::Multiplexer;
 pub(crate) use self::nats::{Ack, SUBJECT, request as nats_request};
 pub(crate) use self::redis::command as redis_command;
 pub(crate) use self::socket::{ByteCount, IDENTITY};

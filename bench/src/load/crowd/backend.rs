@@ -1,7 +1,6 @@
 //! The backend of a crowd. It publishes at fixed rates, whatever the responses, and repeats each request until a node
 //! acknowledges it.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,8 +14,8 @@ use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
 use super::nodes::{Nodes, RESPONSE_TIMEOUT, backoff};
 use super::topics::{Payload, Topics};
-use super::{Links, NODES, Protocol, links, lock};
-use crate::wire::{Call, Client};
+use super::{Protocol, Route, lock};
+use crate::wire::{Call, Link};
 
 /// Connections to each node: room for the messages of some seconds.
 const CONNECTIONS: usize = 8;
@@ -31,7 +30,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Backend {
     pub(super) topics: Topics,
     pub(super) protocol: Protocol,
-    links: Vec<Links>,
+    links: Vec<Arc<[Link]>>,
     nodes: Mutex<Nodes>,
     /// By topic: how many messages were acknowledged. Locked during a publish, so that their numbers have the topic's order.
     published: Vec<tokio::sync::Mutex<u64>>,
@@ -58,14 +57,14 @@ pub(crate) struct Refusal {
 }
 
 impl Backend {
-    pub(crate) fn new(topics: Topics, protocol: Protocol, addresses: [SocketAddr; NODES]) -> Result<Self> {
+    pub(crate) fn new(topics: Topics, protocol: Protocol, route: &Route) -> Result<Self> {
         let (name, value) = protocol.backend_header();
-        let client = Client::http2().with_headers(&format!("{name}: {value}\r\n"));
+        let client = route.client().with_headers(&format!("{name}: {value}\r\n"));
         Ok(Self {
             topics,
             protocol,
-            links: (0..CONNECTIONS).map(|_| links(&client, addresses)).collect::<Result<_>>()?,
-            nodes: Mutex::default(),
+            links: (0..CONNECTIONS).map(|_| route.links(&client)).collect::<Result<_>>()?,
+            nodes: Mutex::new(Nodes::new(route.addresses().len())),
             published: (0..topics.count()).map(|_| tokio::sync::Mutex::new(0)).collect(),
             unacknowledged: AtomicU64::new(0),
             is_stopped: AtomicBool::new(false),
@@ -132,7 +131,7 @@ impl Backend {
 
     async fn publish(self: Arc<Self>, topic: usize, due: Instant) {
         let mut published = self.published.get(topic).expect("each topic has a count").lock().await;
-        let call = self.protocol.publish(self.topics, &Payload::new(topic, *published + 1));
+        let call = self.protocol.publish(self.topics, &Payload::new(topic, *published + 1, due.elapsed()));
         self.send(&call, |refusal| lock(&self.refusals).push(refusal)).await;
         *published += 1;
         drop(published);

@@ -17,7 +17,7 @@ pub(super) struct Parser {
     line: Vec<u8>,
     event: Event,
     /// The last `retry:`.
-    pub(super) retry: Duration,
+    pub(super) retry: Option<Duration>,
 }
 
 impl Parser {
@@ -30,11 +30,11 @@ impl Parser {
             }
             let line = mem::take(&mut self.line);
             let line = String::from_utf8_lossy(line.trim_ascii_end());
-            match line.split_once(": ") {
+            match line.split_once(':').map(|(name, value)| (name, value.strip_prefix(' ').unwrap_or(value))) {
                 Some(("event", name)) => name.clone_into(&mut self.event.name),
                 Some(("id", id)) => id.clone_into(&mut self.event.id),
                 Some(("data", data)) => data.clone_into(&mut self.event.data),
-                Some(("retry", ms)) => self.retry = ms.parse().map_or(self.retry, Duration::from_millis),
+                Some(("retry", ms)) => self.retry = ms.parse().ok().map(Duration::from_millis).or(self.retry),
                 None if line.is_empty() && !self.event.data.is_empty() => each(mem::take(&mut self.event)),
                 _ => {}
             }
@@ -56,7 +56,7 @@ mod tests {
                 parser.feed(chunk, |event| events.push(event));
             }
             assert_eq!(events, [event("repl.ready", "k-1", "{}"), event("", "k-2", "{\"a\": 1}")], "pieces of {size}");
-            assert_eq!(parser.retry, Duration::from_millis(1476));
+            assert_eq!(parser.retry, Some(Duration::from_millis(1476)));
         }
     }
 }

@@ -1,20 +1,23 @@
-//! A crowd: users who each keep one stream open on three nodes, and a backend that publishes to them.
+//! A crowd: simulated users who each keep one stream open, and a backend that publishes to them.
 //!
-//! A user reads a topic of their own, which has presence, and that of their group. Each is a task that times out, backs off
-//! and moves as the TypeScript client does, and checks what it receives. Unlike browsers, users share their HTTP/2
-//! connections, since a machine has far fewer descriptors than the crowd has users.
+//! A user reads a topic of their own, which has presence, and that of their group. Each is a task that behaves like the
+//! TypeScript client or like an `EventSource`, and checks what it receives. Behind a proxy, each stream has an HTTP/1.1
+//! connection. Otherwise users share HTTP/2 connections, since a machine has far fewer descriptors than a large crowd has users.
 
+mod application;
 mod backend;
 mod events;
 mod nodes;
 mod presence;
 mod protocol;
+mod tally;
 mod throttle;
 mod topics;
 mod user;
 
+use std::mem;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,128 +25,199 @@ use anyhow::Result;
 use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
+pub(crate) use self::application::{Application, Capacity, Usage};
 pub(crate) use self::backend::{Backend, Refusal};
+pub(crate) use self::presence::PresenceLog;
 pub(crate) use self::protocol::Protocol;
+pub(crate) use self::tally::Attempts;
+use self::tally::Tally;
 use self::throttle::Throttle;
 pub(crate) use self::topics::Topics;
 use self::user::User;
 use super::sequence::{DeliveryErrors, SequenceChecker};
 use super::subscribers::ensure_descriptors;
-use crate::wire::{Client, Multiplexer, Transport};
+use crate::wire::{Client, Link, Multiplexer};
 
-pub(crate) const NODES: usize = 3;
-
-/// Users who open their first stream at the same time. Later streams wait for no response.
+/// Users who open their first stream at the same time, if they arrive early.
 const ARRIVING_MAX: usize = 1_000;
-
-/// A connection to each node.
-type Links = [Multiplexer; NODES];
 
 /// What the users have in common, and what they have received.
 #[derive(Debug)]
 pub(crate) struct Crowd {
     pub(crate) topics: Topics,
-    protocol: Protocol,
-    addresses: [SocketAddr; NODES],
-    /// The time between the heartbeats of a stream.
-    keep_alive: Duration,
-    /// By user. The two "publishers" of a checker are the user's [topics](Topics::of).
-    received: Vec<Mutex<SequenceChecker>>,
-    /// Messages with an id that was not after the stream's cursor.
-    behind_cursor: AtomicU64,
-    /// By node: the streams that have caught up, and have not begun to move.
-    live: [AtomicUsize; NODES],
-    attempts: Mutex<Attempts>,
+    pub(crate) behaviour: Behaviour,
+    route: Route,
+    /// By user.
+    received: Vec<Mutex<Received>>,
+    tally: Mutex<Tally>,
+    /// The tasks of the users who will leave.
+    leavers: Mutex<JoinSet<()>>,
     throttle: Arc<Throttle>,
 }
 
-/// How many requests for a stream were sent, and how those have ended that have.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Attempts {
-    pub(crate) sent: u64,
-    /// Ended by the node, or answered with another status than 200, before the first event.
-    pub(crate) refused: u64,
-    /// No response, or no heartbeat.
-    pub(crate) timed_out: u64,
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Behaviour {
+    pub(crate) protocol: Protocol,
+    /// The time between the heartbeats of a stream.
+    pub(crate) keep_alive: Duration,
+    /// Whether users have a session cookie instead of a token.
+    pub(crate) has_sessions: bool,
+    pub(crate) event_sources: Percent,
+    pub(crate) leavers: Percent,
+}
+
+/// A share of the users, spread evenly over their numbers.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Percent(pub(crate) u8);
+
+/// Where users and the backend send their requests.
+#[derive(Clone, Debug)]
+pub(crate) enum Route {
+    Nodes(Vec<SocketAddr>),
+    Proxy(SocketAddr),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// Users come before the backend publishes, and take turns.
+    Early,
+    /// Users all come at once, and read their topics from the beginning.
+    Late,
+}
+
+#[derive(Debug)]
+struct Received {
+    /// Its two "publishers" are the user's [topics](Topics::of).
+    checker: SequenceChecker,
+    /// A user who has left or given up is not expected to get further messages.
+    is_gone: bool,
 }
 
 impl Crowd {
-    pub(crate) fn new(
-        topics: Topics,
-        protocol: Protocol,
-        addresses: [SocketAddr; NODES],
-        keep_alive: Duration,
-    ) -> Result<Self> {
-        ensure_descriptors(topics.users.div_ceil(Multiplexer::REQUESTS_MAX) * NODES)?;
+    pub(crate) fn new(topics: Topics, route: Route, behaviour: Behaviour) -> Result<Self> {
+        ensure_descriptors(match &route {
+            Route::Nodes(nodes) => topics.users.div_ceil(Multiplexer::REQUESTS_MAX) * nodes.len(),
+            // The proxy inherits the limit, and needs two for each stream.
+            Route::Proxy(_) => 2 * topics.users,
+        })?;
+        let nothing = |_| Mutex::new(Received { checker: SequenceChecker::new(2), is_gone: false });
         Ok(Self {
             topics,
-            protocol,
-            addresses,
-            keep_alive,
-            received: (0..topics.users).map(|_| Mutex::new(SequenceChecker::new(2))).collect(),
-            behind_cursor: AtomicU64::new(0),
-            live: Default::default(),
-            attempts: Mutex::default(),
+            behaviour,
+            received: (0..topics.users).map(nothing).collect(),
+            tally: Mutex::new(Tally::new(route.addresses().len())),
+            route,
+            leavers: Mutex::default(),
             throttle: Arc::default(),
         })
     }
 
-    /// Starts all users on this runtime, where they stay until it ends.
-    pub(crate) async fn arrive(self: &Arc<Self>, runtime: &Handle) -> Result<()> {
-        let (client, turns) = (Client::subscriber(Transport::Http2), Arc::new(Semaphore::new(ARRIVING_MAX)));
+    /// Lets the users on this runtime send requests, until it ends.
+    pub(crate) fn start_throttle(&self, runtime: &Handle) {
         tokio::spawn(Arc::clone(&self.throttle).refill(runtime.clone()));
-        for first in (0..self.topics.users).step_by(Multiplexer::REQUESTS_MAX) {
-            let links = Arc::new(links(&client, self.addresses)?);
-            for number in (first..self.topics.users).take(Multiplexer::REQUESTS_MAX) {
+    }
+
+    /// Starts these users on this runtime.
+    pub(crate) async fn arrive(
+        self: &Arc<Self>,
+        users: Range<usize>,
+        arrival: Arrival,
+        runtime: &Handle,
+    ) -> Result<()> {
+        let client = self.route.client().with_browser_headers();
+        let turns = Arc::new(Semaphore::new(if arrival == Arrival::Early { ARRIVING_MAX } else { users.len() }));
+        for first in users.clone().step_by(Multiplexer::REQUESTS_MAX) {
+            let links = self.route.links(&client)?;
+            for number in (first..users.end).take(Multiplexer::REQUESTS_MAX) {
                 let turn = Arc::clone(&turns).acquire_owned().await?;
-                runtime.spawn(User::new(Arc::clone(self), number, turn).run(Arc::clone(&links)));
+                let user = User::new(Arc::clone(self), number, arrival, turn).run(Arc::clone(&links));
+                if self.behaviour.leavers.includes(number) {
+                    lock(&self.leavers).spawn_on(user, runtime);
+                } else {
+                    runtime.spawn(user);
+                }
             }
         }
         Ok(())
     }
 
-    /// The live streams of each node.
-    pub(crate) fn live(&self) -> [usize; NODES] {
-        self.live.each_ref().map(|live| live.load(Ordering::Relaxed))
+    /// Whether some users have yet to leave.
+    pub(crate) fn has_leavers(&self) -> bool {
+        !lock(&self.leavers).is_empty()
     }
 
-    pub(crate) fn is_all_live(&self) -> bool {
-        self.live().iter().sum::<usize>() == self.topics.users
+    /// Closes the pages of the users who leave.
+    pub(crate) async fn dismiss_leavers(&self) {
+        let mut leavers = mem::take(&mut *lock(&self.leavers));
+        leavers.shutdown().await;
     }
 
-    pub(crate) fn attempts(&self) -> Attempts {
-        *lock(&self.attempts)
+    pub(crate) fn tally(&self) -> MutexGuard<'_, Tally> {
+        lock(&self.tally)
+    }
+
+    /// The streams that are known to be live on this node. Behind a proxy, users don't know their node.
+    pub(crate) fn live_on(&self, node: usize) -> usize {
+        match self.route {
+            Route::Nodes(_) => *self.tally().live_on(node),
+            Route::Proxy(_) => 0,
+        }
     }
 
     /// Whether the last message of each topic has reached all of its readers. `published` has the messages of each topic.
     pub(crate) fn has_all(&self, published: &[u64]) -> bool {
-        self.expecting(published).all(|(received, expected)| received.has_all(&expected))
+        self.expecting(published).all(|(received, expected)| received.checker.has_all(&expected))
     }
 
     /// The messages that users have received, and what is wrong with them.
     pub(crate) fn deliveries(&self, published: &[u64]) -> (u64, DeliveryErrors) {
         let (mut count, mut errors) = (0, DeliveryErrors::default());
         for (received, expected) in self.expecting(published) {
-            count += received.count();
-            errors += received.errors(&expected);
+            count += received.checker.count();
+            errors += received.checker.errors(&expected);
         }
         // A message that is late or doubled in its topic is behind the cursor too. The others are late for the other topic.
-        let behind_cursor = self.behind_cursor.load(Ordering::Relaxed);
-        errors.out_of_order = errors.out_of_order.max(behind_cursor.saturating_sub(errors.duplicates));
+        errors.out_of_order = errors.out_of_order.max(self.tally().behind_cursor.saturating_sub(errors.duplicates));
         (count, errors)
     }
 
-    fn expecting(&self, published: &[u64]) -> impl Iterator<Item = (MutexGuard<'_, SequenceChecker>, [u64; 2])> {
-        self.received.iter().enumerate().map(move |(user, received)| {
-            (lock(received), self.topics.of(user).map(|topic| published.get(topic).copied().unwrap_or(0)))
+    fn expecting(&self, published: &[u64]) -> impl Iterator<Item = (MutexGuard<'_, Received>, [u64; 2])> {
+        self.received.iter().map(lock).enumerate().map(move |(user, received)| {
+            let all = self.topics.of(user).map(|topic| published.get(topic).copied().unwrap_or(0));
+            let expected = if received.is_gone { [0; 2] } else { all };
+            (received, expected)
         })
     }
 }
 
-fn links(client: &Client, addresses: [SocketAddr; NODES]) -> Result<Links> {
-    let [first, second, third] = addresses.map(|address| Multiplexer::new(client, address));
-    Ok([first?, second?, third?])
+impl Percent {
+    pub(crate) fn includes(self, user: usize) -> bool {
+        let percent = usize::from(self.0);
+        user * percent % 100 < percent
+    }
+}
+
+impl Route {
+    fn addresses(&self) -> &[SocketAddr] {
+        match self {
+            Self::Nodes(nodes) => nodes,
+            Self::Proxy(proxy) => std::slice::from_ref(proxy),
+        }
+    }
+
+    fn client(&self) -> Client {
+        match self {
+            Self::Nodes(_) => Client::http2(),
+            Self::Proxy(_) => Client::default(),
+        }
+    }
+
+    /// A link to each address.
+    fn links(&self, client: &Client) -> Result<Arc<[Link]>> {
+        self.addresses().iter().map(|address| Link::new(client, *address)).collect()
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::NODES;
-
 /// The defaults of `answerMs`, `backoffMinMs` and `backoffMaxMs`.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
-/// What one client knows about the nodes.
-#[derive(Debug, Default)]
-pub(super) struct Nodes([Node; NODES]);
+/// What one client knows about the nodes. A proxy counts as a single node.
+#[derive(Debug)]
+pub(super) struct Nodes(Box<[Node]>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Node {
@@ -29,6 +27,10 @@ pub(super) fn backoff(failures: u32) -> Duration {
 }
 
 impl Nodes {
+    pub(super) fn new(count: usize) -> Self {
+        Self(vec![Node::default(); count].into())
+    }
+
     /// The more trusted of two random nodes.
     ///
     /// # Errors
@@ -59,7 +61,7 @@ impl Nodes {
     }
 
     /// Makes the other nodes a last resort.
-    pub(super) fn prefer(&mut self, preferred: [bool; NODES]) {
+    pub(super) fn prefer(&mut self, preferred: impl IntoIterator<Item = bool>) {
         for (node, is_preferred) in self.0.iter_mut().zip(preferred) {
             node.is_avoided = !is_preferred;
         }
@@ -88,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_node_is_left_alone_for_as_long_as_it_asks() {
-        let (mut nodes, now, seconds) = (Nodes::default(), Instant::now(), Duration::from_secs);
+        let (mut nodes, now, seconds) = (Nodes::new(3), Instant::now(), Duration::from_secs);
         nodes.prefer([true, true, false]);
         nodes.failed(0, seconds(2), now);
         assert_eq!(nodes.choose(now), Ok(1));

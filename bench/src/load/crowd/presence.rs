@@ -18,9 +18,8 @@ const BATCH: usize = 1_000;
 /// The presence log of `repl`, replayed.
 #[derive(Debug)]
 pub(crate) struct PresenceLog {
-    is_online: Vec<bool>,
-    /// Users who were logged as having left. No user of a crowd ever does.
-    pub(crate) left: u64,
+    /// By user: how many changes were logged. They alternate, beginning with a join.
+    changes: Vec<u64>,
 }
 
 #[derive(Deserialize)]
@@ -98,23 +97,32 @@ impl Backend {
 
 impl PresenceLog {
     fn new(users: usize) -> Self {
-        Self { is_online: vec![false; users], left: 0 }
+        Self { changes: vec![0; users] }
     }
 
-    pub(crate) fn online(&self) -> usize {
-        self.is_online.iter().filter(|is_online| **is_online).count()
+    /// How many of the selected users are online.
+    pub(crate) fn online(&self, selects: impl Fn(usize) -> bool) -> usize {
+        self.changes_of(selects).filter(|changes| changes % 2 == 1).count()
+    }
+
+    /// How often the selected users have left.
+    pub(crate) fn leaves(&self, selects: impl Fn(usize) -> bool) -> u64 {
+        self.changes_of(selects).map(|changes| changes / 2).sum()
+    }
+
+    fn changes_of(&self, selects: impl Fn(usize) -> bool) -> impl Iterator<Item = u64> {
+        self.changes.iter().enumerate().filter(move |(user, _)| selects(*user)).map(|(_, changes)| *changes)
     }
 
     /// # Errors
     /// The change is not that of a user in their own topic, or repeats their last one.
     fn apply(&mut self, change: &Change) -> Result<()> {
         let number = change.user.strip_prefix("user-").filter(|user| change.topic.strip_prefix("user:") == Some(*user));
-        let is_online = number.and_then(|number| self.is_online.get_mut(number.parse::<usize>().ok()?));
-        let is_online = is_online.with_context(|| format!("the presence log has a stranger: {change:?}"))?;
-        let expected = if *is_online { "left" } else { "joined" };
+        let changes = number.and_then(|number| self.changes.get_mut(number.parse::<usize>().ok()?));
+        let changes = changes.with_context(|| format!("the presence log has a stranger: {change:?}"))?;
+        let expected = if *changes % 2 == 1 { "left" } else { "joined" };
         ensure!(change.event == expected, "joins and leaves don't alternate in the presence log: {change:?}");
-        self.left += u64::from(*is_online);
-        *is_online = !*is_online;
+        *changes += 1;
         Ok(())
     }
 }
@@ -130,7 +138,7 @@ mod tests {
             let (topic, user) = (format!("user:{topic}"), format!("user-{user}"));
             log.apply(&Change { topic, user, event: (*event).to_owned() }).ok()?;
         }
-        Some((log.online(), log.left))
+        Some((log.online(|_| true), log.leaves(|_| true)))
     }
 
     #[test]

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
+use super::Arrival;
 use super::events::Event;
 use super::topics::{Payload, Topics};
 use crate::wire::{Call, TOKEN_SECRET, token};
@@ -31,6 +32,16 @@ pub(super) enum Position {
     Offsets(BTreeMap<String, (String, u64)>),
 }
 
+/// How a user asks for their streams.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Page {
+    pub(super) user: usize,
+    pub(super) arrival: Arrival,
+    pub(super) has_session: bool,
+    /// An `EventSource` can't set headers or change its URL.
+    pub(super) is_event_source: bool,
+}
+
 /// What an event tells a user.
 #[derive(Debug, PartialEq)]
 pub(super) enum Notice {
@@ -38,9 +49,11 @@ pub(super) enum Notice {
     Unreadable,
     /// A message is not after the cursor.
     BehindCursor,
+    /// The node says that messages are missing.
+    Gap,
     /// The stream has caught up.
     Live,
-    /// The stream should move to one of these URLs.
+    /// The stream should move to one of these URLs. A recheck names none.
     Move {
         nodes: Vec<String>,
         within: Duration,
@@ -121,16 +134,11 @@ impl Protocol {
 
 impl Position {
     /// The request for a user's stream from here.
-    pub(super) fn request(&self, topics: Topics, user: usize) -> Call {
-        let (names, subject) = (topics.of(user).map(|topic| topics.name(topic)), format!("user-{user}"));
+    pub(super) fn request(&self, topics: Topics, page: Page) -> Call {
+        let names = topics.of(page.user).map(|topic| topics.name(topic));
+        let subject = format!("user-{}", page.user);
         let mut call = match self {
-            Self::Cursor(cursor) => {
-                let after = if cursor.is_empty() { "" } else { "&after=" };
-                let mut call = Call::get(format!("/sse?topic={}{after}{cursor}", names.join("&topic=")));
-                let token = token(&subject, json!({ "repl": { "subscribe": names } }));
-                call.headers.push(("authorization", format!("Bearer {token}")));
-                call
-            }
+            Self::Cursor(cursor) => request_repl(page, &subject, &names, cursor),
             Self::Offsets(offsets) => {
                 let subs = offsets.iter().map(|(channel, (epoch, offset))| {
                     (channel.clone(), json!({ "recover": true, "epoch": epoch, "offset": offset }))
@@ -157,6 +165,28 @@ impl Position {
     }
 }
 
+fn request_repl(page: Page, subject: &str, topics: &[String], cursor: &str) -> Call {
+    let mut query: Vec<_> = topics.iter().map(|topic| format!("topic={topic}")).collect();
+    let mut headers = Vec::new();
+    let mut after = (page.arrival == Arrival::Late).then_some("earliest");
+    match cursor {
+        "" => {}
+        _ if page.is_event_source => headers.push(("last-event-id", cursor.to_owned())),
+        _ => after = Some(cursor),
+    }
+    query.extend(after.map(|after| format!("after={after}")));
+
+    let token = || token(subject, json!({ "repl": { "subscribe": topics } }));
+    if page.has_session {
+        headers.push(("cookie", format!("session={subject}")));
+    } else if page.is_event_source {
+        headers.push(("cookie", format!("__Secure-repl_token={}", token())));
+    } else {
+        headers.push(("authorization", format!("Bearer {}", token())));
+    }
+    Call { headers, ..Call::get(format!("/sse?{}", query.join("&"))) }
+}
+
 fn read_repl(cursor: &mut String, Event { name, id, data }: Event) -> Vec<Notice> {
     // Cursors of one epoch end in a number without leading zeros.
     let is_behind = name.is_empty() && (id.len(), &id) <= (cursor.len(), &*cursor);
@@ -166,10 +196,11 @@ fn read_repl(cursor: &mut String, Event { name, id, data }: Event) -> Vec<Notice
     let notice = match name.as_str() {
         "" => match parse(&data) {
             Some(Message { value }) => Some(Notice::Message(value)),
-            // A first stream gets it from a node that lags behind.
+            // A first stream gets it if it reads from the beginning, or from a node that lags behind.
             None if !is_behind && is_welcome(&data) => return Vec::new(),
             None => None,
         },
+        "repl.gap" => Some(Notice::Gap),
         "repl.ready" => Some(Notice::Live),
         "repl.move" => parse(&data)
             .map(|Move { nodes, within_ms }| Notice::Move { nodes, within: Duration::from_millis(within_ms) }),

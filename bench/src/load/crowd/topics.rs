@@ -1,15 +1,20 @@
 //! The topics of a crowd, and the values that are published to them.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::load::message::Clock;
 use crate::load::text;
 
 const GROUPS_MAX: usize = 10_000;
 
 /// With it, a value has about the 130 bytes of a chat message.
-static TEXT: LazyLock<String> = LazyLock::new(|| text::generate(95));
+static TEXT: LazyLock<String> = LazyLock::new(|| text::generate(77));
+
+/// The clock of the times in values.
+static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
 
 /// Topics are numbered: first one for each user, then one for each group.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +28,8 @@ pub(super) struct Payload {
     pub(super) topic: usize,
     /// Counts the messages of the topic, from 1.
     pub(super) number: u64,
+    /// When the message should have been sent.
+    due_us: u64,
     text: String,
 }
 
@@ -49,8 +56,14 @@ impl Topics {
 }
 
 impl Payload {
-    pub(super) fn new(topic: usize, number: u64) -> Self {
-        Self { topic, number, text: TEXT.clone() }
+    /// A message that was due `delay` ago.
+    pub(super) fn new(topic: usize, number: u64, delay: Duration) -> Self {
+        let due_us = u64::try_from(CLOCK.now().saturating_sub(delay).as_micros()).unwrap_or(u64::MAX);
+        Self { topic, number, due_us, text: TEXT.clone() }
+    }
+
+    pub(super) fn age_us(&self) -> u64 {
+        CLOCK.now_us().saturating_sub(self.due_us)
     }
 
     pub(super) fn is_intact(&self) -> bool {

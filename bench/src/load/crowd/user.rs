@@ -1,19 +1,25 @@
-//! One user, whose client keeps a stream open as `stream.ts` and `connection.ts` of the TypeScript client do.
+//! One user, who keeps a stream open. Their page follows either `stream.ts` and `connection.ts` of the TypeScript client, or
+//! the HTML standard's rules for an `EventSource`.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::iter;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use h2::RecvStream;
+use http::Response;
+use http::header::CONTENT_TYPE;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::events::{Event, Parser};
 use super::nodes::{Nodes, RESPONSE_TIMEOUT, backoff};
-use super::protocol::{Notice, Position};
-use super::{Crowd, Links, NODES, lock};
+use super::protocol::{Notice, Page, Position};
+use super::topics::Payload;
+use super::{Arrival, Behaviour, Crowd, Received, lock};
 use crate::load::message::SequenceTag;
-use crate::wire::{Multiplexer, next_chunk};
+use crate::wire::{Link, ResponseBody};
+
+/// How long an `EventSource` in Chromium waits if it has never received a `retry:`.
+const EVENT_SOURCE_RETRY: Duration = Duration::from_secs(3);
 
 /// Missed heartbeats after which a stream counts as dead.
 const KEEP_ALIVES_MISSED_MAX: u32 = 2;
@@ -24,7 +30,8 @@ const MOVE_SHARE: f64 = 1.0 / 3.0;
 #[derive(Debug)]
 pub(super) struct User {
     crowd: Arc<Crowd>,
-    number: usize,
+    page: Page,
+    state: State,
     position: Position,
     nodes: Nodes,
     /// Attempts in a row that brought no event.
@@ -33,7 +40,19 @@ pub(super) struct User {
     turn: Option<OwnedSemaphorePermit>,
     /// The stream that was asked to move stays open until the next one has an event. It is no longer read, so no
     /// message may come twice.
-    moving: Option<RecvStream>,
+    moving: Option<ResponseBody>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    Waiting {
+        since: Instant,
+    },
+    Live {
+        node: usize,
+    },
+    /// The user makes the first attempt after a recheck.
+    Rechecking,
 }
 
 /// One request for a stream.
@@ -41,26 +60,74 @@ pub(super) struct User {
 struct Attempt {
     node: usize,
     has_event: bool,
-    is_live: bool,
+    is_rechecked: bool,
     move_at: Option<Instant>,
 }
 
 #[derive(Debug)]
 enum End {
     Moves,
+    /// The response is not an event stream.
+    Rejected,
     Closed,
     Broken,
     TimedOut,
 }
 
 impl User {
-    pub(super) fn new(crowd: Arc<Crowd>, number: usize, turn: OwnedSemaphorePermit) -> Self {
-        let position = crowd.protocol.start();
-        Self { crowd, number, position, nodes: Nodes::default(), failures: 0, turn: Some(turn), moving: None }
+    pub(super) fn new(crowd: Arc<Crowd>, user: usize, arrival: Arrival, turn: OwnedSemaphorePermit) -> Self {
+        let Behaviour { protocol, has_sessions, event_sources, .. } = crowd.behaviour;
+        crowd.tally().present += 1;
+        crowd.tally().waiting += 1;
+        Self {
+            page: Page { user, arrival, has_session: has_sessions, is_event_source: event_sources.includes(user) },
+            state: State::Waiting { since: Instant::now() },
+            position: protocol.start(),
+            nodes: Nodes::new(crowd.route.addresses().len()),
+            failures: 0,
+            turn: Some(turn),
+            moving: None,
+            crowd,
+        }
     }
 
-    /// Never returns.
-    pub(super) async fn run(mut self, links: Arc<Links>) {
+    /// Returns only if the page gives up.
+    pub(super) async fn run(mut self, links: Arc<[Link]>) {
+        if self.page.is_event_source {
+            self.run_event_source(links.first().expect("there is an address")).await;
+        } else {
+            self.run_client(&links).await;
+        }
+    }
+
+    /// An `EventSource` has no timeouts and no backoff, and ignores `repl.move`.
+    async fn run_event_source(&mut self, link: &Link) {
+        let mut retry = EVENT_SOURCE_RETRY;
+        loop {
+            self.crowd.throttle.wait().await;
+            let mut attempt = Attempt::default();
+            let mut parser = Parser::default();
+            let end = match Box::pin(self.open(link)).await {
+                Ok(mut body) => loop {
+                    match body.next_chunk().await {
+                        Ok(Some(chunk)) => parser.feed(&chunk, |event| self.take(&mut attempt, event)),
+                        Ok(None) => break End::Closed,
+                        Err(_) => break End::Broken,
+                    }
+                },
+                Err(end) => end,
+            };
+            self.record_end(&attempt, &end);
+            if matches!(end, End::Rejected) {
+                self.crowd.tally().closed_for_good += 1;
+                return;
+            }
+            retry = parser.retry.unwrap_or(retry);
+            sleep(retry).await;
+        }
+    }
+
+    async fn run_client(&mut self, links: &[Link]) {
         loop {
             self.crowd.throttle.wait().await;
             let node = match self.nodes.choose(Instant::now()) {
@@ -71,32 +138,29 @@ impl User {
                 }
             };
             let link = links.get(node).expect("each node has a link");
-            let (mut attempt, mut parser) = (Attempt { node, ..Attempt::default() }, Parser::default());
-            lock(&self.crowd.attempts).sent += 1;
-            let end = self.read(link, &mut attempt, &mut parser).await;
-            self.set_live(&mut attempt, false);
-            match end {
-                End::Moves => continue,
-                End::Closed if !attempt.has_event => lock(&self.crowd.attempts).refused += 1,
-                End::TimedOut => lock(&self.crowd.attempts).timed_out += 1,
-                End::Closed | End::Broken => {}
+            let mut attempt = Attempt { node, ..Attempt::default() };
+            let mut parser = Parser::default();
+            let end = self.read_with_timeouts(link, &mut attempt, &mut parser).await;
+            self.record_end(&attempt, &end);
+            if !matches!(end, End::Moves) {
+                self.nodes.failed(node, parser.retry.unwrap_or_default(), Instant::now());
+                sleep(backoff(self.failures)).await;
+                self.failures += 1;
             }
-            self.nodes.failed(node, parser.retry, Instant::now());
-            sleep(backoff(self.failures)).await;
-            self.failures += 1;
         }
     }
 
-    async fn read(&mut self, link: &Multiplexer, attempt: &mut Attempt, parser: &mut Parser) -> End {
+    async fn read_with_timeouts(&mut self, link: &Link, attempt: &mut Attempt, parser: &mut Parser) -> End {
         let mut dead_at = Instant::now() + RESPONSE_TIMEOUT;
         // Boxed, so that the memory of a request is not kept for as long as its stream.
-        let mut body = match Box::pin(self.open(link, dead_at)).await {
-            Ok(body) => body,
-            Err(end) => return end,
+        let mut body = match timeout_at(dead_at, Box::pin(self.open(link))).await {
+            Ok(Ok(body)) => body,
+            Ok(Err(end)) => return end,
+            Err(_) => return End::TimedOut,
         };
         loop {
             let deadline = attempt.move_at.map_or(dead_at, |move_at| move_at.min(dead_at));
-            let chunk = match timeout_at(deadline, next_chunk(&mut body)).await {
+            let chunk = match timeout_at(deadline, body.next_chunk()).await {
                 Ok(Ok(Some(chunk))) => chunk,
                 Ok(Ok(None)) => return End::Closed,
                 Ok(Err(_)) => return End::Broken,
@@ -106,18 +170,17 @@ impl User {
                     return End::Moves;
                 }
             };
-            dead_at = Instant::now() + self.crowd.keep_alive * KEEP_ALIVES_MISSED_MAX;
+            dead_at = Instant::now() + self.crowd.behaviour.keep_alive * KEEP_ALIVES_MISSED_MAX;
             parser.feed(&chunk, |event| self.take(attempt, event));
         }
     }
 
-    async fn open(&self, link: &Multiplexer, deadline: Instant) -> Result<RecvStream, End> {
-        let call = self.position.request(self.crowd.topics, self.number);
-        match timeout_at(deadline, link.send(&call)).await {
-            Ok(Ok(response)) if response.status() == 200 => Ok(response.into_body()),
-            Ok(Ok(_)) => Err(End::Closed),
-            Ok(Err(_)) => Err(End::Broken),
-            Err(_) => Err(End::TimedOut),
+    async fn open(&self, link: &Link) -> Result<ResponseBody, End> {
+        self.crowd.tally().attempts.sent += 1;
+        match link.send(&self.position.request(self.crowd.topics, self.page)).await {
+            Ok(response) if is_event_stream(&response) => Ok(response.into_body()),
+            Ok(_) => Err(End::Rejected),
+            Err(_) => Err(End::Broken),
         }
     }
 
@@ -125,23 +188,15 @@ impl User {
         if !attempt.has_event {
             (attempt.has_event, self.failures, self.moving) = (true, 0, None);
             self.nodes.succeeded(attempt.node);
-            self.nodes.prefer([true; NODES]);
+            self.nodes.prefer(iter::repeat(true));
         }
         for notice in self.position.read(event) {
             match notice {
-                Notice::Message(payload) => {
-                    let which = self.crowd.topics.of(self.number).into_iter().position(|own| own == payload.topic);
-                    let which = which.filter(|_| payload.is_intact());
-                    self.record(which.map(|publisher| SequenceTag { publisher, number: payload.number }));
-                }
-                Notice::Unreadable => self.record(None),
-                Notice::BehindCursor => {
-                    self.crowd.behind_cursor.fetch_add(1, Ordering::Relaxed);
-                }
-                Notice::Live => {
-                    self.turn = None;
-                    self.set_live(attempt, true);
-                }
+                Notice::Message(payload) => self.record_message(&payload),
+                Notice::Unreadable => self.received().checker.record_corrupt(),
+                Notice::BehindCursor => self.crowd.tally().behind_cursor += 1,
+                Notice::Gap => self.crowd.tally().gaps += 1,
+                Notice::Live => self.record_live(attempt.node),
                 Notice::Move { nodes, within } => self.plan_move(attempt, &nodes, within),
             }
         }
@@ -149,56 +204,120 @@ impl User {
 
     fn plan_move(&mut self, attempt: &mut Attempt, urls: &[String], within: Duration) {
         let is_named = |address: String| urls.iter().any(|url| url.ends_with(&address));
-        self.nodes.prefer(self.crowd.addresses.map(|address| is_named(address.to_string())));
+        self.nodes.prefer(self.crowd.route.addresses().iter().map(|address| is_named(address.to_string())));
+        attempt.is_rechecked = urls.is_empty();
         attempt.move_at = Some(Instant::now() + within.mul_f64(fastrand::f64() * MOVE_SHARE));
     }
 
-    /// `None` is a message that is damaged, or somebody else's.
-    fn record(&self, tag: Option<SequenceTag>) {
-        let mut received = lock(self.crowd.received.get(self.number).expect("each user has a checker"));
-        match tag {
-            Some(tag) => received.record(tag),
-            None => received.record_corrupt(),
+    fn record_message(&self, payload: &Payload) {
+        let which = self.crowd.topics.of(self.page.user).into_iter().position(|own| own == payload.topic);
+        match which.filter(|_| payload.is_intact()) {
+            Some(publisher) => self.received().checker.record(SequenceTag { publisher, number: payload.number }),
+            None => self.received().checker.record_corrupt(),
+        }
+        let has_been_live = self.turn.is_none();
+        if has_been_live {
+            self.crowd.tally().delivery.record(payload.age_us());
         }
     }
 
-    fn set_live(&self, attempt: &mut Attempt, is_live: bool) {
-        let live = self.crowd.live.get(attempt.node).expect("each node has a count");
-        match (attempt.is_live, is_live) {
-            (false, true) => live.fetch_add(1, Ordering::Relaxed),
-            (true, false) => live.fetch_sub(1, Ordering::Relaxed),
-            _ => return,
-        };
-        attempt.is_live = is_live;
+    fn record_live(&mut self, node: usize) {
+        self.turn = None;
+        let mut tally = self.crowd.tally();
+        match self.state {
+            State::Waiting { since } => tally.record_return(since),
+            State::Rechecking => {}
+            State::Live { .. } => return,
+        }
+        *tally.live_on(node) += 1;
+        self.state = State::Live { node };
     }
+
+    fn record_end(&mut self, attempt: &Attempt, end: &End) {
+        let mut tally = self.crowd.tally();
+        match end {
+            End::Rejected | End::Closed => tally.attempts.refused += u64::from(!attempt.has_event),
+            End::TimedOut => tally.attempts.timed_out += 1,
+            End::Moves | End::Broken => {}
+        }
+        match self.state {
+            State::Live { node } => *tally.live_on(node) -= 1,
+            State::Rechecking => {}
+            State::Waiting { .. } => return,
+        }
+        self.state = if attempt.is_rechecked {
+            State::Rechecking
+        } else {
+            tally.attempts.interrupted += 1;
+            tally.waiting += 1;
+            State::Waiting { since: Instant::now() }
+        };
+    }
+
+    fn received(&self) -> MutexGuard<'_, Received> {
+        lock(self.crowd.received.get(self.page.user).expect("each user has a checker"))
+    }
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        self.received().is_gone = true;
+        let mut tally = self.crowd.tally();
+        tally.present -= 1;
+        match self.state {
+            State::Waiting { .. } => tally.waiting -= 1,
+            State::Live { node } => *tally.live_on(node) -= 1,
+            State::Rechecking => {}
+        }
+    }
+}
+
+fn is_event_stream<T>(response: &Response<T>) -> bool {
+    let content_type = response.headers().get(CONTENT_TYPE);
+    response.status() == 200 && content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
 }
 
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
 
+    use axum::Router;
+    use http::StatusCode;
     use serde_json::{Value, json};
+    use tokio::net::TcpListener;
+    use tokio::runtime::Handle;
     use tokio::sync::Semaphore;
+    use tokio::time::timeout;
 
-    use super::super::topics::Payload;
-    use super::super::{Protocol, Topics};
+    use super::super::{Percent, Protocol, Route, Topics};
     use super::*;
 
     /// The topics of the only user.
     const OWN: usize = 0;
     const GROUP: usize = 1;
 
+    fn only_user(protocol: Protocol, proxy: SocketAddr) -> User {
+        let behaviour = Behaviour {
+            protocol,
+            keep_alive: Duration::ZERO,
+            has_sessions: false,
+            event_sources: Percent(100),
+            leavers: Percent(0),
+        };
+        let crowd = Arc::new(Crowd::new(Topics::new(1), Route::Proxy(proxy), behaviour).unwrap());
+        User::new(crowd, 0, Arrival::Early, Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap())
+    }
+
     /// What is wrong with this stream, if two messages were published to the user, and one to their group.
     fn errors(protocol: Protocol, stream: &[String]) -> String {
-        let addresses = [SocketAddr::from(([127, 0, 0, 1], 0)); 3];
-        let crowd = Arc::new(Crowd::new(Topics::new(1), protocol, addresses, Duration::ZERO).unwrap());
-        let mut user = User::new(Arc::clone(&crowd), 0, Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap());
+        let mut user = only_user(protocol, ([127, 0, 0, 1], 0).into());
         Parser::default().feed(stream.concat().as_bytes(), |event| user.take(&mut Attempt::default(), event));
-        crowd.deliveries(&[2, 1]).1.summary(&[])
+        let gaps = user.crowd.tally().gaps;
+        user.crowd.deliveries(&[2, 1]).1.summary(&[(gaps, "gaps")])
     }
 
     fn message(position: u64, topic: usize, number: u64) -> String {
-        format!("id: e-{position}\ndata: {}\n\n", json!({ "value": Payload::new(topic, number) }))
+        format!("id: e-{position}\ndata: {}\n\n", json!({ "value": Payload::new(topic, number, Duration::ZERO) }))
     }
 
     #[test]
@@ -206,6 +325,7 @@ mod tests {
         let [first, to_group, second] = [message(9, OWN, 1), message(10, GROUP, 1), message(11, OWN, 2)];
         let (damaged, foreign) = (second.replace(r#""text":""#, r#""text":"x"#), message(12, 7, 1));
         let cut = "id: e-12\ndata: {\n\n".to_owned();
+        let gap = "event: repl.gap\ndata: {}\n\n".to_owned();
         for (stream, expected) in [
             (vec![&first, &to_group, &second], "–"),
             (vec![&to_group, &second], "1 missing"),
@@ -217,15 +337,37 @@ mod tests {
             (vec![&first, &to_group, &damaged], "1 missing, 1 corrupt"),
             (vec![&first, &to_group, &second, &foreign], "1 corrupt"),
             (vec![&first, &to_group, &second, &cut], "1 corrupt"),
+            (vec![&first, &gap, &to_group, &second], "1 gaps"),
         ] {
             let stream: Vec<String> = stream.into_iter().cloned().collect();
             assert_eq!(errors(Protocol::Repl, &stream), expected, "{stream:?}");
         }
     }
 
+    #[tokio::test]
+    async fn an_event_source_resumes_until_a_response_is_not_an_event_stream() {
+        for last in [(StatusCode::BAD_GATEWAY, "text/event-stream"), (StatusCode::OK, "text/html")] {
+            let respond = move |headers: http::HeaderMap| async move {
+                let resumes = headers.get("last-event-id").is_some_and(|id| id == "e-1");
+                let (status, content_type) = if resumes { last } else { (StatusCode::OK, "text/event-stream") };
+                (status, [(CONTENT_TYPE, content_type)], "retry:1\nevent: repl.ready\nid: e-1\ndata: {}\n\n")
+            };
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let user = only_user(Protocol::Repl, listener.local_addr().unwrap());
+            tokio::spawn(axum::serve(listener, Router::new().fallback(respond)).into_future());
+            let crowd = Arc::clone(&user.crowd);
+            crowd.start_throttle(&Handle::current());
+            let links = crowd.route.links(&crowd.route.client()).unwrap();
+            timeout(Duration::from_secs(60), user.run(links)).await.expect("the page gives up");
+            let tally = crowd.tally();
+            assert_eq!((tally.attempts.sent, tally.attempts.interrupted, tally.closed_for_good), (2, 1, 1));
+        }
+    }
+
     #[test]
     fn messages_that_centrifugo_recovers_count_like_live_ones() {
-        let publication = |topic, number| json!({ "data": Payload::new(topic, number), "offset": number });
+        let publication =
+            |topic, number| json!({ "data": Payload::new(topic, number, Duration::ZERO), "offset": number });
         let subs = json!({ "user:0": { "epoch": "e", "publications": [publication(OWN, 1), publication(OWN, 2)] } });
         let live = json!({ "channel": "group:0", "pub": publication(GROUP, 1) });
         let stream =

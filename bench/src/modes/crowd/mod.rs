@@ -1,45 +1,64 @@
-//! `crowd`: users stay online and get their messages while the leader is killed, and while every node restarts.
+//! `crowd`: simulated users stay online and get their messages while nodes fail or are overloaded.
 
 mod phase;
 mod run;
+mod scenario;
 mod verdict;
 
-use anyhow::{Context, Result};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
 use self::run::Run;
+use self::scenario::OVERLOAD_LEAVERS;
+pub(crate) use self::scenario::Scenario;
 use self::verdict::Measurement;
+use crate::load::crowd::{Behaviour, Capacity, Percent, Protocol};
 use crate::meter::affinity;
 use crate::print_progress;
 use crate::report::{self, Report};
-use crate::systems::{Setup, System, SystemsUnderTest};
+use crate::systems::{Fleet, Proxy, Setup, System, SystemsUnderTest};
 
 pub(crate) const SYSTEMS: [System; 2] = [System::Repl3, System::Centrifugo];
 
-/// The defaults of `repl`.
-const KEEP_ALIVE_SECONDS: usize = 15;
+/// The default of `repl`.
 const MEMBERS_MAX: usize = 200_000;
+
+/// A node reserves a quarter of its connections for requests other than streams, up to this many.
+const RESERVED_CONNECTIONS_MAX: usize = 100;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
+    pub(crate) scenario: Scenario,
+    pub(crate) nodes: usize,
+    pub(crate) proxy: Option<Proxy>,
     pub(crate) users: Vec<usize>,
+    /// This applies only behind a proxy, since an `EventSource` can't change its node.
+    pub(crate) event_sources: Percent,
+    /// The users who leave at the end, to show that leaves are noticed.
+    pub(crate) leavers: Percent,
+    /// The application behind `--auth-url` in [`Scenario::SignIn`].
+    pub(crate) application: Capacity,
     /// Messages per second to single users, and to groups.
     pub(crate) rate: f64,
     pub(crate) group_rate: f64,
     pub(crate) keep_alive_seconds: usize,
-    /// How long the load is measured on three nodes, and on two.
+    /// How long the load is measured before the kill and after it, or how long the overload lasts.
     pub(crate) seconds: f64,
     /// Whether the rolling restart is left out.
     pub(crate) failover_only: bool,
-    /// How long the run goes on after the last restart.
+    /// How long the run goes on after its scenario.
     pub(crate) settle_seconds: f64,
     /// Timeout of each wait for the crowd.
     pub(crate) patience_seconds: f64,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
+    ensure!(options.scenario != Scenario::Failover || options.nodes >= 3, "a failover needs at least three nodes");
+    ensure!(options.scenario != Scenario::Overload || options.proxy.is_some(), "an overload needs --proxy");
     let mut report = Report::begin("crowd", &options.under_test.setup, options.clone())?;
     let _affinity = options.under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
     for users in &options.users {
@@ -54,19 +73,36 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 }
 
 impl Options {
-    fn keep_alive(&self) -> String {
-        format!("{}s", self.keep_alive_seconds)
+    fn behaviour(&self, system: System) -> Result<Behaviour> {
+        let protocol = if system == System::Centrifugo { Protocol::Centrifugo } else { Protocol::Repl };
+        let needs_repl = self.proxy.is_some() || self.scenario != Scenario::Failover;
+        ensure!(protocol == Protocol::Repl || !needs_repl, "it is only measured in a failover without a proxy");
+        Ok(Behaviour {
+            protocol,
+            keep_alive: Duration::from_secs(self.keep_alive_seconds as u64),
+            has_sessions: self.scenario == Scenario::SignIn,
+            event_sources: if self.proxy.is_some() { self.event_sources } else { Percent(0) },
+            leavers: if self.scenario == Scenario::Overload { OVERLOAD_LEAVERS } else { self.leavers },
+        })
     }
 
-    /// Changes only the settings that this many users need.
+    /// Changes only the settings that the scenario and this many users need.
     fn setup(&self, users: usize) -> Setup {
         let mut setup = self.under_test.setup.clone();
         // A limit is reported as nearly reached at 80 %.
         if 2 * users > MEMBERS_MAX && !setup.flags.iter().any(|flag| flag.starts_with("--max-members")) {
             setup.flags.push(format!("--max-members={}", 2 * users));
         }
-        if self.keep_alive_seconds != KEEP_ALIVE_SECONDS {
-            setup.flags.push(format!("--keep-alive={}", self.keep_alive()));
+        if self.keep_alive_seconds != Fleet::KEEP_ALIVE_SECONDS {
+            setup.flags.push(format!("--keep-alive={}s", self.keep_alive_seconds));
+        }
+        if self.proxy.is_some() {
+            setup.flags.push("--trusted-proxy=127.0.0.1".to_owned());
+        }
+        if self.scenario == Scenario::Overload {
+            let places = users.div_ceil(2 * self.nodes);
+            let reserved = places.div_ceil(3).min(RESERVED_CONNECTIONS_MAX);
+            setup.flags.push(format!("--max-connections={}", places + reserved));
         }
         setup
     }

@@ -29,7 +29,7 @@ pub(super) struct Phase {
     pub(super) seconds: f64,
     pub(super) server_cpu_seconds: f64,
     load_cpu_seconds: f64,
-    /// The most resident memory of all servers together, and of the load generator.
+    /// The most resident memory of all servers together, without the proxy, and of the load generator.
     pub(super) server_gb: f64,
     load_gb: f64,
     streams: Attempts,
@@ -43,7 +43,7 @@ pub(super) struct Phase {
 /// The boundary between two phases.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
-    at: Instant,
+    pub(super) at: Instant,
     servers: Duration,
     load: Duration,
     attempts: Attempts,
@@ -51,42 +51,48 @@ pub(super) struct Mark {
 }
 
 /// The most resident memory so far.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Peak {
+    proxy_pid: Option<u32>,
     servers_kib: u64,
     load_kib: u64,
 }
 
 impl Mark {
     pub(super) async fn now(fleet: &Fleet, crowd: &Crowd) -> Result<Self> {
-        let running: Duration = servers().map(cpu_time).sum::<Result<_>>()?;
+        let running: Duration = servers(fleet.proxy_pid()).map(cpu_time).sum::<Result<_>>()?;
         let (at, servers, load) = (Instant::now(), running + ended_children_cpu_time()?, cpu_time(process::id())?);
-        let attempts = crowd.attempts();
+        let attempts = crowd.tally().attempts;
         let term = fleet.counters().await?.iter().map(|node| node.get("raft_term")).fold(0.0, f64::max);
         Ok(Self { at, servers, load, attempts, term })
     }
 }
 
 impl Peak {
+    pub(super) fn new(fleet: &Fleet) -> Self {
+        Self { proxy_pid: fleet.proxy_pid(), servers_kib: 0, load_kib: 0 }
+    }
+
     pub(super) fn sample(&mut self) {
         // A server that has just exited has no memory.
-        self.servers_kib = self.servers_kib.max(servers().filter_map(|pid| resident_kib(pid).ok()).sum());
+        self.servers_kib = self.servers_kib.max(servers(self.proxy_pid).filter_map(|pid| resident_kib(pid).ok()).sum());
         self.load_kib = self.load_kib.max(resident_kib(process::id()).unwrap_or(0));
     }
 
     /// Samples, and prints the progress of a phase. Returns only if memory runs out.
     pub(super) async fn watch(&mut self, name: &str, crowd: &Crowd, backend: &Backend) -> Result<()> {
-        let (began, before, mut samples) = (Instant::now(), crowd.attempts(), interval(SAMPLE_EVERY));
+        let (began, before, mut samples) = (Instant::now(), crowd.tally().attempts, interval(SAMPLE_EVERY));
         for sample in 0_u64.. {
             samples.tick().await;
             self.sample();
             ensure!(available_kib()? >= AVAILABLE_KIB_MIN, "the machine runs out of memory");
             if sample > 0 && sample.is_multiple_of(SAMPLES_PER_LINE) {
-                let Attempts { refused, timed_out, .. } = since(before, crowd.attempts());
+                let Attempts { refused, timed_out, .. } = crowd.tally().attempts.since(before);
+                let live: Vec<_> = crowd.tally().live.iter().copied().map(count).collect();
                 print_progress(format_args!(
                     "  {name}, {} s: {} live, {refused} refused, {timed_out} timed out; {} publishes wait; {} GB",
                     began.elapsed().as_secs(),
-                    crowd.live().map(count).join(" + "),
+                    live.join(" + "),
                     backend.unacknowledged(),
                     number(gb(self.servers_kib))
                 ));
@@ -107,6 +113,7 @@ impl Phase {
         "streams requested",
         "refused",
         "timed out",
+        "interrupted",
         "elections",
         "longest ack s",
     ];
@@ -121,7 +128,7 @@ impl Phase {
             load_cpu_seconds: to.load.saturating_sub(from.load).as_secs_f64(),
             server_gb: gb(peak.servers_kib),
             load_gb: gb(peak.load_kib),
-            streams: since(from.attempts, to.attempts),
+            streams: to.attempts.since(from.attempts),
             elections,
             elections_caused: elections.min(elections_caused_max),
             longest_ack_seconds: None,
@@ -130,24 +137,17 @@ impl Phase {
 
     pub(super) fn cells(&self) -> Vec<String> {
         let costs = [self.seconds, self.server_cpu_seconds, self.load_cpu_seconds, self.server_gb, self.load_gb];
-        let Attempts { sent, refused, timed_out } = self.streams;
-        let counts = [sent, refused, timed_out].map(|value| count(usize::try_from(value).unwrap_or(usize::MAX)));
+        let Attempts { sent, refused, timed_out, interrupted } = self.streams;
+        let counts =
+            [sent, refused, timed_out, interrupted].map(|value| count(usize::try_from(value).unwrap_or(usize::MAX)));
         let end = [self.elections.to_string(), optional(self.longest_ack_seconds)];
         [self.name.clone()].into_iter().chain(costs.map(number)).chain(counts).chain(end).collect()
     }
 }
 
-/// All processes that this one has started.
-fn servers() -> impl Iterator<Item = u32> {
-    tree(process::id()).into_iter().skip(1)
-}
-
-fn since(before: Attempts, now: Attempts) -> Attempts {
-    Attempts {
-        sent: now.sent - before.sent,
-        refused: now.refused - before.refused,
-        timed_out: now.timed_out - before.timed_out,
-    }
+/// All processes that this one has started, except for the proxy.
+fn servers(proxy_pid: Option<u32>) -> impl Iterator<Item = u32> {
+    tree(process::id()).into_iter().skip(1).filter(move |pid| Some(*pid) != proxy_pid)
 }
 
 fn gb(kib: u64) -> f64 {

@@ -1,102 +1,104 @@
-//! The phases of one run, in their order.
+//! One run: its servers and its load, the steps that scenarios share, and the checks at the end.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Options;
 use super::phase::{Mark, Peak, Phase};
-use super::verdict::{Measurement, Outage, resume_us, unexcused};
-use crate::load::crowd::{Backend, Crowd, NODES, Protocol, Topics};
+use super::scenario::STORM;
+use super::verdict::{Measurement, Outage, Outcome, Recovery, unexcused};
+use crate::load::crowd::{Application, Arrival, Backend, Crowd, PresenceLog, Topics};
 use crate::load::threads::LoadRuntime;
 use crate::modes::sleep_seconds;
 use crate::print_progress;
 use crate::report::{count, number};
 use crate::systems::{Fleet, System};
 
-const POLL_EVERY: Duration = Duration::from_millis(10);
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// For conditions that take long to check.
 const SLOW_POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// How many elections a fault explains. Votes may split after a kill; a leader that stops names its successor.
-const NO_ELECTION: f64 = 0.0;
-const ONE_ELECTION: f64 = 1.0;
-const ANY_ELECTIONS: f64 = f64::INFINITY;
+pub(super) const NO_ELECTION: f64 = 0.0;
+pub(super) const ONE_ELECTION: f64 = 1.0;
+pub(super) const ANY_ELECTIONS: f64 = f64::INFINITY;
 
 #[derive(Debug)]
 pub(super) struct Run<'a> {
-    options: &'a Options,
+    pub(super) options: &'a Options,
     system: System,
     /// The backend has threads of its own, so that its requests never wait behind those of users.
     user_threads: LoadRuntime,
     backend_threads: LoadRuntime,
-    crowd: Arc<Crowd>,
-    backend: Arc<Backend>,
-    fleet: Fleet,
+    pub(super) crowd: Arc<Crowd>,
+    pub(super) backend: Arc<Backend>,
+    pub(super) fleet: Fleet,
+    pub(super) application: Option<Application>,
     /// The end of the last phase.
     mark: Mark,
     phases: Vec<Phase>,
-    outages: Vec<Outage>,
+    pub(super) outages: Vec<Outage>,
+    /// How often the leavers were logged as having left before they did.
+    early_leaves: u64,
     /// What the run has waited for in vain.
     unfinished: Vec<String>,
 }
 
 impl<'a> Run<'a> {
     pub(super) async fn start(options: &'a Options, system: System, users: usize) -> Result<Self> {
-        let fleet = Fleet::start(system, &options.setup(users), &options.keep_alive()).await?;
-        let protocol = if system == System::Centrifugo { Protocol::Centrifugo } else { Protocol::Repl };
-        let (topics, keep_alive) = (Topics::new(users), Duration::from_secs(options.keep_alive_seconds as u64));
-        let crowd = Arc::new(Crowd::new(topics, protocol, fleet.addresses, keep_alive)?);
+        let behaviour = options.behaviour(system)?;
+        let user_threads = LoadRuntime::start("users")?;
+        let backend_threads = LoadRuntime::start("backend")?;
+        let application = if behaviour.has_sessions {
+            Some(Application::start(options.application, backend_threads.handle()).await?)
+        } else {
+            None
+        };
+        let mut setup = options.setup(users);
+        setup.flags.extend(application.iter().map(|application| format!("--auth-url={}", application.url)));
+        let mut fleet = Fleet::start(system, &setup, options.nodes, options.keep_alive_seconds).await?;
+        if let Some(proxy) = &options.proxy {
+            fleet.add_proxy(proxy, &setup, users).await?;
+        }
+        let topics = Topics::new(users);
+        let crowd = Arc::new(Crowd::new(topics, fleet.route(), behaviour)?);
+        crowd.start_throttle(user_threads.handle());
         Ok(Self {
             options,
             system,
-            user_threads: LoadRuntime::start("users")?,
-            backend_threads: LoadRuntime::start("backend")?,
+            user_threads,
+            backend_threads,
             mark: Mark::now(&fleet, &crowd).await?,
             crowd,
-            backend: Arc::new(Backend::new(topics, protocol, fleet.addresses)?),
+            backend: Arc::new(Backend::new(topics, behaviour.protocol, &fleet.route())?),
             fleet,
+            application,
             phases: Vec::new(),
             outages: Vec::new(),
+            early_leaves: 0,
             unfinished: Vec::new(),
         })
     }
 
     pub(super) async fn measure(mut self) -> Result<Measurement> {
-        let Options { rate, group_rate, seconds, settle_seconds, failover_only, .. } = *self.options;
         self.phase("topics are created", NO_ELECTION, async |run| run.create_topics().await).await?;
-        self.phase("users arrive", NO_ELECTION, async |run| run.arrive().await).await?;
-        self.backend.start(self.backend_threads.handle(), rate, group_rate);
-        self.calm("three nodes", seconds).await?;
-
-        let victim = self.fleet.leader().await?.unwrap_or(0);
-        let (killed, resumed) = (Instant::now(), self.live_on(victim));
-        let failover = self.phase("failover", ANY_ELECTIONS, async |run| run.kill(victim).await).await?;
-        let storm = self.phase("storm", NO_ELECTION, async |run| run.wait_for_streams(Some(victim)).await).await?;
-        let calm = self.calm("two nodes", seconds).await?;
-        self.phase("the node returns", NO_ELECTION, async |run| run.start_again(victim, killed).await).await?;
-
-        for node in (0..NODES).filter(|_| !failover_only) {
-            let leads = self.fleet.leader().await? == Some(node);
-            let (role, elections) = if leads { (", the leader", ONE_ELECTION) } else { ("", NO_ELECTION) };
-            self.phase(&format!("restart {}{role}", node + 1), elections, async |run| run.restart(node).await).await?;
-        }
-        self.calm("afterwards", settle_seconds).await?;
-        let costs = [&failover, &storm, &calm].map(|phase| (phase.server_cpu_seconds, phase.seconds));
-        self.finish(resumed, resume_us(costs, resumed), &storm.name).await
+        let (recovery, outcome) = self.options.scenario.play(&mut self).await?;
+        self.calm("afterwards", self.options.settle_seconds).await?;
+        self.finish(recovery, outcome).await
     }
 
-    async fn phase(
+    pub(super) async fn phase(
         &mut self,
         name: &str,
         elections_caused_max: f64,
         work: impl AsyncFnOnce(&mut Self) -> Result<()>,
-    ) -> Result<Phase> {
-        let (crowd, backend, mut peak) = (Arc::clone(&self.crowd), Arc::clone(&self.backend), Peak::default());
+    ) -> Result<()> {
+        let (crowd, backend, mut peak) = (Arc::clone(&self.crowd), Arc::clone(&self.backend), Peak::new(&self.fleet));
         let done = tokio::select! {
             done = Box::pin(work(self)) => done,
             failed = peak.watch(name, &crowd, &backend) => failed,
@@ -108,11 +110,11 @@ impl<'a> Run<'a> {
         let [seconds, cpu, gb] = [phase.seconds, phase.server_cpu_seconds, phase.server_gb].map(number);
         print_progress(format_args!("{name}: {seconds} s, {cpu} CPU-s, {gb} GB, {} elections", phase.elections));
         self.mark = mark;
-        self.phases.push(phase.clone());
-        Ok(phase)
+        self.phases.push(phase);
+        Ok(())
     }
 
-    async fn calm(&mut self, name: &str, seconds: f64) -> Result<Phase> {
+    pub(super) async fn calm(&mut self, name: &str, seconds: f64) -> Result<()> {
         let wait = async |_: &mut Self| {
             sleep_seconds(seconds).await;
             Ok(())
@@ -126,64 +128,107 @@ impl<'a> Run<'a> {
         self.backend_threads.handle().spawn(async move { backend.create_topics().await }).await?
     }
 
-    async fn arrive(&self) -> Result<()> {
-        let users = self.crowd.topics.users;
-        let arrived = timeout(self.patience(), async {
-            self.crowd.arrive(self.user_threads.handle()).await?;
-            while !self.crowd.is_all_live() || self.online().await? < users {
-                sleep(SLOW_POLL_EVERY).await;
-            }
-            anyhow::Ok(())
-        });
-        let has_arrived = arrived.await.ok().transpose()?.is_some();
-        let live: usize = self.crowd.live().iter().sum();
-        ensure!(has_arrived, "of {} users, {live} have a stream and {} are online", count(users), self.online().await?);
-        Ok(())
+    pub(super) fn start_backend(&self) {
+        self.backend.start(self.backend_threads.handle(), self.options.rate, self.options.group_rate);
     }
 
-    /// Returns once a message from after the kill is acknowledged.
-    async fn kill(&mut self, node: usize) -> Result<()> {
-        let killed = Instant::now();
-        self.fleet.stop(node, Signal::KILL).await?;
-        let dead = Instant::now();
-        self.wait("an ack after the kill", POLL_EVERY, |run| run.backend.has_ack_since(dead)).await;
-        self.outages.push(Outage { node: None, times: killed..Instant::now() });
-        Ok(())
+    /// The phase in which the first users come online.
+    pub(super) async fn arrive_early(&mut self, users: usize) -> Result<()> {
+        let arrive = async |run: &mut Self| {
+            let arrived = timeout(run.patience(), async {
+                run.crowd.arrive(0..users, Arrival::Early, run.user_threads.handle()).await?;
+                run.wait_for_presence().await
+            });
+            let has_arrived = arrived.await.ok().transpose()?.is_some();
+            let live: usize = run.crowd.tally().live.iter().sum();
+            ensure!(
+                has_arrived,
+                "of {} users, {live} have a stream and {} are online",
+                count(users),
+                run.online().await?
+            );
+            Ok(())
+        };
+        self.phase("users arrive", NO_ELECTION, arrive).await
     }
 
-    async fn restart(&mut self, node: usize) -> Result<()> {
-        let stopped = Instant::now();
-        self.fleet.stop(node, Signal::TERM).await?;
-        self.wait("streams to end with their node", POLL_EVERY, |run| run.live_on(node) == 0).await;
-        self.start_again(node, stopped).await
+    /// Starts these users, and doesn't wait for their streams.
+    pub(super) async fn arrive_late(&self, users: Range<usize>) -> Result<()> {
+        self.crowd.arrive(users, Arrival::Late, self.user_threads.handle()).await
     }
 
-    async fn start_again(&mut self, node: usize, stopped: Instant) -> Result<()> {
-        self.fleet.restart(node).await?;
-        self.outages.push(Outage { node: Some(node), times: stopped..Instant::now() });
-        self.wait_for_streams(None).await
+    /// Marks the moment from which returns are timed.
+    pub(super) fn begin_recovery(&self) -> Instant {
+        let now = Instant::now();
+        self.crowd.tally().time_returns_from(now);
+        now
+    }
+
+    /// The recovery that has ended with the last phase.
+    pub(super) fn recovery_since(&self, began: Instant) -> Recovery {
+        let tally = self.crowd.tally();
+        let seconds = self.unfinished.is_empty().then(|| (self.mark.at - began).as_secs_f64());
+        Recovery { seconds, returns: tally.returns.summary() }
     }
 
     /// Until every user has a live stream, and none on the node that is down.
-    async fn wait_for_streams(&mut self, down: Option<usize>) -> Result<()> {
-        let are_back = |run: &Self| down.is_none_or(|node| run.live_on(node) == 0) && run.crowd.is_all_live();
+    pub(super) async fn wait_for_streams(&mut self, down: Option<usize>) -> Result<()> {
+        let are_back =
+            |run: &Self| down.is_none_or(|node| run.crowd.live_on(node) == 0) && run.crowd.tally().waiting == 0;
         self.wait("all streams to resume", POLL_EVERY, are_back).await;
         Ok(())
     }
 
+    pub(super) async fn dismiss_leavers(&mut self) -> Result<()> {
+        let leavers = self.crowd.behaviour.leavers;
+        self.early_leaves = self.presence_log().await?.map_or(0, |log| log.leaves(|user| leavers.includes(user)));
+        self.crowd.dismiss_leavers().await;
+        Ok(())
+    }
+
+    /// The phase in which the servers notice that users have left.
+    pub(super) async fn wait_for_leaves(&mut self) -> Result<()> {
+        self.phase("leavers go offline", NO_ELECTION, async |run| run.settle_presence().await).await
+    }
+
+    /// Like [`Self::wait`], this lets the run go on after a timeout.
+    async fn settle_presence(&mut self) -> Result<()> {
+        if timeout(self.patience(), self.wait_for_presence()).await.ok().transpose()?.is_none() {
+            self.unfinished.push("presence to match the users".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Waits until nobody lacks a stream, and the servers show as many users as there are.
+    async fn wait_for_presence(&self) -> Result<()> {
+        loop {
+            let waiting = self.crowd.tally().waiting;
+            let present = self.crowd.tally().present;
+            if waiting == 0 && self.online().await? == present {
+                return Ok(());
+            }
+            sleep(SLOW_POLL_EVERY).await;
+        }
+    }
+
     /// Stops the load, and checks what it has left.
-    async fn finish(mut self, resumed: usize, resume_us: f64, storm: &str) -> Result<Measurement> {
+    async fn finish(mut self, recovery: Recovery, outcome: Outcome) -> Result<Measurement> {
         self.backend.stop();
         self.wait("the last acks", POLL_EVERY, |run| run.backend.unacknowledged() == 0).await;
+        self.settle_presence().await?;
         let published = self.backend.published();
         self.wait("the last messages", SLOW_POLL_EVERY, |run| run.crowd.has_all(&published)).await;
         let (delivered, errors) = self.crowd.deliveries(&published);
 
-        let (mut online, mut left) = (self.online().await?, None);
-        if self.system != System::Centrifugo {
-            let log = self.backend.presence_log().await?;
-            (online, left) = (online.min(log.online()), Some(log.left));
+        let present = self.crowd.tally().present;
+        let logged = self.presence_log().await?.map_or(usize::MAX, |log| log.online(|_| true));
+        let online = self.online().await?.min(logged);
+        if self.crowd.has_leavers() {
+            self.dismiss_leavers().await?;
+            self.wait_for_leaves().await?;
         }
+        let log = self.presence_log().await?;
+        let is_leaver = |user| self.crowd.behaviour.leavers.includes(user);
 
         let acks = self.backend.acks();
         for phase in &mut self.phases {
@@ -193,6 +238,8 @@ impl<'a> Run<'a> {
         let refusals = self.backend.refusals();
         let refused: Vec<_> = unexcused(&refusals, &self.outages).collect();
         let phase_at = |time| self.phases.iter().find(|phase| phase.times.end > time).map_or("", |phase| &phase.name);
+        let storm = self.phases.iter().find(|phase| phase.name == STORM);
+        let tally = self.crowd.tally();
         Ok(Measurement {
             system: self.system,
             users: self.crowd.topics.users,
@@ -200,19 +247,21 @@ impl<'a> Run<'a> {
             acknowledged: acks.len(),
             delivered,
             errors,
+            delivery: tally.delivery.summary(),
+            gaps: tally.gaps,
+            closed_for_good: tally.closed_for_good,
+            present,
             online,
-            left,
+            left: log.as_ref().map(|log| self.early_leaves + log.leaves(|user| !is_leaver(user))),
+            true_leaves: log.as_ref().map(|log| log.leaves(is_leaver).saturating_sub(self.early_leaves)),
+            missed_leaves: log.as_ref().map(|log| log.online(is_leaver)),
             elections_without_fault: self.phases.iter().map(|phase| phase.elections - phase.elections_caused).sum(),
             refused: refused.len(),
             first_refusal: refused.first().map(|refusal| format!("{}: {}", phase_at(refusal.sent), refusal.reason)),
             peak_gb: self.phases.iter().map(|phase| phase.server_gb).fold(0.0, f64::max),
-            resumed,
-            resume_us,
-            storm_ack_seconds: self
-                .phases
-                .iter()
-                .find(|phase| phase.name == storm)
-                .and_then(|it| it.longest_ack_seconds),
+            recovery,
+            outcome,
+            storm_ack_seconds: storm.and_then(|storm| storm.longest_ack_seconds),
             unfinished: self.unfinished,
             phases: self.phases,
         })
@@ -229,7 +278,7 @@ impl<'a> Run<'a> {
     }
 
     /// The run goes on after a timeout, so that it still reports what it has seen.
-    async fn wait(&mut self, what: &str, every: Duration, condition: impl Fn(&Self) -> bool) {
+    pub(super) async fn wait(&mut self, what: &str, every: Duration, condition: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + self.patience();
         while !condition(self) {
             if Instant::now() > deadline {
@@ -239,8 +288,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn live_on(&self, node: usize) -> usize {
-        self.crowd.live().get(node).copied().unwrap_or(0)
+    /// Centrifugo has no presence log.
+    async fn presence_log(&self) -> Result<Option<PresenceLog>> {
+        if self.system == System::Centrifugo { Ok(None) } else { self.backend.presence_log().await.map(Some) }
     }
 
     fn patience(&self) -> Duration {

@@ -6,14 +6,15 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::phase::Phase;
-use crate::load::crowd::Refusal;
+use crate::load::crowd::{Refusal, Usage};
 use crate::load::sequence::DeliveryErrors;
 use crate::meter::counts::{ratio, to_f64};
-use crate::report::{Row, Table, count, number, optional};
+use crate::meter::histogram::Summary;
+use crate::report::{Row, Table, count, ms, number, optional};
 use crate::systems::System;
 
 const MEMORY_GB_MAX: f64 = 12.0;
-const RESUME_RATIO_MAX: f64 = 1.5;
+const SIGN_IN_RATIO_MAX: f64 = 1.5;
 const ACK_SECONDS_MAX: f64 = 1.0;
 
 #[derive(Clone, Debug, Serialize)]
@@ -26,28 +27,60 @@ pub(crate) struct Measurement {
     pub(super) delivered: u64,
     #[serde(rename = "faults")]
     pub(super) errors: DeliveryErrors,
-    /// At the end, by every node and by the presence log.
+    pub(super) delivery: Summary,
+    pub(super) gaps: u64,
+    pub(super) closed_for_good: u64,
+    /// The users whose pages were open when the load stopped, and how many every node and the presence log showed.
+    pub(super) present: usize,
     pub(super) online: usize,
-    /// `None` without a presence log.
+    /// How often a user was logged as having left who hadn't. This and the next two are `None` without a presence log.
     pub(super) left: Option<u64>,
+    /// Of the users who really left: how many the log reports, and how many it still shows as online.
+    pub(super) true_leaves: Option<u64>,
+    pub(super) missed_leaves: Option<usize>,
     pub(super) elections_without_fault: f64,
     /// Attempts to publish that failed outside of an [`Outage`].
     pub(super) refused: usize,
     pub(super) first_refusal: Option<String>,
     pub(super) peak_gb: f64,
-    /// The streams of the node that was killed, and the servers' CPU time for each.
-    pub(super) resumed: usize,
-    pub(super) resume_us: f64,
+    pub(super) recovery: Recovery,
+    #[serde(flatten)]
+    pub(super) outcome: Outcome,
     pub(super) storm_ack_seconds: Option<f64>,
     /// What the run has waited for in vain.
     pub(super) unfinished: Vec<String>,
     pub(super) phases: Vec<Phase>,
 }
 
+/// How long users waited for their streams: from the kill, from the moment that there was room, or from their arrival.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Recovery {
+    /// The time until nobody was waiting, or `None` if the run lost patience.
+    pub(super) seconds: Option<f64>,
+    pub(super) returns: Summary,
+}
+
+/// The figures that only one scenario has.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(tag = "scenario", rename_all = "kebab-case")]
+pub(super) enum Outcome {
+    Failover,
+    Overload {
+        /// The live streams at the end of the overload.
+        served: usize,
+        /// How often a connected user lost their stream during it.
+        interrupted: u64,
+    },
+    SignIn {
+        minimum_seconds: f64,
+        application: Usage,
+    },
+}
+
 /// A time in which a node may refuse publishes: from its stop until it is ready.
 #[derive(Debug)]
 pub(super) struct Outage {
-    /// `None` for all nodes, during the failover.
+    /// `None` for all nodes: during the failover, and behind a proxy, which hides which node has refused.
     pub(super) node: Option<usize>,
     pub(super) times: Range<Instant>,
 }
@@ -57,7 +90,7 @@ struct Target {
     what: String,
     measured: String,
     target: String,
-    /// `None` if it was not measured.
+    /// `None` if it was not measured, or has no target.
     is_met: Option<bool>,
 }
 
@@ -67,13 +100,6 @@ pub(super) fn unexcused<'a>(refusals: &'a [Refusal], outages: &'a [Outage]) -> i
             node.is_none_or(|node| node == refusal.node) && refusal.sent < times.end && refusal.at >= times.start
         })
     })
-}
-
-/// The CPU time for each stream that resumed, from the CPU-seconds and seconds of three phases. The last shows what the
-/// publishes and heartbeats would have cost meanwhile.
-pub(super) fn resume_us([failover, storm, calm]: [(f64, f64); 3], resumed: usize) -> f64 {
-    let usual = ratio(calm.0, calm.1) * (failover.1 + storm.1);
-    ratio((failover.0 + storm.0 - usual).max(0.0) * 1e6, to_f64(resumed as u64))
 }
 
 impl Measurement {
@@ -86,51 +112,71 @@ impl Measurement {
             is_met: measured.map(|measured| measured == 0.0),
         };
         let elections = self.system.repl_nodes().map(|_| self.elections_without_fault);
-        vec![
+        let mut promises = vec![
             none("messages lost", Some(to_f64(missing))),
             none("messages doubled", Some(to_f64(duplicates))),
             none("messages out of order", Some(to_f64(out_of_order))),
             none("messages damaged, or for another user", Some(to_f64(corrupt))),
+            none("false gaps", Some(to_f64(self.gaps))),
+            none("pages closed for good", Some(to_f64(self.closed_for_good))),
             Target {
                 what: "users shown as online".to_owned(),
                 measured: count(self.online),
-                target: count(self.users),
-                is_met: Some(self.online == self.users),
+                target: count(self.present),
+                is_met: Some(self.online == self.present),
             },
-            none("users who left", self.left.map(to_f64)),
+            none("users who falsely left", self.left.map(to_f64)),
+            none("leavers still shown as online", self.missed_leaves.map(|users| to_f64(users as u64))),
             none("elections that no fault caused", elections),
             none("publishes refused, beyond the failover", Some(to_f64(self.refused as u64))),
-        ]
+        ];
+        if let Outcome::Overload { interrupted, .. } = self.outcome {
+            promises.push(none("connected users who lost their stream", Some(to_f64(interrupted))));
+        }
+        promises
     }
 
-    /// `smallest` is the run of the same system with the fewest users.
-    fn costs(&self, smallest: &Self) -> [Target; 3] {
-        let at_most = |what: String, measured: Option<f64>, max: f64| Target {
-            what,
+    /// The figures that fail no run.
+    fn figures(&self) -> Vec<Target> {
+        let at_most = |what: &str, measured: Option<f64>, max: f64| Target {
+            what: what.to_owned(),
             measured: optional(measured),
             target: max.to_string(),
             is_met: measured.map(|measured| measured <= max),
         };
-        let is_comparable = smallest.users < self.users && smallest.resume_us > 0.0;
-        let resume = is_comparable.then(|| self.resume_us / smallest.resume_us);
-        [
-            at_most("memory of all servers, GB".to_owned(), Some(self.peak_gb), MEMORY_GB_MAX),
-            at_most(
-                format!("CPU to resume a stream, against {} users", count(smallest.users)),
-                resume,
-                RESUME_RATIO_MAX,
-            ),
-            at_most("longest ack in the storm, s".to_owned(), self.storm_ack_seconds, ACK_SECONDS_MAX),
-        ]
+        let plain =
+            |what: &str, measured| Target { what: what.to_owned(), measured, target: "–".to_owned(), is_met: None };
+        let percentiles = |times: Summary| format!("{} / {}", ms(times.p50_us), ms(times.p99_us));
+        let mut figures = vec![
+            plain("time to return, median / p99, ms", percentiles(self.recovery.returns)),
+            plain("delivery, median / p99, ms", percentiles(self.delivery)),
+            at_most("memory of all servers, GB", Some(self.peak_gb), MEMORY_GB_MAX),
+        ];
+        figures.extend(self.true_leaves.map(|leaves| plain("leavers logged as having left", leaves.to_string())));
+        match self.outcome {
+            Outcome::Failover => {
+                figures.push(at_most("longest ack in the storm, s", self.storm_ack_seconds, ACK_SECONDS_MAX));
+            }
+            Outcome::Overload { served, .. } => figures.push(plain("streams during the overload", count(served))),
+            Outcome::SignIn { minimum_seconds, application } => {
+                let factor = self.recovery.seconds.map(|seconds| ratio(seconds, minimum_seconds));
+                figures.extend([
+                    at_most("time to admit all, against the minimum", factor, SIGN_IN_RATIO_MAX),
+                    plain("calls to the application", count(application.calls)),
+                    plain("its longest response, s", number(application.longest_response_seconds)),
+                ]);
+            }
+        }
+        figures
     }
 
-    fn tables(&self, smallest: &Self) -> [Table; 2] {
+    fn tables(&self) -> [Table; 2] {
         let title = format!("{}, {} users", self.system.name(), count(self.users));
         let line = |Target { what, measured, target, is_met }| {
             let verdict = is_met.map_or("–", |is_met| if is_met { "met" } else { "not met" });
             vec![what, measured, target, verdict.to_owned()]
         };
-        let targets = self.promises().into_iter().chain(self.costs(smallest)).map(line).collect();
+        let targets = self.promises().into_iter().chain(self.figures()).map(line).collect();
         [
             Table::new(&[&title, "measured", "target", ""], targets),
             Table::new(Phase::COLUMNS, self.phases.iter().map(Phase::cells).collect()),
@@ -140,7 +186,7 @@ impl Measurement {
 
 impl Row for Measurement {
     const COLUMNS: &'static [&'static str] =
-        &["system", "users", "acks", "deliveries", "server CPU-s", "GB", "resumed", "CPU µs/resume", "errors"];
+        &["system", "users", "acks", "deliveries", "server CPU-s", "GB", "returned", "all back s", "errors"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -150,8 +196,8 @@ impl Row for Measurement {
             number(to_f64(self.delivered)),
             number(self.phases.iter().map(|phase| phase.server_cpu_seconds).sum()),
             number(self.peak_gb),
-            count(self.resumed),
-            number(self.resume_us),
+            self.recovery.returns.samples.to_string(),
+            optional(self.recovery.seconds),
             self.errors.summary(&[(self.unfinished.len() as u64, "waits in vain")]),
         ]
     }
@@ -168,9 +214,8 @@ impl Row for Measurement {
     }
 
     fn details(rows: &[Self]) -> Vec<Table> {
-        let smallest = |system| rows.iter().filter(|row| row.system == system).min_by_key(|row| row.users);
         let settings = rows.iter().map(|row| vec![count(row.users), row.configuration.clone()]).collect();
-        let tables = rows.iter().flat_map(|row| row.tables(smallest(row.system).unwrap_or(row)));
+        let tables = rows.iter().flat_map(Self::tables);
         [Table::new(&["users", "settings"], settings)].into_iter().chain(tables).collect()
     }
 }
@@ -180,6 +225,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::meter::histogram::Latencies;
 
     fn flawless() -> Measurement {
         Measurement {
@@ -189,14 +235,20 @@ mod tests {
             acknowledged: 5,
             delivered: 5,
             errors: DeliveryErrors::default(),
+            delivery: Latencies::new().summary(),
+            gaps: 0,
+            closed_for_good: 0,
+            present: 10,
             online: 10,
             left: Some(0),
+            true_leaves: Some(1),
+            missed_leaves: Some(0),
             elections_without_fault: 0.0,
             refused: 0,
             first_refusal: None,
             peak_gb: 1.0,
-            resumed: 3,
-            resume_us: 100.0,
+            recovery: Recovery { seconds: Some(16.0), returns: Latencies::new().summary() },
+            outcome: Outcome::Failover,
             storm_ack_seconds: Some(0.1),
             unfinished: Vec::new(),
             phases: Vec::new(),
@@ -215,8 +267,15 @@ mod tests {
         fails(|run| run.errors.duplicates = 1, "messages doubled: 1");
         fails(|run| run.errors.out_of_order = 1, "messages out of order: 1");
         fails(|run| run.errors.corrupt = 1, "messages damaged, or for another user: 1");
+        fails(|run| run.gaps = 1, "false gaps: 1");
+        fails(|run| run.closed_for_good = 1, "pages closed for good: 1");
+        fails(|run| run.missed_leaves = Some(1), "leavers still shown as online: 1");
+        fails(
+            |run| run.outcome = Outcome::Overload { served: 5, interrupted: 1 },
+            "connected users who lost their stream: 1",
+        );
         fails(|run| run.online = 9, "users shown as online: 9");
-        fails(|run| run.left = Some(1), "users who left: 1");
+        fails(|run| run.left = Some(1), "users who falsely left: 1");
         fails(|run| run.elections_without_fault = 1.0, "elections that no fault caused: 1");
         fails(|run| run.refused = 1, "publishes refused, beyond the failover: 1");
         fails(|run| run.unfinished.push("the last acks".to_owned()), "waited in vain for the last acks");
@@ -224,8 +283,10 @@ mod tests {
 
     #[test]
     fn a_cost_above_its_target_is_shown_and_fails_nothing() {
-        let costly = Measurement { users: 20, online: 20, peak_gb: 12.1, resume_us: 151.0, ..flawless() };
-        assert_eq!(costly.costs(&flawless()).map(|cost| cost.is_met), [Some(false), Some(false), Some(true)]);
+        let outcome = Outcome::SignIn { minimum_seconds: 10.0, application: Usage::default() };
+        let costly = Measurement { peak_gb: 12.1, outcome, ..flawless() };
+        let missed = costly.figures().into_iter().filter(|figure| figure.is_met == Some(false));
+        assert_eq!(missed.map(|figure| figure.measured).collect::<Vec<_>>(), ["12.1", "1.60"]);
         assert_eq!(costly.violation(), None);
     }
 
@@ -240,10 +301,5 @@ mod tests {
         };
         assert!(!counts(1, 9, 10) && !counts(1, 10, 15) && !counts(0, 19, 21));
         assert!(counts(0, 8, 9) && counts(1, 11, 12) && counts(0, 20, 21));
-    }
-
-    #[test]
-    fn the_usual_load_is_no_part_of_what_a_resume_costs() {
-        assert_eq!(resume_us([(1.0, 1.0), (5.0, 3.0), (5.0, 10.0)], 10_000), 400.0);
     }
 }

@@ -1,0 +1,121 @@
+//! The web application behind `--auth-url`: a fixed number of workers behind one queue, as in gunicorn or PHP-FPM.
+//!
+//! A call occupies a worker even if the node has stopped waiting for it. The work is simulated with a timer, so the
+//! application's capacity doesn't depend on how busy the machine is.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Result;
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
+use http::header::COOKIE;
+use http::{HeaderMap, StatusCode};
+use jiff::Timestamp;
+use serde::Serialize;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
+
+use super::lock;
+use crate::meter::counts::to_f64;
+
+/// The manual's example has the same lifetime.
+const CLAIMS_LIFE_SECONDS: i64 = 300;
+
+#[derive(Debug)]
+pub(crate) struct Application {
+    pub(crate) url: String,
+    queue: Arc<Mutex<Queue>>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Capacity {
+    pub(crate) workers: usize,
+    pub(crate) call_seconds: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub(crate) struct Usage {
+    pub(crate) calls: usize,
+    /// The application's own pages would have taken as long.
+    pub(crate) longest_response_seconds: f64,
+}
+
+#[derive(Debug)]
+struct Queue {
+    call_time: Duration,
+    /// When each worker will have finished its calls.
+    busy_until: Vec<Instant>,
+    usage: Usage,
+}
+
+impl Application {
+    /// Serves on this runtime until it ends.
+    pub(crate) async fn start(capacity: Capacity, runtime: &Handle) -> Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let url = format!("http://{}/auth", listener.local_addr()?);
+        let queue = Arc::new(Mutex::new(Queue::new(capacity, Instant::now())));
+        let router = Router::new().route("/auth", get(identify)).with_state(Arc::clone(&queue));
+        runtime.spawn(axum::serve(listener, router).into_future());
+        Ok(Self { url, queue })
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        lock(&self.queue).usage
+    }
+}
+
+impl Capacity {
+    /// The time that the application needs to check each user once.
+    pub(crate) fn minimum_seconds(self, users: usize) -> f64 {
+        to_f64(users.div_ceil(self.workers) as u64) * self.call_seconds
+    }
+}
+
+impl Queue {
+    fn new(Capacity { workers, call_seconds }: Capacity, now: Instant) -> Self {
+        Self {
+            call_time: Duration::from_secs_f64(call_seconds),
+            busy_until: vec![now; workers],
+            usage: Usage::default(),
+        }
+    }
+
+    /// Gives a call to the worker that is free first, and returns when it will be answered.
+    fn push(&mut self, now: Instant) -> Instant {
+        let done = self.busy_until.iter_mut().min().expect("there is a worker");
+        *done = now.max(*done) + self.call_time;
+        self.usage.calls += 1;
+        self.usage.longest_response_seconds = self.usage.longest_response_seconds.max((*done - now).as_secs_f64());
+        *done
+    }
+}
+
+async fn identify(State(queue): State<Arc<Mutex<Queue>>>, headers: HeaderMap) -> Result<String, StatusCode> {
+    let done = lock(&queue).push(Instant::now());
+    sleep_until(done).await;
+    let user = headers.get(COOKIE).and_then(|cookie| cookie.to_str().ok()?.strip_prefix("session="));
+    let user = user.ok_or(StatusCode::UNAUTHORIZED)?;
+    let expiry = Timestamp::now().as_second() + CLAIMS_LIFE_SECONDS;
+    Ok(json!({ "sub": user, "exp": expiry, "repl": { "subscribe": ["user:*", "group:*"] } }).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_wait_for_a_worker_and_idle_time_is_not_saved_up() {
+        let capacity = Capacity { workers: 2, call_seconds: 1.0 };
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut queue = Queue::new(capacity, start);
+        assert_eq!([0, 0, 0, 0, 0, 10].map(|arrival| queue.push(at(arrival))), [1, 1, 2, 2, 3, 11].map(at));
+        assert_eq!(queue.usage, Usage { calls: 6, longest_response_seconds: 3.0 });
+        assert_eq!(capacity.minimum_seconds(5), 3.0);
+    }
+}

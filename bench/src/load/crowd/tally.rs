@@ -1,0 +1,89 @@
+//! What the users of a crowd have experienced, in total.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::meter::histogram::Latencies;
+
+/// Longer waits are recorded as this.
+const WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug)]
+pub(crate) struct Tally {
+    /// The users who have arrived, and have neither left nor given up.
+    pub(crate) present: usize,
+    /// The users who have no live stream. During a recheck, a user counts only once an attempt has failed.
+    pub(crate) waiting: usize,
+    /// By address: the streams that have caught up, and have not begun to move.
+    pub(crate) live: Vec<usize>,
+    pub(crate) attempts: Attempts,
+    /// The pages whose `EventSource` has given up.
+    pub(crate) closed_for_good: u64,
+    /// The `repl.gap` events. All are false, unless a user waits for longer than a topic retains its messages.
+    pub(crate) gaps: u64,
+    /// Messages with an id that was not after the stream's cursor.
+    pub(super) behind_cursor: u64,
+    /// The times from when a message was due until a user received it. What precedes a user's first stream is left out.
+    pub(crate) delivery: Latencies,
+    /// How long users have waited for a stream since `returns_since`.
+    pub(crate) returns: Latencies,
+    returns_since: Instant,
+}
+
+/// How many requests for a stream were sent, and how they have ended.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Attempts {
+    pub(crate) sent: u64,
+    /// Ended by the node, or answered with another status than 200, before the first event.
+    pub(crate) refused: u64,
+    /// No response, or no heartbeat.
+    pub(crate) timed_out: u64,
+    /// How often a connected user had to wait for another stream.
+    pub(crate) interrupted: u64,
+}
+
+impl Tally {
+    pub(super) fn new(addresses: usize) -> Self {
+        Self {
+            present: 0,
+            waiting: 0,
+            live: vec![0; addresses],
+            attempts: Attempts::default(),
+            closed_for_good: 0,
+            gaps: 0,
+            behind_cursor: 0,
+            delivery: Latencies::up_to(WAIT_MAX),
+            returns: Latencies::up_to(WAIT_MAX),
+            returns_since: Instant::now(),
+        }
+    }
+
+    /// Forgets earlier returns. The users who are already waiting are timed from `now`.
+    pub(crate) fn time_returns_from(&mut self, now: Instant) {
+        self.returns = Latencies::up_to(WAIT_MAX);
+        self.returns_since = now;
+    }
+
+    pub(super) fn record_return(&mut self, waiting_since: Instant) {
+        let waited = waiting_since.max(self.returns_since).elapsed();
+        self.returns.record(u64::try_from(waited.as_micros()).unwrap_or(u64::MAX));
+        self.waiting -= 1;
+    }
+
+    pub(super) fn live_on(&mut self, node: usize) -> &mut usize {
+        self.live.get_mut(node).expect("each address has a count")
+    }
+}
+
+impl Attempts {
+    pub(crate) fn since(self, before: Self) -> Self {
+        Self {
+            sent: self.sent - before.sent,
+            refused: self.refused - before.refused,
+            timed_out: self.timed_out - before.timed_out,
+            interrupted: self.interrupted - before.interrupted,
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! What happens to a crowd: the phases of each scenario, in their order.
+
+use anyhow::Result;
+use rustix::process::Signal;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::run::{ANY_ELECTIONS, NO_ELECTION, ONE_ELECTION, POLL_EVERY, Run};
+use super::verdict::{Outage, Outcome, Recovery};
+use crate::load::crowd::{Application, Percent};
+
+/// The users who leave to end an overload. The others then fill four fifths of the places.
+pub(super) const OVERLOAD_LEAVERS: Percent = Percent(60);
+
+/// The name of the phase in which the streams of a killed node return.
+pub(super) const STORM: &str = "storm";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Scenario {
+    /// The leader is killed, and then every node restarts.
+    Failover,
+    /// Twice as many users come as the nodes have places for, and then there is room.
+    Overload,
+    /// All users come at once, and a slow application has to check their sessions.
+    SignIn,
+}
+
+impl Scenario {
+    pub(crate) const ALL: [Self; 3] = [Self::Failover, Self::Overload, Self::SignIn];
+
+    /// The name on the command line.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Failover => "failover",
+            Self::Overload => "overload",
+            Self::SignIn => "sign-in",
+        }
+    }
+
+    pub(super) async fn play(self, run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
+        match self {
+            Self::Failover => failover(run).await,
+            Self::Overload => overload(run).await,
+            Self::SignIn => sign_in(run).await,
+        }
+    }
+}
+
+async fn failover(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
+    let options = run.options;
+    run.arrive_early(run.crowd.topics.users).await?;
+    run.start_backend();
+    run.calm("all nodes", options.seconds).await?;
+
+    let victim = run.fleet.leader().await?.unwrap_or(0);
+    let killed = run.begin_recovery();
+    run.phase("failover", ANY_ELECTIONS, async |run| kill(run, victim).await).await?;
+    run.phase(STORM, NO_ELECTION, async |run| run.wait_for_streams(Some(victim)).await).await?;
+    let recovery = run.recovery_since(killed);
+    run.calm("one node down", options.seconds).await?;
+    // A proxy has to avoid a dead node, so only the node's start excuses a failed publish.
+    let since = if options.proxy.is_some() { Instant::now() } else { killed };
+    run.phase("the node returns", NO_ELECTION, async |run| start_again(run, victim, since).await).await?;
+
+    for node in (0..options.nodes).filter(|_| !options.failover_only) {
+        let leads = run.fleet.leader().await? == Some(node);
+        let (role, elections) = if leads { (", the leader", ONE_ELECTION) } else { ("", NO_ELECTION) };
+        run.phase(&format!("restart {}{role}", node + 1), elections, async |run| restart(run, node).await).await?;
+    }
+    Ok((recovery, Outcome::Failover))
+}
+
+async fn overload(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
+    let users = run.crowd.topics.users;
+    let early = users / 3;
+    run.arrive_early(early).await?;
+    run.start_backend();
+
+    let before = run.crowd.tally().attempts;
+    let rush = async |run: &mut Run<'_>| {
+        run.arrive_late(early..users).await?;
+        run.wait("a stream to be refused", POLL_EVERY, |run| run.crowd.tally().attempts.refused > before.refused).await;
+        Ok(())
+    };
+    run.phase("the others arrive", NO_ELECTION, rush).await?;
+    run.calm("overload", run.options.seconds).await?;
+    let served = run.crowd.tally().live.iter().sum();
+    let interrupted = run.crowd.tally().attempts.since(before).interrupted;
+
+    run.dismiss_leavers().await?;
+    let freed = run.begin_recovery();
+    run.phase("room for all", NO_ELECTION, async |run| run.wait_for_streams(None).await).await?;
+    let recovery = run.recovery_since(freed);
+    run.wait_for_leaves().await?;
+    Ok((recovery, Outcome::Overload { served, interrupted }))
+}
+
+async fn sign_in(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
+    let users = run.crowd.topics.users;
+    run.start_backend();
+    let began = run.begin_recovery();
+    run.arrive_late(0..users).await?;
+    run.phase("users sign in", NO_ELECTION, async |run| run.wait_for_streams(None).await).await?;
+    let minimum_seconds = run.options.application.minimum_seconds(users);
+    let application = run.application.as_ref().map(Application::usage).unwrap_or_default();
+    Ok((run.recovery_since(began), Outcome::SignIn { minimum_seconds, application }))
+}
+
+/// Returns once a message from after the kill is acknowledged.
+async fn kill(run: &mut Run<'_>, node: usize) -> Result<()> {
+    let killed = Instant::now();
+    run.fleet.stop(node, Signal::KILL).await?;
+    let dead = Instant::now();
+    run.wait("an ack after the kill", POLL_EVERY, |run| run.backend.has_ack_since(dead)).await;
+    run.outages.push(Outage { node: None, times: killed..Instant::now() });
+    Ok(())
+}
+
+async fn restart(run: &mut Run<'_>, node: usize) -> Result<()> {
+    let stopped = Instant::now();
+    run.fleet.stop(node, Signal::TERM).await?;
+    run.wait("streams to end with their node", POLL_EVERY, |run| run.crowd.live_on(node) == 0).await;
+    start_again(run, node, stopped).await
+}
+
+async fn start_again(run: &mut Run<'_>, node: usize, outage_since: Instant) -> Result<()> {
+    run.fleet.restart(node).await?;
+    let node = run.options.proxy.is_none().then_some(node);
+    run.outages.push(Outage { node, times: outage_since..Instant::now() });
+    run.wait_for_streams(None).await
+}

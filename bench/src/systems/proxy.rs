@@ -1,0 +1,140 @@
+//! nginx, HAProxy or Caddy in front of the nodes. The configuration comes from the manual, with other addresses.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use serde::Serialize;
+
+use super::Setup;
+use super::clients::write;
+use super::server::{Server, free_address};
+
+/// The addresses of the nodes in the manual.
+const EXAMPLE_NODES: [&str; 3] = ["127.0.0.1:7375", "127.0.0.1:7385", "127.0.0.1:7395"];
+
+/// A stream takes two of nginx's connections, and a user has two streams during a recheck.
+const NGINX_CONNECTIONS_PER_USER: usize = 4;
+const NGINX_CONNECTIONS_FOR_BACKEND: usize = 4_096;
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Proxy {
+    pub(crate) kind: ProxyKind,
+    /// The Markdown page that has the configuration.
+    pub(crate) manual: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ProxyKind {
+    Nginx,
+    Haproxy,
+    Caddy,
+}
+
+impl Proxy {
+    pub(crate) const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reverse-proxy.md");
+
+    /// Starts the proxy as a single process on loopback, and returns it with its address.
+    pub(super) async fn start(
+        &self,
+        setup: &Setup,
+        dir: &Path,
+        nodes: &[SocketAddr],
+        users: usize,
+    ) -> Result<(Server, SocketAddr)> {
+        let manual =
+            fs::read_to_string(&self.manual).with_context(|| format!("can't read {}", self.manual.display()))?;
+        let address = free_address()?;
+        let block = self.kind.configuration(&manual, address, nodes)?;
+        let (arguments, text): (&[&str], _) = match self.kind {
+            ProxyKind::Nginx => (&["-p", ".", "-e", "stderr", "-c"], nginx_file(&block, users)),
+            ProxyKind::Haproxy => (&["-db", "-f"], block),
+            ProxyKind::Caddy => (&["run", "--adapter", "caddyfile", "--config"], format!("{{\nadmin off\n}}\n{block}")),
+        };
+        let mut command = setup.program(self.kind.name())?;
+        command.args(arguments).arg(write(dir, "proxy.conf", &text)?).current_dir(dir);
+        // Caddy would otherwise save its state in the user's home directory.
+        command.env("XDG_CONFIG_HOME", dir).env("XDG_DATA_HOME", dir);
+        let mut server = Server::start(command, &dir.join("proxy.log"))?;
+        server.wait_for_port(address).await?;
+        Ok((server, address))
+    }
+
+    /// The name and version of the program.
+    pub(super) fn describe(&self, setup: &Setup) -> Result<String> {
+        let argument = if self.kind == ProxyKind::Caddy { "version" } else { "-v" };
+        Ok(format!("{} {}", self.kind.name(), setup.version(self.kind.name(), argument)?))
+    }
+}
+
+impl ProxyKind {
+    pub(crate) const ALL: [Self; 3] = [Self::Nginx, Self::Haproxy, Self::Caddy];
+
+    /// The name of the program.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Nginx => "nginx",
+            Self::Haproxy => "haproxy",
+            Self::Caddy => "caddy",
+        }
+    }
+
+    /// The manual's first code block for this proxy, changed to listen at `address` and to forward to `nodes`.
+    fn configuration(self, manual: &str, address: SocketAddr, nodes: &[SocketAddr]) -> Result<String> {
+        let (language, example, listener) = match self {
+            Self::Nginx => ("nginx", "listen 8001", format!("listen {address}")),
+            Self::Haproxy => ("haproxy", "bind :8002", format!("bind {address}")),
+            Self::Caddy => ("caddyfile", ":8003 {", format!(":{} {{\nbind {}", address.port(), address.ip())),
+        };
+        let block = manual.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
+        let (block, _) = block.with_context(|| format!("the manual has no {language} block"))?;
+        for expected in EXAMPLE_NODES.into_iter().chain([example]) {
+            ensure!(block.contains(expected), "the manual's {language} block has no `{expected}`");
+        }
+        Ok(block.replace(example, &listener).split_inclusive('\n').map(|line| with_nodes(line, nodes)).collect())
+    }
+}
+
+/// Replaces the manual's nodes in a line, which may list all of them, one or none.
+fn with_nodes(line: &str, nodes: &[SocketAddr]) -> String {
+    let nodes = nodes.iter().map(SocketAddr::to_string);
+    let [first, ..] = EXAMPLE_NODES;
+    match EXAMPLE_NODES.map(|example| line.contains(example)) {
+        [false, false, false] => line.to_owned(),
+        [true, true, true] => line.replace(&EXAMPLE_NODES.join(" "), &nodes.collect::<Vec<_>>().join(" ")),
+        [true, ..] => {
+            nodes.zip(1..).map(|(node, id)| line.replace(first, &node).replace("node1", &format!("node{id}"))).collect()
+        }
+        [false, ..] => String::new(),
+    }
+}
+
+/// The manual shows only the contents of the `http` block.
+fn nginx_file(block: &str, users: usize) -> String {
+    let connections = NGINX_CONNECTIONS_PER_USER * users + NGINX_CONNECTIONS_FOR_BACKEND;
+    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|name| format!("{name}_temp_path {name};"));
+    format!(
+        "daemon off; master_process off; pid nginx.pid; events {{ worker_connections {connections}; }}\n\
+         http {{ access_log off; {}\n{block}}}\n",
+        paths.join(" ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_configuration_of_the_manual_gets_all_nodes_and_keeps_no_example_address() {
+        let manual = fs::read_to_string(Proxy::MANUAL).unwrap();
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let nodes: Vec<_> = (40_001..=40_008).map(address).collect();
+        for kind in ProxyKind::ALL {
+            let text = kind.configuration(&manual, address(40_000), &nodes).unwrap();
+            assert!((40_000..=40_008).all(|port| text.contains(&format!(":{port}"))), "{text}");
+            assert!(!EXAMPLE_NODES.iter().any(|example| text.contains(example)), "{text}");
+        }
+    }
+}
