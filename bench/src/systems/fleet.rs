@@ -1,15 +1,20 @@
 //! Nodes that are killed, stopped and started one by one: of `repl`, or of Centrifugo with Redis. They may be behind a proxy.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
 
 use super::server::Server;
 use super::{Cluster, Proxy, Setup, System, centrifugo, redis};
 use crate::load::crowd::Route;
 use crate::meter::counts::Counters;
+
+const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
+const METRICS_RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Fleet {
@@ -80,11 +85,15 @@ impl Fleet {
         }
     }
 
-    /// The metrics of each running node of `repl`.
+    /// The metrics of each running node of `repl`. It retries, because a full node of 0.4.0 closes new connections.
     pub(crate) async fn counters(&self) -> Result<Vec<Counters>> {
-        match &self.nodes {
-            Nodes::Repl(cluster) => cluster.counters_of_each().await,
-            Nodes::Centrifugo { .. } => Ok(Vec::new()),
+        let Nodes::Repl(cluster) = &self.nodes else { return Ok(Vec::new()) };
+        let deadline = Instant::now() + METRICS_TIMEOUT;
+        loop {
+            match cluster.counters_of_each().await {
+                Err(_) if Instant::now() < deadline => sleep(METRICS_RETRY).await,
+                result => return result,
+            }
         }
     }
 
