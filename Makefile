@@ -133,6 +133,7 @@ GOLDEN := problems scripts log::format:: reference:: cli:: config::
 
 golden: ## Update the texts that tests compare with. Review the changes before you commit them
 	UPDATE_GOLDENFILES=1 tests/verify/require-tests $(CARGO) test --workspace --locked --lib --test it -- --include-ignored $(GOLDEN)
+	tests/verify/npm-run clients/ts docs
 
 licences: ## Check what the program is linked to (cargo-deny), and write down the licences of it anew (cargo-about)
 	$(CARGO) deny check
@@ -172,7 +173,7 @@ bench-costs: ## Measure what requests cost beside unrelated topics and streams, 
 bench-outbox: ## Measure how soon and how fast the rows of a PostgreSQL outbox reach a subscriber
 	$(BENCH) outbox $(ARGS)
 
-bench-crowd: ## Check 10,000 and 100,000 users online through a failover and a rolling restart (minutes for each)
+bench-crowd: ## Check 10,000 and 100,000 simulated users through a failover and a rolling restart (minutes for each)
 	-bench/peers/install redis centrifugo
 	$(BENCH) crowd $(ARGS)
 
