@@ -96,16 +96,8 @@ impl Site {
     }
 
     /// Waits until a command prints a line of this form, in which `…` stands for any text. Returns all that it has printed.
-    /// For a verdict, give the outcome and the evidence: `Sent: node … wrote it …`.
     async fn expect(&self, arguments: &str, line: &str) -> String {
-        let lines = match line.split_once(": ") {
-            Some((outcome @ ("Sent" | "Not sent" | "Unknown"), evidence)) => {
-                let (first, rest) = evidence.split_at(evidence.ceil_char_boundary(1));
-                format!("{outcome}: ….\nFix: ….\nEvidence: {}{rest}", first.to_uppercase())
-            }
-            _ => line.to_owned(),
-        };
-        let form = regex::Regex::new(&format!("(?m)^{}$", regex::escape(&lines).replace('…', ".*"))).expect("valid");
+        let form = regex::Regex::new(&format!("(?m)^{}$", regex::escape(line).replace('…', ".*"))).expect("valid");
         let mut last = String::new();
         wait_until(line, async || {
             let output = self.run(arguments).await;
@@ -162,8 +154,11 @@ async fn the_command_names_each_cause_on_three_nodes_behind_a_proxy() {
     ] {
         site.expect(&format!("user {user} --message {id}"), verdict).await;
     }
-    let output = site.run(&format!("user narrowed --message {id}")).await;
-    assert!(output.contains("\nNot sent: the user lacks permission for this topic.\nFix: Add the topic "), "{output}");
+    let output = site.run(&format!("user narrowed --message {id} --output json")).await;
+    assert!(
+        output.contains("Not sent: the user lacks permission for this topic.") && output.contains("Add the topic "),
+        "{output}"
+    );
     site.expect("user served --topic orders:8", &format!("Sent: the newest message is {id} from …, and node …")).await;
     for path in ["/users/served?topic=orders:*", "/cluster/streams?topic=orders:*", "/users/served?message=1"] {
         site.admin.get(url, path).await.expect(400);

@@ -1,5 +1,7 @@
 //! `repl user`: shows what happened to a user, and whether a message was sent to them.
 
+use std::io::{self, IsTerminal};
+
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command};
 
@@ -58,8 +60,10 @@ fn describe(report: UserReport) -> String {
     paragraphs.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
+/// Scripts read the verdict from the last line, so only a terminal gets several.
 fn explain(verdict: VerdictBody) -> String {
-    let Some(Explanation { headline, fix, evidence }) = verdict.explanation else {
+    let Some(Explanation { headline, fix, evidence }) = verdict.explanation.filter(|_| io::stdout().is_terminal())
+    else {
         return single_line(&verdict.text) + "\n";
     };
     format!("{}\nFix: {}\nEvidence: {}\n", single_line(&headline), single_line(&fix), single_line(&evidence))
