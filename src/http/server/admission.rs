@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::idle::IdleConnections;
+use super::idle::{IdleConnections, IdleMin};
 use super::{CloseReason, Limits};
 use crate::http::limits::{ClientIp, ConcurrencyLimit, Limit, Permit, Remote, TokenBuckets};
 
@@ -19,8 +19,9 @@ const BURST_SECONDS: f64 = 10.0;
 /// Connections reserved for requests other than streams, in total and per address: a quarter, up to this many.
 const RESERVED_MAX: usize = 100;
 
-/// Behind a proxy, only a connection that has been idle for this long is evicted. A request may be on its way over a newer one.
-const PROXY_IDLE_MIN: Duration = Duration::from_secs(1);
+/// Behind a proxy, only a connection that has been idle for this long is evicted, since a request may be on its way over a newer
+/// one. Other clients get little time, or their silent connections would hold up the backlog.
+const IDLE_MIN: IdleMin = IdleMin { direct: EVICTION_INTERVAL, proxied: Duration::from_secs(1) };
 
 /// How often a waiting connection looks for an idle one to evict.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,7 +92,7 @@ impl Admission {
     /// Behind a proxy, waits until another connection fits. Calls `on_delay` for as long as no connection closes.
     pub(super) async fn wait_for_room(&self, on_delay: impl Fn()) {
         while self.is_behind_proxy && self.open.all.available_permits() == 0 {
-            self.idle.close_one(PROXY_IDLE_MIN);
+            self.idle.close_one(IDLE_MIN);
             if timeout(EVICTION_INTERVAL, self.open.all.acquire()).await.is_err() {
                 on_delay();
             }
@@ -113,7 +114,7 @@ impl Admission {
         let permits = self.open.acquire(rate_limit_ip);
         // Close an idle connection before the limit is reached, since closing takes a moment.
         if self.open.is_nearly_full() {
-            self.idle.close_one(if self.is_behind_proxy { PROXY_IDLE_MIN } else { Duration::ZERO });
+            self.idle.close_one(if self.is_behind_proxy { IDLE_MIN } else { IdleMin::default() });
         } else if let Some(ip) = rate_limit_ip.filter(|ip| self.open.is_nearly_full_for(*ip)) {
             self.idle.close_one_from(ip);
         }

@@ -59,7 +59,7 @@ pub(super) async fn drive<S>(
             };
             let idle = match &mut idle {
                 Some(idle) if idle.deadline == deadline => idle,
-                idle => idle.insert(server.admission.idle.add(remote.rate_limit_ip, true, deadline)),
+                idle => idle.insert(server.admission.idle.add(remote, true, deadline)),
             };
             if closing.is_none() && idle.poll_close(cx).is_ready() {
                 closing = Some(CloseReason::Idle);

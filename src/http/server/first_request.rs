@@ -24,7 +24,7 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     server: &Server<S>,
 ) -> Result<Vec<u8>, CloseReason> {
     let deadline = Instant::now() + server.limits.head_timeout;
-    let idle = server.admission.idle.add(remote.rate_limit_ip, false, deadline);
+    let idle = server.admission.idle.add(remote, false, deadline);
     tokio::select! {
         // A request that has arrived is answered.
         biased;

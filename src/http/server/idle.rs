@@ -8,11 +8,18 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::http::limits::ClientIp;
+use crate::http::limits::{ClientIp, Remote};
 
 /// Connections without a request.
 #[derive(Debug, Default)]
 pub(super) struct IdleConnections(Mutex<Waiting>);
+
+/// How long a connection must have been idle to be evicted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct IdleMin {
+    pub(super) direct: Duration,
+    pub(super) proxied: Duration,
+}
 
 #[derive(Debug, Default)]
 struct Waiting {
@@ -29,13 +36,14 @@ struct Entry {
 }
 
 impl Waiting {
-    fn first_idle_for(&self, time: Duration) -> Option<Rank> {
-        let oldest = |had_request| self.by_rank.range(Rank { had_request, number: 0 }..).next();
-        [false, true]
-            .into_iter()
-            .filter_map(oldest)
-            .find(|(_, entry)| entry.since.elapsed() >= time)
-            .map(|(rank, _)| *rank)
+    fn first_idle_for(&self, min: IdleMin) -> Option<Rank> {
+        let classes = [(false, false), (false, true), (true, false), (true, true)];
+        let oldest =
+            |(is_proxied, had_request)| self.by_rank.range(Rank { is_proxied, had_request, number: 0 }..).next();
+        let is_due = |(rank, entry): &(&Rank, &Entry)| {
+            entry.since.elapsed() >= if rank.is_proxied { min.proxied } else { min.direct }
+        };
+        classes.into_iter().filter_map(oldest).find(is_due).map(|(rank, _)| *rank)
     }
 
     fn first_of(&self, ip: ClientIp) -> Option<Rank> {
@@ -52,26 +60,28 @@ impl Waiting {
 }
 
 /// Eviction order: first connections that never had a request, then by age. So a client that only opens
-/// connections can't displace those that are in use.
+/// connections can't displace those that are in use. The connections of trusted proxies come last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    is_proxied: bool,
     had_request: bool,
     number: u64,
 }
 
 impl IdleConnections {
     /// Registers a connection as idle until the result is dropped. `deadline`: when it is closed anyway.
-    pub(super) fn add(&self, ip: Option<ClientIp>, had_request: bool, deadline: Instant) -> Idle<'_> {
+    pub(super) fn add(&self, remote: Remote, had_request: bool, deadline: Instant) -> Idle<'_> {
+        let Remote { rate_limit_ip: ip, is_proxied, .. } = remote;
         let mut waiting = self.lock();
         waiting.last += 1;
-        let rank = Rank { had_request, number: waiting.last };
+        let rank = Rank { is_proxied, had_request, number: waiting.last };
         waiting.by_rank.insert(rank, Entry { ip, since: Instant::now(), waker: Waker::noop().clone() });
         waiting.by_ip.extend(ip.map(|ip| (ip, rank)));
         Idle { connections: self, rank, deadline }
     }
 
     /// Closes the first connection in eviction order that has been idle for at least this long.
-    pub(super) fn close_one(&self, idle_min: Duration) {
+    pub(super) fn close_one(&self, idle_min: IdleMin) {
         self.close(|waiting| waiting.first_idle_for(idle_min));
     }
 
@@ -130,17 +140,21 @@ mod tests {
 
     use super::*;
 
+    fn remote(rate_limit_ip: Option<ClientIp>, is_proxied: bool) -> Remote {
+        Remote { address: ([10, 0, 0, 1], 7).into(), rate_limit_ip, is_proxied }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn connections_that_have_not_been_idle_for_long_enough_stay_open() {
         let (connections, second) = (IdleConnections::default(), Duration::from_secs(1));
-        let add = |had_request| connections.add(None, had_request, Instant::now());
+        let add = |had_request| connections.add(remote(None, true), had_request, Instant::now());
         let old = add(true);
         tokio::time::advance(second).await;
-        let idle = [old, add(false), add(true)];
-        (0..3).for_each(|_| connections.close_one(second));
+        let idle = [old, add(false), add(true), connections.add(remote(None, false), true, Instant::now())];
+        (0..3).for_each(|_| connections.close_one(IdleMin { direct: Duration::ZERO, proxied: second }));
         assert_eq!(
             idle.map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready()),
-            [true, false, false]
+            [true, false, false, true]
         );
     }
 
@@ -148,16 +162,16 @@ mod tests {
     fn connections_without_any_request_are_closed_first_and_then_the_oldest() {
         let connections = IdleConnections::default();
         let [a, b] = [1, 2].map(|last| ClientIp::from(std::net::IpAddr::from(Ipv4Addr::new(10, 0, 0, last))));
-        let idle = [a, b, a, b].map(|ip| connections.add(Some(ip), true, Instant::now()));
+        let idle = [a, b, a, b].map(|ip| connections.add(remote(Some(ip), false), true, Instant::now()));
         let closed = || idle.each_ref().map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready());
-        let silent = connections.add(Some(a), false, Instant::now());
-        connections.close_one(Duration::ZERO);
+        let silent = connections.add(remote(Some(a), false), false, Instant::now());
+        connections.close_one(IdleMin::default());
         assert!(silent.poll_close(&Context::from_waker(Waker::noop())).is_ready());
         assert_eq!(closed(), [false; 4]);
         connections.close_one_from(b);
         assert_eq!(closed(), [false, true, false, false]);
-        connections.close_one(Duration::ZERO);
-        connections.close_one(Duration::ZERO);
+        connections.close_one(IdleMin::default());
+        connections.close_one(IdleMin::default());
         assert_eq!(closed(), [true, true, true, false]);
         connections.close_one_from(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");
