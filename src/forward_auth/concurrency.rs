@@ -66,6 +66,11 @@ impl AdaptiveLimit {
         self.calls
     }
 
+    /// The limit for calls that should not queue: the maximum, unless congestion has lowered the limit.
+    pub(super) fn burst(&self) -> usize {
+        if self.calls < CALLS_INITIAL { self.calls } else { CALLS_MAX }
+    }
+
     /// Adjusts the limit at the end of a call. `demand` is the number of running and queued calls.
     pub(super) fn record(&mut self, started: Instant, now: Instant, outcome: Outcome, demand: usize) {
         let latency = now - started;

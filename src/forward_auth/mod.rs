@@ -168,6 +168,7 @@ impl ForwardAuth {
         self: &Arc<Self>,
         mut headers: HeaderMap,
         arrival: Arrival<'_>,
+        is_for_stream: bool,
         is_revoked: impl Fn(&Principal) -> bool,
     ) -> (AuthResult, Vec<HeaderValue>) {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
@@ -194,7 +195,7 @@ impl ForwardAuth {
         };
         if let Some(attempt) = own_attempt {
             // In its own task, since the request may be dropped.
-            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt));
+            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt, is_for_stream));
         }
         let Some(Answer { attempt, user, cookies }) = lookup.answer().await else {
             self.lock().outage = Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
@@ -212,20 +213,29 @@ impl ForwardAuth {
     }
 
     /// Makes one call, and ends the lookup with its result unless the other call was faster.
-    async fn look_up(self: Arc<Self>, key: Fingerprint, headers: HeaderMap, lookup: Lookup, attempt: Attempt) {
+    async fn look_up(
+        self: Arc<Self>,
+        key: Fingerprint,
+        headers: HeaderMap,
+        lookup: Lookup,
+        attempt: Attempt,
+        is_for_stream: bool,
+    ) {
         let mut cookies = Vec::new();
-        let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire()).await {
+        let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire(is_for_stream)).await {
             Ok(permit) => {
                 lookup.start();
-                let result = self.call(headers, &mut cookies).await;
-                self.permits.release(permit, outcome(&result), self.lock().pending.len());
+                let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
+                if let Some(permit) = permit {
+                    permit.record(outcome(&result), self.lock().pending.len());
+                }
                 result
             }
-            Err(_) if attempt == Attempt::Second => return,
             Err(_) => Err(CallError::Overloaded),
         };
         let mut state = self.lock();
-        if lookup.is_finished() {
+        // If the application is too busy for a second call, the first may still succeed.
+        if lookup.is_finished() || attempt == Attempt::Second && outcome(&result) == Outcome::Failed {
             return;
         }
         state.pending.remove(&key);

@@ -48,7 +48,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
     // Boxed, so that it doesn't make the future of every request larger.
-    let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, is_revoked)).await;
+    let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, overload.is_some(), is_revoked)).await;
     if let Some(NewCookies(slot)) = parts.extensions.get() {
         slot.get_or_init(|| cookies);
     }

@@ -334,10 +334,12 @@ async fn calls_keep_their_permits_after_their_requests_have_given_up() {
     let site = Site::start().await;
     let _held = site.hold_responses().await;
     for wave in 0..2 {
-        let publish = async |number| site.publish(&format!("session={wave}-{number}")).await;
-        assert_eq!(join_all((0..20).map(publish)).await, [503; 20]);
+        let open = async |number| {
+            site.send(Method::GET, "/sse?topic=user:x", &[("cookie", &format!("session={wave}-{number}"))]).await
+        };
+        assert!(join_all((0..20).map(open)).await.iter().all(|response| response.text.contains("retry:")));
     }
-    assert_eq!(site.calls(), 16);
+    assert!((17..32).contains(&site.calls()), "16 calls, and then only probes: {}", site.calls());
 }
 
 #[tokio::test]
