@@ -1,4 +1,5 @@
 // Many users through failures of nodes. `make client-crowd` runs this with 1,000 of them, and prints the times.
+import {performance} from 'node:perf_hooks'
 import {setTimeout as sleep} from 'node:timers/promises'
 
 import {expect, onTestFinished, test} from 'vitest'
@@ -12,15 +13,20 @@ import {
   type PresenceLogValue,
   type RefusedError,
 } from '../src/index.js'
-import {ALL_HELD, startNginx, startScanner} from './support/buffering.js'
+import {startNginx, startScannerThread} from './support/buffering.js'
 import {leaderOf, until, type Broker} from './support/cluster.js'
+import {ALL_HELD} from './support/scanner.js'
 import {sign, startNodesWithAuth} from './support/tokens.js'
 
 const USERS = Number(process.env['CLIENT_USERS'] ?? 10)
 
-/** Each room has ten users, and gets a message this often. */
+/** Each room has ten users. */
 const ROOMS = Math.ceil(USERS / 10)
-const PUBLISH_INTERVAL_MS = 4_000
+
+// All pages share one thread, which needs about 3 ms for a poll. These two rates keep it from becoming
+// the bottleneck: at most 100 deliveries a second, and 20 new pages.
+const PUBLISH_INTERVAL_MS = Math.max(4_000, USERS * 10)
+const ARRIVAL_MS = USERS * 50
 
 /** The time between the steps of the scenario. */
 const STEP_MS = USERS * 10
@@ -77,9 +83,9 @@ test.skipIf(skipWithout('nginx'))(
     for (const room of range(ROOMS))
       await createTopic(backend, `room:${room}`, {}, {presence: true, presenceLog: 'visits'})
     const balancer = await startNginx(nodes, false)
-    const scanners = await Promise.all(ALL_HELD.map((held) => startScanner(balancer, held)))
-    const proxies = [...scanners.map(({url}) => url), await startNginx(nodes, true)]
-    const slowLink = Object.assign(await startScanner(balancer), {delayMs: 3_000})
+    const scanners = await Promise.all(ALL_HELD.map((held) => startScannerThread(balancer, {held})))
+    const proxies = [...scanners, await startNginx(nodes, true)]
+    const slowLink = await startScannerThread(balancer, {delayMs: 3_000})
 
     let isPublishing = true
     onTestFinished(() => void (isPublishing = false))
@@ -92,9 +98,11 @@ test.skipIf(skipWithout('nginx'))(
       }
       return values
     })
-    const open = (url: string, user: number) => sleep(Math.random() * STEP_MS).then(() => openPage(url, user))
-    const pages = await Promise.all(range(USERS).map((user) => open(proxies[user % proxies.length] ?? '', user)))
-    const slowPages = await Promise.all(range(ROOMS).map((user) => open(slowLink.url, USERS + user)))
+    const open = (url: string, user: number) => sleep(Math.random() * ARRIVAL_MS).then(() => openPage(url, user))
+    const [pages, slowPages] = await Promise.all([
+      Promise.all(range(USERS).map((user) => open(proxies[user % proxies.length] ?? '', user))),
+      Promise.all(range(ROOMS).map((user) => open(slowLink, USERS + user))),
+    ])
     await until('all pages to poll', () => pages.every(({client}) => isPolling(client)))
 
     const leader = await killLeader(nodes)
@@ -121,6 +129,7 @@ test.skipIf(skipWithout('nginx'))(
     await annotate(
       JSON.stringify({
         pages: USERS,
+        threadUtilization: performance.eventLoopUtilization().utilization.toFixed(2),
         deliveries: delaysMs.length,
         firstMessageMsMax: percentile(firstMs, 1),
         deliveryMsP50: percentile(delaysMs, 0.5),

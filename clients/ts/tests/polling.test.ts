@@ -2,11 +2,12 @@ import {expect, onTestFinished, test} from 'vitest'
 
 import {skipWithout} from '../../../tests/browser/support/proxy.js'
 import {createClient, type Client, type SchemalessOptions} from '../src/index.js'
-import {ALL_HELD, startNginx, startScanner} from './support/buffering.js'
+import {startNginx, startScanner} from './support/buffering.js'
 import {bundle} from './support/bundle.js'
 import {Chromium, noBrowser} from './support/chromium.js'
 import {collect, values} from './support/client.js'
 import {startNode, until, untilEqual} from './support/cluster.js'
+import {ALL_HELD} from './support/scanner.js'
 
 function start(options: SchemalessOptions): Client {
   const client = createClient(options)

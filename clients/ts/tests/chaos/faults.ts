@@ -1,4 +1,4 @@
-import {ALL_HELD, type Held} from '../support/buffering.js'
+import {ALL_HELD, type Held} from '../support/scanner.js'
 import {drawAnswer, drawRedirect, drawRejection, type Answer} from './answer.js'
 import type {Random} from './random.js'
 

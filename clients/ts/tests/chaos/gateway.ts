@@ -1,7 +1,7 @@
 import {Agent, createServer, request, type IncomingMessage, type ServerResponse} from 'node:http'
 import {buffer} from 'node:stream/consumers'
 
-import {relay} from '../support/buffering.js'
+import {relay} from '../support/scanner.js'
 import {send, SIGN_IN_PATH, type Answer} from './answer.js'
 import {BLOCKED_WORD, type Faults} from './faults.js'
 import type {Scope} from './scope.js'
