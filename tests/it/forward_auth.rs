@@ -348,7 +348,8 @@ async fn a_full_node_tells_every_stream_of_a_proxy_to_retry_without_asking_the_a
     let url = format!("{}/sse?topic=user:ada", site.cluster.url(0));
     let open = async |number: usize| {
         let request = site.cluster.client.request(Method::GET, &url).header("cookie", format!("session{number}=ada"));
-        request.send().await.expect("the connection is not just closed")
+        // Like nginx without `keepalive`, so that the pool leaves no spare connections in the reserve of two.
+        request.header("connection", "close").send().await.expect("the connection is not just closed")
     };
     let mut streams = Vec::new();
     for number in 0..6 {

@@ -37,13 +37,13 @@ struct Entry {
 
 impl Waiting {
     fn first_idle_for(&self, min: IdleMin) -> Option<Rank> {
-        let classes = [(false, false), (false, true), (true, false), (true, true)];
-        let oldest =
-            |(is_proxied, had_request)| self.by_rank.range(Rank { is_proxied, had_request, number: 0 }..).next();
-        let is_due = |(rank, entry): &(&Rank, &Entry)| {
-            entry.since.elapsed() >= if rank.is_proxied { min.proxied } else { min.direct }
-        };
-        classes.into_iter().filter_map(oldest).find(is_due).map(|(rank, _)| *rank)
+        // A proxy opens a connection only to send a request, so it is not evicted before its first one.
+        let classes = [(false, false, min.direct), (false, true, min.direct), (true, true, min.proxied)];
+        classes.into_iter().find_map(|(is_proxied, had_request, idle_min)| {
+            let rank = |number| Rank { is_proxied, had_request, number };
+            let (oldest, entry) = self.by_rank.range(rank(0)..=rank(u64::MAX)).next()?;
+            (entry.since.elapsed() >= idle_min).then_some(*oldest)
+        })
     }
 
     fn first_of(&self, ip: ClientIp) -> Option<Rank> {
@@ -145,12 +145,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connections_that_have_not_been_idle_for_long_enough_stay_open() {
+    async fn a_proxy_keeps_connections_that_are_unused_or_were_used_recently() {
         let (connections, second) = (IdleConnections::default(), Duration::from_secs(1));
         let add = |had_request| connections.add(remote(None, true), had_request, Instant::now());
-        let old = add(true);
+        let (old, unused) = (add(true), add(false));
         tokio::time::advance(second).await;
-        let idle = [old, add(false), add(true), connections.add(remote(None, false), true, Instant::now())];
+        let idle = [old, unused, add(true), connections.add(remote(None, false), true, Instant::now())];
         (0..3).for_each(|_| connections.close_one(IdleMin { direct: Duration::ZERO, proxied: second }));
         assert_eq!(
             idle.map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready()),
