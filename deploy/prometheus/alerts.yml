@@ -14,7 +14,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is down or unreachable'
-          runbook: docs/operations.md#a-node-does-not-answer
+          runbook: docs/operations.md#a-node-is-down
 
       - alert: ReplMemberDown
         expr: max by (node) (repl_node_up) == 0
@@ -22,7 +22,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'no other node can reach node {{ $labels.node }}: `repl check` says why'
-          runbook: docs/operations.md#a-node-does-not-answer
+          runbook: docs/operations.md#a-node-is-down
 
       - alert: ReplNoLeader
         expr: repl_writable == 0 or repl_raft_has_leader == 0
@@ -46,7 +46,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the new node {{ $labels.node }} stays unready while a voter is down: bring that one back, or remove it'
-          runbook: docs/operations.md#a-new-node-stays-unready
+          runbook: docs/operations.md#a-new-node-fails-its-readiness-check
 
       - alert: ReplNodeBehind
         expr: max by (node) (repl_health_finding{code="node_lags"})
@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} lags behind: check its disk, CPU and network'
-          runbook: docs/operations.md#a-node-is-behind
+          runbook: docs/operations.md#replication-lag
 
       - alert: ReplDiskFull
         expr: max by (node) (repl_health_finding{code="disk_full"})
@@ -70,14 +70,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'space for messages is running out ({{ $labels.code }}): delete topics, lower their retention, or add room'
-          runbook: docs/operations.md#space-runs-out
+          runbook: docs/operations.md#low-disk-space
 
       - alert: ReplPublishesRefused
         expr: sum(increase(repl_http_problems_total{code="storage-full"}[1m])) > 0 or max(repl_health_finding{code="publishes_refused"})
         labels: {severity: critical}
         annotations:
           summary: 'publishes are refused for lack of space: delete topics, lower their retention, or add room'
-          runbook: docs/operations.md#space-runs-out
+          runbook: docs/operations.md#low-disk-space
 
       - alert: ReplStoreDamaged
         expr: max by (node) (repl_health_finding{code="store_damaged"})
@@ -109,7 +109,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} may keep deleted messages for longer than --erase-within'
-          runbook: docs/operations.md#erasing-is-overdue
+          runbook: docs/operations.md#data-erasure-is-overdue
 
       - alert: ReplMemoryLow
         expr: max by (node) (repl_health_finding{code="memory_low"})
@@ -117,7 +117,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} is near its memory limit: raise it'
-          runbook: docs/operations.md#memory-runs-out
+          runbook: docs/operations.md#running-out-of-memory
 
       - alert: ReplDiskStalled
         expr: max by (node) (repl_health_finding{code="disk_stalled"})
@@ -133,7 +133,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} refuses new streams: raise --max-connections, or add a node'
-          runbook: docs/operations.md#connections-are-turned-away
+          runbook: docs/operations.md#connection-limit-reached
 
       - alert: ReplStreamHeadroomLow
         expr: max(repl_health_finding{code="stream_headroom_low"})
@@ -141,7 +141,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'if a node fails, the others cannot take all of its streams: add a node, or raise --max-connections'
-          runbook: docs/operations.md#connections-are-turned-away
+          runbook: docs/operations.md#connection-limit-reached
 
       - alert: ReplLimitReached
         expr: max by (node) (repl_health_finding{code="limit_reached"})
@@ -149,7 +149,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a limit of node {{ $labels.node }} keeps refusing: `repl check` names the setting and the client'
-          runbook: docs/operations.md#a-limit-keeps-refusing
+          runbook: docs/operations.md#a-limit-is-exceeded-repeatedly
 
       - alert: ReplOpenBehindProxy
         expr: max by (node) (repl_health_finding{code="open_behind_proxy"})
@@ -157,7 +157,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} serves everyone behind a proxy: give it a key for tokens'
-          runbook: docs/operations.md#a-node-is-open-behind-a-proxy
+          runbook: docs/operations.md#a-proxy-exposes-an-unauthenticated-node
 
       - alert: ReplSignInFails
         expr: max by (node) (repl_health_finding{code=~"issuer_unreachable|auth_unreachable|auth_response_invalid"})
@@ -189,7 +189,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the outbox has rows that could not be published: their column `refused` says why'
-          runbook: docs/operations.md#rows-of-the-outbox-are-refused
+          runbook: docs/operations.md#outbox-rows-are-rejected
 
       - alert: ReplWebhookFails
         expr: max(repl_health_finding{code="webhook_failing"})
@@ -221,7 +221,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the topics are used: raise `--max-topics`, or let topics expire'
-          runbook: docs/operations.md#topics-run-out
+          runbook: docs/operations.md#topic-limit-reached
 
       - alert: ReplMembersRunOut
         expr: max(repl_health_finding{code="member_limit"})
@@ -229,7 +229,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the places for members are used: raise `--max-members`'
-          runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
+          runbook: docs/operations.md#member-ticket-or-subscription-limit-reached
 
       - alert: ReplRoomFull
         expr: max(repl_health_finding{code="room_full"})
@@ -237,7 +237,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'a topic has 5,000 members, and further readers appear offline: `repl check` names it'
-          runbook: docs/operations.md#a-room-is-full
+          runbook: docs/operations.md#a-topic-has-too-many-presence-members
 
       - alert: ReplTicketsRunOut
         expr: max(repl_health_finding{code="ticket_limit"})
@@ -245,7 +245,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the tickets are used: raise `--max-tickets`'
-          runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
+          runbook: docs/operations.md#member-ticket-or-subscription-limit-reached
 
       - alert: ReplSubscriptionsRunOut
         expr: max(repl_health_finding{code="subscription_limit"})
@@ -253,7 +253,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '80 % of the places for subscriptions of the hub are used: raise `--mercure-max-subscriptions`'
-          runbook: docs/operations.md#members-tickets-or-subscriptions-run-out
+          runbook: docs/operations.md#member-ticket-or-subscription-limit-reached
 
       - alert: ReplRevocationsRunOut
         expr: max(repl_health_finding{code="revocation_limit"})
@@ -261,7 +261,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'half of the revocations are used: lower `--token-life-max`, or raise `--max-revocations`'
-          runbook: docs/operations.md#revocations-run-out
+          runbook: docs/operations.md#revocation-limit-reached
 
       - alert: ReplSettingsDiffer
         expr: max(repl_health_finding{code="settings_differ"})
@@ -277,7 +277,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'declared policies are not set: `repl check` says why'
-          runbook: docs/operations.md#declared-policies-are-not-set
+          runbook: docs/operations.md#configured-policies-are-not-applied
 
       - alert: ReplRemovedNode
         expr: max by (node) (repl_health_finding{code="removed_node"})
@@ -285,7 +285,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'node {{ $labels.node }} was removed, and has been started again: disable it, or empty its data directory'
-          runbook: docs/operations.md#a-removed-node-comes-back
+          runbook: docs/operations.md#a-removed-node-was-restarted
 
       - alert: ReplPeerUnreachable
         expr: max by (node) (repl_health_finding{code="peer_unreachable"})
@@ -316,7 +316,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has seen {{ $value }} elections in 15 minutes'
-          runbook: docs/operations.md#leadership-goes-back-and-forth
+          runbook: docs/operations.md#frequent-leader-elections
 
       - alert: ReplSlowDisk
         expr: rate(repl_log_fsync_duration_seconds_sum[5m]) / rate(repl_log_fsync_duration_seconds_count[5m]) > 0.05
@@ -334,7 +334,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail with 5xx'
-          runbook: docs/operations.md#requests-are-answered-with-5xx
+          runbook: docs/operations.md#requests-fail-with-5xx-errors
 
       - alert: ReplSubscribersBehind
         expr: rate(repl_subscriptions_behind_total[5m]) > 1
@@ -350,7 +350,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} refuses connections ({{ $labels.reason }})'
-          runbook: docs/operations.md#connections-are-turned-away
+          runbook: docs/operations.md#connection-limit-reached
 
       - alert: ReplClockWrong
         expr: abs(repl_clock_offset_seconds) > 10
@@ -358,7 +358,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the clock of {{ $labels.instance }} and cluster time are {{ $value | humanizeDuration }} apart'
-          runbook: docs/operations.md#a-clock-is-wrong
+          runbook: docs/operations.md#clock-skew
 
       - alert: ReplCertificateExpires
         expr: |

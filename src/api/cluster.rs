@@ -31,16 +31,17 @@ pub(crate) struct ClusterBody {
     pub(crate) nodes: Vec<NodeBody>,
 }
 
-/// The format of the cluster's data. It decides to which release the cluster can go back.
+/// The format of the cluster's data. It determines which releases the cluster can roll back to.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = DataFormat)]
 pub(crate) struct FormatBody {
-    /// It never falls.
+    /// The format's version number, which never decreases.
     pub(crate) version: u8,
     /// The oldest release of `repl` that can read it.
     pub(crate) oldest_release: String,
-    /// No newer format begins by itself before this time, a week after an upgrade. Absent if none is held back.
+    /// The format is not upgraded automatically before this time, a week after the nodes were upgraded. Absent if no
+    /// format upgrade is being delayed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = DateTime)]
     pub(crate) held_until: Option<String>,
@@ -54,7 +55,7 @@ pub(crate) struct NodeBody {
     pub(crate) id: u64,
     #[schema(value_type = RoleBody)]
     pub(crate) role: Open<RoleBody>,
-    /// True for a learner that comes and goes by itself (`--ephemeral`). Absent for all others.
+    /// True for a learner that joins and leaves the cluster automatically (`--ephemeral`). Absent for all others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ephemeral: bool,
     /// True for a node that was started with `--learner`. It may be far away, so clients use it only if it is configured, or
@@ -71,7 +72,7 @@ pub(crate) struct NodeBody {
     /// Milliseconds since the responding node last heard from it, or was started. Absent if it is reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) silent_ms: Option<u64>,
-    /// The position of the last message that it is known to have applied.
+    /// The position of the last message that the node is known to have applied.
     pub(crate) applied: u64,
     /// How many messages it lags behind the most advanced node. Absent if it is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,7 +93,7 @@ pub(crate) struct NodeBody {
     /// Free bytes on the disk of its data directory. Only for admins; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) disk_free_bytes: Option<u64>,
-    /// The size of that disk.
+    /// The size of the disk that holds the node's data directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) disk_bytes: Option<u64>,
 }

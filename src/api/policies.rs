@@ -70,7 +70,7 @@ pub(crate) struct PolicyBody {
     /// `true` if the settings of the responding node declare it, so that only they can change it. Otherwise absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) declared: bool,
-    /// Why the settings may not do what was meant. Usually absent.
+    /// A warning that the settings may not work as intended. Usually absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) warning: Option<String>,
 }

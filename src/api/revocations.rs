@@ -39,7 +39,7 @@ pub(crate) struct ListedRevocation {
     /// RFC 3339.
     #[schema(format = DateTime)]
     pub(crate) revoked_at: String,
-    /// When it is forgotten. RFC 3339.
+    /// When the revocation expires. RFC 3339.
     #[schema(format = DateTime)]
     pub(crate) expires_at: String,
 }

@@ -34,7 +34,7 @@ impl From<EndPermissionBody> for EndPermission {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = Retention)]
 pub(crate) struct RetentionBody {
-    /// Messages. 0: none, subscribers only get what is published while they are connected.
+    /// Number of messages. With 0, subscribers only get what is published while they are connected.
     #[schema(format = "uint64")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_messages: Option<u64>,

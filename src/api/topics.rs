@@ -77,7 +77,7 @@ pub(crate) struct TopicBody {
     pub(crate) name: String,
     /// Retained messages.
     pub(crate) messages: u64,
-    /// Bytes of their values, headers and types.
+    /// The size of the retained messages' values, headers and types, in bytes.
     pub(crate) bytes: u64,
     /// The `seq` of the oldest retained message, or `nextSeq` if there is none.
     pub(crate) first_seq: u64,
@@ -107,7 +107,7 @@ pub(crate) struct TopicBody {
     /// The topic to which joins and leaves are appended. Absent: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence_log: Option<String>,
-    /// Why the settings may not do what was meant. Usually absent.
+    /// A warning that the settings may not work as intended. Usually absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) warning: Option<String>,
     /// `true` if the topic was closed by a final message. Otherwise absent.

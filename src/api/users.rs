@@ -38,10 +38,10 @@ pub(crate) struct UserRecord {
     pub(crate) node: u64,
     /// `opened`, `gap`, `ended` or `refused`.
     pub(crate) kind: String,
-    /// The id of the stream on its node. Absent for a refusal.
+    /// The id of the stream on its node. Absent for a rejected request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stream: Option<u64>,
-    /// For people. Its wording may change.
+    /// A human-readable description. Its wording may change.
     pub(crate) text: String,
 }
 
@@ -49,11 +49,12 @@ pub(crate) struct UserRecord {
 pub(crate) struct AskedNode {
     pub(crate) node: u64,
     pub(crate) answered: bool,
-    /// It has all records of the user after this time. Absent if it didn't answer, or keeps none. RFC 3339.
+    /// The node's records of the user are complete after this time. Absent if it didn't answer, or keeps none.
+    /// RFC 3339.
     #[schema(format = DateTime)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<String>,
-    /// For people. Its wording may change.
+    /// A human-readable description. Its wording may change.
     pub(crate) text: String,
 }
 

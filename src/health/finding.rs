@@ -12,7 +12,7 @@ use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 /// Certificates that are renewed automatically never get this close to their expiry.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 
-/// The kind of a finding. More may be added; `other` is one that only a newer node knows.
+/// The kind of a health warning. More may be added; `other` is one that only a newer node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FindingCode {
@@ -82,40 +82,40 @@ impl FindingCode {
     fn section(self) -> &'static str {
         match self {
             Self::NoQuorum | Self::NoLeader | Self::NodePartitioned => "no-leader",
-            Self::NodeDown => "a-node-does-not-answer",
+            Self::NodeDown => "a-node-is-down",
             Self::PeerUnreachable => "a-peer-address-is-unreachable",
             Self::TwoClusters | Self::JoinAddressReused => "two-clusters-at-one-address",
             Self::DiskFull | Self::DiskStalled => "the-disk-is-full-or-fails",
-            Self::PublishesRefused | Self::DiskLow | Self::TotalLimit => "space-runs-out",
+            Self::PublishesRefused | Self::DiskLow | Self::TotalLimit => "low-disk-space",
             Self::StoreDamaged => "stored-messages-are-damaged",
             Self::StoreSetAside => "a-damaged-store-was-replaced",
             Self::BackupStalled => "a-backup-stalls",
-            Self::EraseOverdue => "erasing-is-overdue",
-            Self::MemoryLow => "memory-runs-out",
-            Self::RolloutHeld => "a-new-node-stays-unready",
-            Self::NodeLagging => "a-node-is-behind",
+            Self::EraseOverdue => "data-erasure-is-overdue",
+            Self::MemoryLow => "running-out-of-memory",
+            Self::RolloutHeld => "a-new-node-fails-its-readiness-check",
+            Self::NodeLagging => "replication-lag",
             Self::CertificateExpired | Self::CertificateExpiring => "a-certificate-expires",
-            Self::ConnectionLimit | Self::StreamHeadroomLow => "connections-are-turned-away",
-            Self::LimitReached => "a-limit-keeps-refusing",
-            Self::TopicLimit => "topics-run-out",
+            Self::ConnectionLimit | Self::StreamHeadroomLow => "connection-limit-reached",
+            Self::LimitReached => "a-limit-is-exceeded-repeatedly",
+            Self::TopicLimit => "topic-limit-reached",
             Self::MemberLimit | Self::TicketLimit | Self::SubscriptionLimit => {
-                "members-tickets-or-subscriptions-run-out"
+                "member-ticket-or-subscription-limit-reached"
             }
-            Self::RoomFull => "a-room-is-full",
-            Self::RevocationLimit => "revocations-run-out",
+            Self::RoomFull => "a-topic-has-too-many-presence-members",
+            Self::RevocationLimit => "revocation-limit-reached",
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::AuthResponseInvalid => "the-auth-url-gives-an-invalid-response",
             Self::OutboxFailing => "the-outbox-fails",
             Self::OutboxHeld => "the-outbox-waits-for-the-webhook",
-            Self::OutboxRowsRefused => "rows-of-the-outbox-are-refused",
+            Self::OutboxRowsRefused => "outbox-rows-are-rejected",
             Self::WebhookFailing => "the-webhook-fails",
             Self::WebhookMessagesLost => "the-webhook-has-lost-messages",
             Self::PresenceLogLost => "a-presence-log-is-missing",
             Self::SettingsDiffer => "nodes-have-different-settings",
-            Self::PoliciesNotSet => "declared-policies-are-not-set",
-            Self::ClockSkew => "a-clock-is-wrong",
-            Self::RemovedNode => "a-removed-node-comes-back",
-            Self::OpenBehindProxy => "a-node-is-open-behind-a-proxy",
+            Self::PoliciesNotSet => "configured-policies-are-not-applied",
+            Self::ClockSkew => "clock-skew",
+            Self::RemovedNode => "a-removed-node-was-restarted",
+            Self::OpenBehindProxy => "a-proxy-exposes-an-unauthenticated-node",
             Self::TaskRestarted => "a-background-task-was-restarted",
             Self::Other => "where-to-look-first",
         }

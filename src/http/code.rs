@@ -66,7 +66,7 @@ catalogue! {
     /// Send JSON in UTF-8. `detail` says where the error is.
     MalformedJson: BAD_REQUEST, "malformed-json", "The body is not JSON";
     /// The body is JSON, but not of the form that the route expects.
-    /// Compare it with the route in `/openapi.json`. Unknown fields are refused, too.
+    /// Compare it with the route in `/openapi.json`. Unknown fields are rejected, too.
     InvalidBody: BAD_REQUEST, "invalid-body", "The body is not what the route expects";
     /// The body ended early.
     /// Send the whole body again. Nothing was done.
@@ -80,7 +80,7 @@ catalogue! {
     /// A user id is invalid.
     /// A user id has 1 to 255 bytes and no control characters. In a path it is percent-encoded once.
     InvalidUser: BAD_REQUEST, "invalid-user", "Invalid user id";
-    /// The start of a stream or of a page is invalid.
+    /// The cursor or start position of a stream or a history request is invalid.
     /// Send an `id` exactly as it was received, `earliest`, `now`, how long ago (`10m`) or an RFC 3339 time.
     InvalidCursor: BAD_REQUEST, "invalid-cursor", "Invalid cursor";
     /// An idempotency key is invalid, or was given twice.
@@ -189,7 +189,7 @@ catalogue! {
     /// Use patterns that match more topics, and delete policies that are no longer needed.
     PoliciesFull: TOO_MANY_REQUESTS, "policies-full", "There are too many policies";
     /// The token's subject has reached its limit of stream tickets.
-    /// Use the tickets it has: each can open any number of streams until it expires.
+    /// Reuse existing tickets: each can open any number of streams until it expires.
     SubjectTicketsFull: TOO_MANY_REQUESTS, "subject-tickets-full", "The subject has too many tickets";
     /// An internal server error.
     /// Check the node's log, and please report it. Retry a write only with an `Idempotency-Key`.
@@ -197,7 +197,7 @@ catalogue! {
     /// The cluster has no leader at the moment.
     /// Nothing was written. Retry: a leader is elected within seconds if a majority of the voters is up.
     NoLeader: SERVICE_UNAVAILABLE, "no-leader", "The cluster has no leader";
-    /// The node that has to do this is unreachable.
+    /// The node that has to perform the operation is unreachable.
     /// Check that the node is running, and try again. If it is gone for good, remove it.
     NodeUnreachable: SERVICE_UNAVAILABLE, "node-unreachable", "The node is unreachable";
     /// The membership is already being changed.

@@ -13,7 +13,7 @@ const {start, publish, trigger, policy, refused, takeOver} = {
   ...guide.codeBlocks('Set it up', 'sql', 'publish'),
   ...guide.codeBlocks('A live list', 'sql', 'trigger'),
   ...guide.codeBlocks('A live list', 'sh', 'policy'),
-  ...guide.codeBlocks('Refused rows', 'sql', 'refused'),
+  ...guide.codeBlocks('Rejected rows', 'sql', 'refused'),
   ...guide.codeBlocks('Failures', 'sql', 'takeOver'),
 }
 assert.deepEqual(guide.unusedBlocks(), [])

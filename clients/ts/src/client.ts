@@ -80,7 +80,7 @@ export interface Client<Map extends TopicMap = TopicMap> {
     options?: Pick<SubscribeOptions, 'onError' | 'signal'>,
   ): Subscription
   /**
-   * Publishes a message. Retries under one idempotency key until it is stored or refused. Publishes to one topic are
+   * Publishes a message. Retries under one idempotency key until it is stored or rejected. Publishes to one topic are
    * stored in the order of the calls, awaited or not. If one fails, so does an `end` that is waiting behind it.
    */
   publish<Name extends TopicOf<Map>>(
@@ -96,7 +96,7 @@ export interface Client<Map extends TopicMap = TopicMap> {
    * @throws {InvalidValueError} The schema rejects the value.
    */
   check<Name extends TopicOf<Map>>(topic: Name, value: InputOf<Map, Name>): InputOf<Map, Name>
-  /** Ends all subscriptions, for good. Publishes in progress continue. An idle client needs no closing. */
+  /** Ends all subscriptions permanently. Publishes in progress continue. An idle client needs no closing. */
   close(): void
 }
 

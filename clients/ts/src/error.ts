@@ -41,7 +41,7 @@ export interface ErrorResponse {
   readonly wasRequestLarge: boolean
 }
 
-/** A temporary failure. Subscriptions recover by themselves; a failed request may be tried again. */
+/** A temporary failure. Subscriptions recover automatically; a failed request may be tried again. */
 export class UnavailableError extends ReplError {
   override readonly name = 'UnavailableError'
   declare readonly code: UnavailableCode
@@ -59,7 +59,7 @@ export class UnavailableError extends ReplError {
   }
 }
 
-/** The broker or an intermediary refused the request, and would refuse it again unchanged. */
+/** The broker or an intermediary rejected the request. Retrying the same request won't help. */
 export class RefusedError extends ReplError {
   override readonly name = 'RefusedError'
   readonly status: number

@@ -19,8 +19,8 @@ export interface HistoryOptions extends RequestOptions {
   /** Messages to fetch at a time, 1 to 1,000. Default 100. Fewer after a page has failed to arrive. */
   readonly pageSize?: number
   /**
-   * A large piece was skipped because its first parts are gone, or come before `after` (`piece-incomplete`). Default:
-   * a console warning. If the callback throws, so does the loop.
+   * Called when a large chunk is skipped because its first parts are gone, or come before `after` (`piece-incomplete`).
+   * Default: a console warning. If the callback throws, so does the loop.
    */
   readonly onError?: (error: ReplError) => void
 }

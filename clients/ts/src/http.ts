@@ -29,7 +29,7 @@ export interface Request {
   readonly body?: string
   /** Aborts the request. It may have taken effect anyway. */
   readonly signal?: AbortSignal | undefined
-  /** How long to retry, in milliseconds. Default 30,000: longer than a cluster needs to elect a leader. */
+  /** The retry timeout, in milliseconds. Default 30,000: longer than a cluster needs to elect a leader. */
   readonly patienceMs?: number | undefined
   /** @internal A member that the broker's response has, or `''` if its status is 204. Any other is not the broker's. */
   readonly expects?: string

@@ -67,9 +67,9 @@ export interface Topic {
   readonly expireAfterSeconds?: number
   /** The topic is ended after this long without a publish. Absent: never. */
   readonly endAfterSeconds?: number
-  /** The right that ending the topic needs. Absent: `publish`. */
+  /** The permission required to end the topic. Absent: `publish`. */
   readonly endPermission?: 'publish' | 'manage'
-  /** Why the settings may not do what was meant. Usually absent. */
+  /** A warning that the settings may not work as intended. Usually absent. */
   readonly warning?: string
   /** Whether the topic's final message has been published. */
   readonly ended?: true

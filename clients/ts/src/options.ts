@@ -7,15 +7,15 @@ import type {TokenSource} from './token.js'
 /** Options of a client. All times are in milliseconds. */
 export interface ClientOptions {
   /**
-   * Address of any node, of several, or of a proxy in front of them, or a function that finds them; it is called again
-   * when none of its nodes can be reached. Further nodes are learned from the cluster: streams spread over them, and
-   * other requests fall back to them. In a page, `'/'` is its own origin.
+   * The URL of a node or a proxy, a list of URLs, or a function that returns them. The function is called again when
+   * none of its nodes can be reached. Further nodes are learned from the cluster: streams spread over them, and other
+   * requests fall back to them. In a page, `'/'` is its own origin.
    */
   readonly url: UrlSource
   /**
-   * A bearer token, or a function that fetches one: when the client is used after being idle, before the token
-   * expires, and once after it is refused or lacks a right. While new tokens don't help, it is called only a few times
-   * in five seconds.
+   * A bearer token, or a function that fetches one. The client calls the function on first use after being idle, before
+   * the token expires, and once after the token is rejected or lacks a permission. If new tokens are rejected too, the
+   * client makes only a few calls in five seconds.
    */
   readonly token?: TokenSource
   /**
@@ -25,27 +25,32 @@ export interface ClientOptions {
   readonly as?: string | undefined
   /** Schemas by topic or pattern. They type and check values. */
   readonly topics?: Schemas
-  /** Called when a subscription without its own `onGap` has missed messages for good. Default: a console warning. */
+  /** Called when a subscription without its own `onGap` has permanently missed messages. Default: a console warning. */
   readonly onGap?: (gap: Gap) => void
   /**
-   * Asks for streams and pages of history in gzip, which `fetch` decodes. Not for topics to which somebody may publish
-   * who must not read them, except inboxes: sizes can betray a text. Default `false`.
+   * Asks for streams and pages of history in gzip, which `fetch` decodes. Don't use it if somebody may publish to a
+   * topic but must not read it, because compressed sizes can reveal the content. Inboxes are not affected. Default
+   * `false`.
    */
   readonly compress?: boolean | undefined
   /**
-   * Gives each subscription a stream of its own, for a server that subscribes for its users: a slow loop delays no
-   * other, and there may be more than 256. Not for pages, where connections are scarce. Default `false`.
+   * Gives each subscription a stream of its own, for a server that subscribes for its users: a slow consumer doesn't
+   * delay the others, and there may be more than 256 subscriptions. Don't use it in browsers, where connections are
+   * scarce. Default `false`.
    */
   readonly streamPerSubscription?: boolean | undefined
   /** Forces streams or long polling. By default, the client polls only while a proxy buffers its streams. */
   readonly transport?: 'stream' | 'polling' | undefined
   /** The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected. Default 15,000. */
   readonly keepAliveMs?: number
-  /** How long a node may be silent during a request, and how long `token` and `url` may take. Default 10,000. */
+  /**
+   * The request timeout: how long a node may be silent during a request, and how long `token` and `url` may take.
+   * Default 10,000.
+   */
   readonly answerMs?: number
   /** Upper bound of the random wait after a node's first failure; doubles with each further one. Default 200. */
   readonly backoffMinMs?: number
-  /** Largest value that this bound can reach. Default 15,000. */
+  /** The maximum wait between retries, at which the doubling of `backoffMinMs` stops. Default 15,000. */
   readonly backoffMaxMs?: number
   /** Replaces the global `fetch`. */
   readonly fetch?: typeof globalThis.fetch

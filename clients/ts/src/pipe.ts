@@ -16,24 +16,29 @@ export interface PipeOptions {
   /** Cancels the source, and ends the topic as failed. */
   readonly signal?: AbortSignal | undefined
   /**
-   * Continues the topic, as a job does after its checkpoint: no piece is compared with another writer's, or taken for a
-   * repeat. By default, every writer of a topic begins with its first piece.
+   * Appends to the topic's existing chunks, for example when a job resumes from a checkpoint. Chunks are then neither
+   * compared with another writer's nor treated as duplicates. By default, every writer is expected to start at the
+   * first chunk of the response.
    */
   readonly append?: boolean | undefined
   /**
-   * How long a piece waits for others before they are sent together, in milliseconds. Default 30. Raise it where
-   * requests are limited, as in a Cloudflare Worker.
+   * How long to collect chunks for a batch, in milliseconds. Default 30. Raise it where requests are limited, as in a
+   * Cloudflare Worker.
    */
   readonly lingerMs?: number | undefined
 }
 
 /** How a {@link pipe} has ended. */
 export interface PipeResult {
-  /** Whether somebody else ended the topic first, such as a stop button or `endAfterSeconds`, or is writing it. */
+  /**
+   * Whether `pipe` stopped early, either because the topic was ended (for example by a stop button or
+   * `endAfterSeconds`), or because another writer is publishing to it.
+   */
   readonly stopped: boolean
   /**
-   * Missing if this answer was stopped halfway. `lost`: the topic holds another writer's answer, which may still go on.
-   * `already-ended`: it had ended before this writer stored its first piece. It is not enumerable.
+   * Why `pipe` stopped. `lost`: the topic holds another writer's response, which may still be in progress.
+   * `already-ended`: the topic had ended before this writer stored its first chunk. The property is absent if this
+   * response was stopped partway, and is not enumerable.
    */
   readonly reason?: 'lost' | 'already-ended'
 }
@@ -41,15 +46,15 @@ export interface PipeResult {
 /**
  * Publishes a source to a topic, in order and exactly once, and then ends the topic with the value `null`. The source
  * is a `Response` with Server-Sent Events, whose `event` becomes a message's `type` and whose `data` its value, or an
- * async iterable of values, such as the stream of an SDK. A piece that is too large for a message is stored in parts,
- * which readers join. If somebody else ends the topic, or another writer has stored a different piece, the source is
- * cancelled at its next piece.
+ * async iterable of values, such as the stream of an SDK. A chunk that is too large for one message is stored in parts,
+ * which readers reassemble. If somebody else ends the topic, or another writer has stored a different chunk, the source
+ * is cancelled at its next chunk.
  *
  * After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
  *
- * @throws {ReplError} `source-failed`: the source has a status other than 2xx, is cut, or reports an error.
- * @throws {ReplError} `topic-deleted`: the topic was deleted meanwhile, and a later piece has created it anew.
- * @throws What the source throws, why a piece was not stored, or the signal's reason.
+ * @throws {ReplError} `source-failed`: the source has a status other than 2xx, is truncated, or reports an error.
+ * @throws {ReplError} `topic-deleted`: the topic was deleted meanwhile, and a later chunk has recreated it.
+ * @throws The source's error, the error that kept a chunk from being stored, or the signal's abort reason.
  */
 export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
   client: Client<Map>,

@@ -25,12 +25,15 @@ export interface Presence<Data = unknown> extends Subscription, AsyncIterable<Re
   [Symbol.asyncIterator](): AsyncIterator<ReadonlyMap<string, Member<Data>>, void>
 }
 
-/** The value of a message in a topic that is the `presenceLog` of others. The message's type is `presence`. */
+/**
+ * The value of a message in a presence log: a topic that records who joins and leaves other topics (see their
+ * `presenceLog` setting). The message's type is `presence`.
+ */
 export interface PresenceLogValue {
   readonly changes: readonly PresenceLogChange[]
 }
 
-/** A user has joined or left a topic. For each user and topic, the two alternate. */
+/** A user has joined or left a topic. For each user and topic, joins and leaves alternate. */
 export interface PresenceLogChange {
   readonly topic: string
   readonly user: string

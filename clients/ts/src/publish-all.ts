@@ -18,12 +18,13 @@ export type TopicMessage<Map extends TopicMap = TopicMap, Name extends string = 
   : never
 
 /**
- * Publishes up to 1,000 messages and 4 MiB to any topics. All are stored, once and next to each other, or none is.
- * Resolves with an acknowledgement for each, in their order.
+ * Publishes up to 1,000 messages and 4 MiB to any topics. The publish is atomic: either all messages are stored,
+ * consecutively and exactly once, or none is. Resolves with an acknowledgement for each, in their order.
  *
  * It doesn't queue behind the client's other publishes: await those that must be stored first.
  *
- * @throws {RefusedError} If one message is the reason, `problem` has its `topic`, and its `line`, counted from 1.
+ * @throws {RefusedError} If one message caused the rejection, `problem` has its `topic`, and its `line`, counted from
+ * 1.
  * @throws {RangeError} There are too many messages or bytes. They are never split, since a part could fail alone.
  */
 export async function publishAll<Map extends TopicMap>(

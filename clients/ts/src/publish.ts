@@ -22,18 +22,19 @@ export interface MessageOptions {
   readonly headers?: Readonly<Record<string, string>>
   /** The message's type: the event name that an `EventSource` sees. */
   readonly type?: string
-  /** Whether this is the last message of the topic. The broker refuses later ones (`topic-ended`). */
+  /** Whether this is the last message of the topic. The broker rejects later messages (`topic-ended`). */
   readonly end?: boolean
 }
 
 export interface PublishOptions extends MessageOptions {
   /** Aborts the publish. The message may be stored anyway, even after later ones. */
   readonly signal?: AbortSignal
-  /** How long to retry, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
+  /** The retry timeout, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
   readonly patienceMs?: number
   /**
-   * For values of which only the newest matters, such as mouse positions. It replaces a waiting one of the same topic
-   * and `type`, whose promise then settles with it. It has no key, and `patienceMs` defaults to 2,000.
+   * Use this when only the newest value matters, as with mouse positions. The message replaces a queued `latest`
+   * message of the same topic and `type`, and both promises settle together. It has no idempotency key, and
+   * `patienceMs` defaults to 2,000.
    */
   readonly latest?: boolean
 }

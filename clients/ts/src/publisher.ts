@@ -26,13 +26,14 @@ export interface PublisherOptions {
   readonly lingerMs?: number
   /** Maximum number of queued messages; `publish` rejects more with `queue-full`. Default 100,000. */
   readonly queueMax?: number
-  /** How long to retry a batch, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
+  /** The retry timeout for a batch, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
   readonly patienceMs?: number
   /** Aborts unacknowledged publishes. The messages may be stored anyway. */
   readonly signal?: AbortSignal
   /**
-   * For pieces of one whole, such as an answer: after a message has failed, all later ones and `flush` reject with its
-   * error, so the topic has no hole. By default only that message fails, and an `end` that is queued behind it.
+   * Use this for messages that belong together, such as the chunks of an LLM response. After a message has failed, all
+   * later ones and `flush` reject with its error, so the topic has no hole. By default only that message fails, along
+   * with any `end` that is queued behind it.
    */
   readonly stopOnFailure?: boolean
 }

@@ -4,13 +4,13 @@ import {internals} from './internals.js'
 import {within} from './signal.js'
 
 /**
- * Tells a client that the user's rights have changed, or that somebody signed in or out. It fetches a token at once,
- * and its subscriptions continue with that, without a gap; those that it doesn't allow end. Later requests and
- * subscriptions never use the old token. With a session cookie, the streams are opened again.
+ * Tells a client that the user's permissions have changed, or that somebody signed in or out. The client fetches a new
+ * token at once, and its subscriptions continue without a gap. Subscriptions that the new token doesn't allow are
+ * ended. Later requests and subscriptions never use the old token. With a session cookie, the streams are opened again.
  *
  * Resolves when no stream uses the old token any more. An idle client fetches nothing until it is used.
  *
- * @throws {RefusedError} The broker refuses the new token. Subscriptions go on with the old one while that is valid.
+ * @throws {RefusedError} The broker rejects the new token. Subscriptions continue with the old token while it is valid.
  * @throws What the `token` function throws, or an {@link UnavailableError} after `answerMs`. The client keeps trying.
  */
 export async function refreshToken(client: Pick<Client, 'onState'>): Promise<void> {

@@ -32,7 +32,7 @@ const WRITER_WAIT_MS = 1_000
 export interface ResponseOptions {
   /** Aborts the response and its body, as with `fetch`. */
   readonly signal?: AbortSignal | null | undefined
-  /** How long to retry while no node responds, in milliseconds. Default 30,000. */
+  /** The retry timeout while no node responds, in milliseconds. Default 30,000. */
   readonly patienceMs?: number | undefined
 }
 
@@ -45,11 +45,12 @@ interface Output {
 }
 
 /**
- * Reads a topic from its start as one `Response` in the broker's raw format: for the `fetch` option of a model's SDK,
- * or as the result of a route. It has a connection of its own, which resumes on other nodes and with new tokens.
+ * Reads a topic from its start as one `Response` in the broker's raw format: for the `fetch` option of an LLM SDK, or
+ * as the result of a route. It has a connection of its own, which resumes on other nodes and with new tokens.
  *
- * Only the topic's final message ends the body quietly. Otherwise its last event is an `error`. If the broker refuses
- * the stream or can't be reached at the start, the response has that status (or 503), and the problem as its body.
+ * The body ends without an error only after the topic's final message. Otherwise its last event is an `error`. If the
+ * broker rejects the stream or can't be reached at the start, the response has that status (or 503), and the problem as
+ * its body.
  *
  * @throws The signal's reason.
  */

@@ -28,16 +28,20 @@ export interface WatchRowsOptions<Row> extends RowSource<Row> {
   readonly onChange: (rows: ReadonlyMap<string, Row>) => void
   /** A load has failed, and will be retried. Default: a console warning. */
   readonly onLoadError?: (error: unknown) => void
-  /** The list has stopped: the broker refused it, or its topic has ended. Default: it is reported as uncaught. */
+  /**
+   * Called when the list stops updating, because the broker rejected the subscription or the topic has ended. Default:
+   * the error is reported as uncaught.
+   */
   readonly onError?: (error: ReplError) => void
 }
 
 /**
- * Keeps a list equal to rows of your database. The topic carries the changes of each row in the order of their commits:
- * the whole row, with the type `deleted` if it has left the list. The value `null` makes it load again. So does any
- * other value that is not a row, with a warning.
+ * Keeps a list in sync with rows of your database. The topic carries the changes of each row in the order of their
+ * commits: the whole row, with the type `deleted` if it has left the list. The value `null` reloads the list. So does
+ * any other value that is not a row, with a warning.
  *
- * It subscribes first and loads then, so each change is in the load, or arrives as a message, or both.
+ * The function subscribes before it loads the rows, so each change is in the loaded rows, or arrives as a message, or
+ * both.
  */
 export function watchRows<Row>(
   client: Pick<Client, keyof Client>,

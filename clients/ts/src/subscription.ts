@@ -31,8 +31,8 @@ export interface SubscribeOptions {
   readonly onEnd?: (topic: string) => void
   /**
    * A value was skipped because it doesn't match its schema or some of its parts are missing (`piece-incomplete`), or
-   * the subscription was refused, and has ended. Without this callback the error is reported as uncaught, in
-   * Node.js on the console, except that a `for await` loop throws the refusal itself.
+   * the subscription was rejected, and has ended. Without this callback the error is reported as uncaught, or logged to
+   * the console in Node.js. A `for await` loop throws a rejection instead.
    */
   readonly onError?: (error: ReplError) => void
   readonly signal?: AbortSignal

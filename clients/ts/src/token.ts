@@ -2,7 +2,8 @@ import type {Clock} from './clock.js'
 
 /**
  * Why a token is requested. `first`: the client has none, since it is new or was idle. `expiring`: the current one is
- * about to expire, or `refreshToken` was called. `refused`: the broker refused or revoked it, or it lacks a right.
+ * about to expire, or `refreshToken` was called. `refused`: the broker rejected or revoked the token, or it lacks a
+ * permission.
  */
 export type TokenReason = 'first' | 'expiring' | 'refused'
 

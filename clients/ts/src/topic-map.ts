@@ -4,7 +4,7 @@ import type {Schema} from './schema.js'
 /** Types of a client's topics: the type of the values, or a schema for them, by topic or pattern (`orders:*`). */
 export type TopicMap = Record<string, unknown>
 
-/** The topics that a key stands for, as far as types can express it. */
+/** The topic names that a `TopicMap` key (a name or a pattern) matches, approximated as a string type. */
 export type NamesOf<Key extends string> = Key extends `${infer Head}:**`
   ? `${Head}:${string}`
   : Key extends '*' | '**'
@@ -17,15 +17,15 @@ export type NamesOf<Key extends string> = Key extends `${infer Head}:**`
           ? `${Head}:${string}`
           : Key
 
-/** The topics of a map. */
+/** The topic names that a `TopicMap` allows. */
 export type TopicOf<Map extends TopicMap> = {[Key in keyof Map & string]: NamesOf<Key>}[keyof Map & string]
 
-/** The patterns of a map. */
+/** The keys of a `TopicMap` that are patterns. */
 export type PatternOf<Map extends TopicMap> = string extends keyof Map
   ? string
   : Extract<keyof Map & string, '*' | '**' | `${string}*${string}`>
 
-/** A topic's entry in a map: by its exact name, else by the patterns that match it. */
+/** A topic's entry in a `TopicMap`, looked up by its exact name, else by the patterns that match it. */
 export type EntryOf<Map extends TopicMap, Name extends string> = Name extends keyof Map
   ? Map[Name]
   : {[Key in keyof Map & string]: Name extends NamesOf<Key> ? Map[Key] : never}[keyof Map & string]

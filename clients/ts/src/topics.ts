@@ -7,7 +7,7 @@ import {topicPath} from './publish.js'
 export interface RequestOptions {
   /** Aborts the request. It may have taken effect anyway. */
   readonly signal?: AbortSignal
-  /** How long to retry, in milliseconds. Default 30,000. */
+  /** The retry timeout, in milliseconds. Default 30,000. */
   readonly patienceMs?: number
 }
 
@@ -21,7 +21,7 @@ export interface TopicSettings {
   readonly expireAfterSeconds?: number | null
   /** The topic is ended after this long without a publish, 1 to 86,400: its writer may have died. `null`: never. */
   readonly endAfterSeconds?: number | null
-  /** The right that ending the topic needs. Default `publish`. */
+  /** The permission required to end the topic. Default `publish`. */
   readonly endPermission?: 'publish' | 'manage'
 }
 
@@ -59,7 +59,7 @@ export async function getTopic(client: AnyClient, name: string, options?: Reques
   )) as Topic | undefined
 }
 
-/** Changes a topic's settings. Omitted ones are unchanged. */
+/** Changes a topic's settings. Omitted settings are unchanged. */
 export async function changeTopic(
   client: AnyClient,
   name: string,

@@ -67,8 +67,9 @@ struct Ends {
 
 /// Publish to many topics
 ///
-/// Each line names its topic. All are stored, next to each other in the order of all messages, or none is: the problem then
-/// has the `line` and `topic` of the first bad one. Form and permissions of all lines are checked before their topics are.
+/// Each line names its topic. The publish is atomic: either all lines are stored consecutively, or none is. An error
+/// has the `line` and `topic` of the first rejected line. The syntax and permissions of all lines are checked before
+/// their topics are.
 #[utoipa::path(post, path = "/messages", operation_id = "publishAll", tag = "messages",
     params(("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
         were first sent. They are rejected if that exceeds the deduplication window of any of their topics")),

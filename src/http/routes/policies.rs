@@ -63,8 +63,8 @@ pub(crate) async fn get(
 
 /// Create or replace a policy
 ///
-/// It applies to topics that are created from now on. Existing ones stay as they are. After a 504 it may have been
-/// set. A declared policy can only be set to what is declared.
+/// It applies to topics that are created from now on. Existing ones stay as they are. After a 504 it may have been set.
+/// If the node's settings declare the policy, the request must match that declaration.
 #[utoipa::path(put, path = "/policies/{pattern}", operation_id = "setPolicy", tag = "policies", params(PolicyPath),
     request_body = NewPolicy,
     responses(

@@ -54,8 +54,9 @@ pub(crate) struct SubscriberCountBody {
 
 /// List a topic's members
 ///
-/// Users who have an open stream that names the topic, as this node knows them. A topic that will have presence
-/// has members before it exists. While it has none, the 404 has `"count": 0`.
+/// Users who have an open stream that names the topic, as this node knows them. A topic that doesn't exist yet can
+/// already have members, if it will be created with presence. If such a topic has no members, the response is a 404
+/// with `"count": 0`.
 #[utoipa::path(get, path = "/topics/{topic}/presence", operation_id = "listMembers", tag = "presence",
     params(TopicPath, MembersQuery),
     responses((status = 200, description = "A page of members", body = RosterBody)))]
@@ -85,7 +86,7 @@ pub(crate) async fn topic_presence(
 
 /// Count a topic's streams
 ///
-/// On all nodes. Works for any topic, with presence or without.
+/// Counts the streams on all nodes. Works for any topic, with presence or without.
 #[utoipa::path(get, path = "/topics/{topic}/occupancy", operation_id = "getOccupancy", tag = "presence",
     params(TopicPath),
     responses((status = 200, description = "The number of streams", body = SubscriberCountBody)))]

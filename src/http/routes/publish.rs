@@ -64,8 +64,8 @@ pub(crate) struct MessageBody<'a> {
     #[serde(borrow, rename = "type", default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
     pub(super) kind: Option<Cow<'a, str>>,
-    /// Whether this is the last message of the topic. Later ones are refused. In a batch only the last line may set it.
-    /// Inboxes, and topics whose `endPermission` says so, need the `manage` permission for it.
+    /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
+    /// set it. Inboxes, and topics whose `endPermission` says so, need the `manage` permission for it.
     #[serde(default)]
     pub(super) end: bool,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
@@ -93,9 +93,10 @@ enum Published {
             is stored once. Not for batches: their lines have a `key`", min_length = 1, max_length = 255),
         ("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
             were first sent. They are rejected if that exceeds the deduplication window"),
-        ("writerSeq" = Option<u64>, Query, description = "The writer's own number for the message, or for the first line: \
-            the others count up. A message with an unknown key is refused unless its number is the highest that the topic \
-            has had. Ignored by topics that name senders", minimum = 1)),
+        ("writerSeq" = Option<u64>, Query, description = "The writer's sequence number for the message. In a batch, \
+            lines are numbered consecutively from this value. A message with an unknown idempotency key is rejected \
+            unless its number is higher than all earlier ones in the topic. Topics that record senders ignore this \
+            parameter", minimum = 1)),
     request_body(content(
         (MessageBody<'static> = "application/json"),
         (MessageBody<'static> = "application/x-ndjson"))),

@@ -81,7 +81,7 @@ pub(crate) async fn create(
 
 /// List revocations
 ///
-/// Those of tokens and subjects that are in force. A revoked ticket is simply deleted.
+/// Lists the active revocations of tokens and subjects. A revoked ticket is simply deleted.
 #[utoipa::path(get, path = "/revocations", operation_id = "listRevocations", tag = "access",
     responses((status = 200, description = "All revocations", body = RevocationList)))]
 pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Json<RevocationList> {
@@ -100,7 +100,8 @@ pub(super) fn listed(Revocation { target, revoked_at, expires_at }: Revocation) 
 
 /// Lift a revocation
 ///
-/// The tokens that it covers are valid again until they expire, but not their tickets. Needs `lift` beside `admin`.
+/// The tokens that it covers are valid again until they expire, but not their tickets. Requires both the `lift` and
+/// `admin` permissions.
 #[utoipa::path(delete, path = "/revocations", operation_id = "liftRevocation", tag = "access", params(LiftQuery),
     responses((status = 204, description = "Lifted")))]
 pub(crate) async fn lift(

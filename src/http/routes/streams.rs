@@ -62,7 +62,7 @@ pub(crate) struct ClusterStreamsQuery {
     /// Only the streams of this user.
     #[param(value_type = Option<String>)]
     user: Option<UserId>,
-    /// Only streams that read the topic of this name, also through their patterns.
+    /// Only streams that subscribe to this topic, either by name or by a pattern.
     #[param(value_type = Option<String>)]
     topic: Option<TopicName>,
     /// Only slow streams.

@@ -159,8 +159,8 @@ impl SelectionQuery {
 
 /// Stream one topic
 ///
-/// As Server-Sent Events. If the stream ends, an `EventSource` reconnects and resumes by itself. After the last message of
-/// a topic (`"end": true`) it gets a 204, and stops for good.
+/// Sends the topic's messages as Server-Sent Events. If the stream ends, an `EventSource` reconnects and resumes
+/// automatically. After the last message of a topic (`"end": true`) it gets a 204, and stops reconnecting.
 #[utoipa::path(get, path = "/topics/{topic}/sse", operation_id = "streamTopic", tag = "streams",
     params(TopicPath, StreamQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),
@@ -204,8 +204,8 @@ pub(crate) async fn one(
 
 /// Stream many topics
 ///
-/// In the cluster's order of messages. Topics that don't exist yet are included once they are created. Patterns match
-/// only what the token may read.
+/// Messages arrive in the cluster's total order. Topics that don't exist yet are included once they are created.
+/// Patterns match only what the token may read.
 #[utoipa::path(get, path = "/sse", operation_id = "stream", tag = "streams",
     params(SelectionQuery, StreamQuery, PollQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),

@@ -152,8 +152,8 @@ pub(crate) async fn change(
 
 /// Delete a topic
 ///
-/// Subscribers get a `repl.topic` event. After a 504 the topic may be gone: look before you retry, which could delete a
-/// new topic of the same name.
+/// Subscribers get a `repl.topic` event. After a 504 the topic may already be deleted. Check before you retry, because
+/// a retry could delete a new topic of the same name.
 #[utoipa::path(delete, path = "/topics/{topic}", operation_id = "deleteTopic", tag = "topics",
     params(TopicPath),
     responses((status = 204, description = "The topic and its messages were deleted")))]

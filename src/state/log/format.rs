@@ -108,15 +108,15 @@ causes! {
     Lift: ADDED, "a lifted revocation";
     Outbox: ADDED, "a row of the outbox";
     Webhook: ADDED, "a leader with `--webhook-url`";
-    Deletions: ADDED, "by itself when a topic that expires has ended, or topics and remembered deletions reach 9,000";
-    KeyLimit: ADDED, "by itself when idempotency keys exceed `--key-max-total`";
-    HubSubscriptions: ADDED, "by itself with `--mercure-subscriptions`";
-    ManyTopics: MISSING_TOPICS, "by itself when there are 20,000 topics";
-    MissingTopic: MISSING_TOPICS, "by itself when a user reads a topic that doesn't exist, and will have presence";
+    Deletions: ADDED, "automatically when a topic that expires has ended, or topics and remembered deletions reach 9,000";
+    KeyLimit: ADDED, "automatically when idempotency keys exceed `--key-max-total`";
+    HubSubscriptions: ADDED, "automatically with `--mercure-subscriptions`";
+    ManyTopics: MISSING_TOPICS, "automatically when there are 20,000 topics";
+    MissingTopic: MISSING_TOPICS, "automatically when a user reads a topic that doesn't exist, and will have presence";
     Upgrade: WRITER_SEQ, "`repl cluster upgrade-format`, or a node that joins with `--ephemeral`";
-    Numbered: WRITER_SEQ, "by itself when an answer is written while idempotency keys fill half of `--key-max-total`";
+    Numbered: WRITER_SEQ, "automatically when an LLM response is written while idempotency keys fill half of `--key-max-total`";
     Limits: LIMITS, "a leader that changes `--max-members`, `--max-tickets`, `--max-revocations` or `--mercure-max-subscriptions`";
-    LimitReached: LIMITS, "by itself when members, tickets or the hub's subscriptions reach their limit";
+    LimitReached: LIMITS, "automatically when members, tickets or the hub's subscriptions reach their limit";
 }
 
 #[cfg(test)]

@@ -98,11 +98,11 @@ pub(super) fn operations(api: &Value) -> String {
     let common = COMMON_PROBLEMS.map(problem_link).join(", ");
     let about = [
         "Bodies are JSON. This page is also available as OpenAPI 3.1: [openapi.json](openapi.json), or `/openapi.json` of a \
-         node. Members with a `?` are optional, and unknown ones are refused. See [the protocol](../protocol.md) for the events of \
-         streams, and [access control](../access.md) for tokens and rights."
+         node. Fields with a `?` are optional, and unknown ones are rejected. See [the protocol](../protocol.md) for the events of \
+         streams, and [access control](../access.md) for tokens and permissions."
             .to_owned(),
         "Requests may carry a `traceparent` header (W3C Trace Context), and each problem has the id of its trace. See \
-         [traces](../operations.md#a-request-in-the-log-and-in-traces)."
+         [traces](../operations.md#request-tracing-with-opentelemetry)."
             .to_owned(),
         format!("Any operation may also return {common}."),
     ];

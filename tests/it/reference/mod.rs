@@ -56,7 +56,7 @@ fn the_settings_page_is_up_to_date() {
             Fallback::Value(value) => format!("Default: `{value}`"),
             Fallback::Unset(what) => format!("Default: {what}"),
         };
-        let bounds = bounds(setting).map(|bounds| format!(", {bounds}")).unwrap_or_default();
+        let bounds = bounds(setting).map(|bounds| format!(". Range: {bounds}")).unwrap_or_default();
         let line = format!("- **`{}`** {} {default}{bounds}.", setting.flag(), setting.help.trim());
         text += &wrapped(&line, "  ");
     }

@@ -109,7 +109,7 @@ export interface TopicView<Message, Input> {
   readonly gap: Gap | undefined
   /** Whether a final message (`end: true`) has closed the topic. */
   readonly hasEnded: boolean
-  /** Why the broker refused the subscription. There are no messages then; `refreshToken` tries again. */
+  /** Why the broker rejected the subscription. There are no messages then; `refreshToken` tries again. */
   readonly error?: RefusedError
   readonly publish: (value: Input) => Promise<unknown>
 }
@@ -162,7 +162,7 @@ export type TopicRow<Message extends {topic: string; value: unknown}> = Pick<Mes
 export interface TopicsView<Row> {
   /** The latest message of each topic, sorted by the topic's name. */
   readonly messages: readonly Row[]
-  /** The same by topic. */
+  /** The same messages, keyed by topic. */
   readonly byTopic: ReadonlyMap<string, Row>
   /** Whether all past messages have arrived. They are shown together. */
   readonly isReady: boolean
@@ -171,7 +171,7 @@ export interface TopicsView<Row> {
    * a disaster) or `recreated`, deleted topics may still be shown: reload the page.
    */
   readonly gap: Gap | undefined
-  /** Why the broker refused the subscription. There are no messages then; `refreshToken` tries again. */
+  /** Why the broker rejected the subscription. There are no messages then; `refreshToken` tries again. */
   readonly error?: RefusedError
 }
 
@@ -254,13 +254,13 @@ export interface RowsView<Row> {
   readonly isReady: boolean
   /** What the last load threw. The rows may be outdated until a retry succeeds. */
   readonly loadError: unknown
-  /** Why the broker refused the subscription. There are no rows then; `refreshToken` tries again. */
+  /** Why the broker rejected the subscription. There are no rows then; `refreshToken` tries again. */
   readonly error: RefusedError | undefined
 }
 
 const NO_ROWS: readonly never[] = []
 
-/** A list that stays equal to rows of your database, as with `watchRows`. Starts again when the topic changes. */
+/** A list that stays in sync with rows of your database, as with `watchRows`. Starts again when the topic changes. */
 export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
   const client = useClient()
   const latestLoad = useLatest(load)
@@ -282,7 +282,7 @@ export interface PresenceView<Data = unknown> {
   readonly members: readonly Member<Data>[]
   /** Whether the members are known yet. */
   readonly isReady: boolean
-  /** Why the broker refused to name them. `refreshToken` tries again. */
+  /** Why the broker rejected the request for the members. `refreshToken` tries again. */
   readonly error?: RefusedError
 }
 

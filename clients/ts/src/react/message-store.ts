@@ -13,7 +13,7 @@ export interface View {
   readonly gap: Gap | undefined
   /** Whether a topic's final message was published. */
   readonly hasEnded: boolean
-  /** Why the broker refused the subscription. */
+  /** Why the broker rejected the subscription. */
   readonly error?: RefusedError
 }
 

@@ -7,7 +7,7 @@ export interface PresenceState {
   /** In the order in which they joined. */
   readonly members: readonly Member[]
   readonly isReady: boolean
-  /** Why the broker refused to name them. */
+  /** Why the broker rejected the request for the members. */
   readonly error?: RefusedError
 }
 

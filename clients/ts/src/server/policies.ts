@@ -12,9 +12,9 @@ export interface Policy extends PolicySettings {
   /** If several patterns match a topic, the most specific one applies. */
   readonly pattern: string
   readonly retention: Retention
-  /** It stands in the nodes' settings, so requests can't change it. */
+  /** Whether the policy is declared in the nodes' settings, so that requests can't change it. */
   readonly declared?: true
-  /** Why the settings may not do what was meant. Usually absent. */
+  /** A warning that the settings may not work as intended. Usually absent. */
   readonly warning?: string
 }
 

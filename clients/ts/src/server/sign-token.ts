@@ -15,11 +15,11 @@ export interface Rights {
   readonly manage?: Patterns | undefined
   /** Users whose presence may be seen everywhere. */
   readonly presence?: Patterns | undefined
-  /** Marks a backend, to which the limits for one user don't apply. Never for a browser. */
+  /** Marks a backend, to which per-user limits don't apply. Never give such a token to a browser. */
   readonly service?: boolean | undefined
-  /** Revocations, policies, metrics and the console, but no topic. */
+  /** Grants access to revocations, policies, metrics and the console, but not to any topic. */
   readonly admin?: boolean | undefined
-  /** With `admin`: lifting revocations. */
+  /** Together with `admin`, allows lifting (undoing) revocations. */
   readonly lift?: boolean | undefined
 }
 
@@ -43,10 +43,10 @@ export interface TokenOptions extends Rights {
 }
 
 /**
- * Returns a token with these rights, as `repl token create` does.
+ * Returns a token with these permissions, as `repl token create` does.
  *
  * @param key The nodes' token secret. With another `algorithm`, a private key in PEM.
- * @throws {TypeError} The key is missing or unfit, or an option is not what the types say.
+ * @throws {TypeError} The key is missing or unsuitable, or an option has the wrong type.
  */
 export async function signToken(key: string | Uint8Array | undefined, options: TokenOptions = {}): Promise<string> {
   const {subject, data, expiresIn = 3_600, tokenId, audience, issuer, keyId, algorithm = 'HS256', ...rights} = options

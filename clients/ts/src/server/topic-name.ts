@@ -1,7 +1,7 @@
 /** The id of a user, or of anything else in an application. */
 export type Id = string | number | bigint
 
-/** What {@link topicName} makes of a level, as far as types can express it. */
+/** What {@link topicName} returns for one level: its literal type, or `string` if it may need escaping. */
 export type Level<Text extends Id> = Text extends `${string}${'%' | ':' | '*' | '{' | '$' | '.'}${string}`
   ? string
   : `${Text}`
@@ -26,10 +26,10 @@ const SPECIAL = /[%:*{\p{Cc}]/gu
 const RESERVED = /^(?=\$|repl\.|\.\.?$)./
 
 /**
- * Joins levels to the name of a topic: `topicName('user', 'a:*')` is `user:a%3A%2A`. Whatever an id contains, it stays
- * one level, differs from every other id, and is no wildcard in a token's rights.
+ * Builds a topic name from its levels: `topicName('user', 'a:*')` is `user:a%3A%2A`. Whatever an id contains, it stays
+ * one level, differs from every other id, and never acts as a wildcard in a token's permissions.
  *
- * @throws {TypeError} A level is no id.
+ * @throws {TypeError} A level is not a valid id.
  * @throws {RangeError} The name has more than 255 bytes.
  */
 export function topicName<const Levels extends readonly [Id, ...Id[]]>(...levels: Levels): Joined<Levels> {

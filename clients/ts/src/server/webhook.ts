@@ -3,16 +3,16 @@ import type {InputOf, NamesOf, TopicMap} from '../topic-map.js'
 
 /** The body of a webhook's request, once a library of Standard Webhooks has verified it. No schema has checked it. */
 export interface WebhookBody<Topics extends TopicMap = TopicMap> {
-  /** Up to 100, in order. They may come again, with the same `id`. */
+  /** Up to 100 messages, in order. A message may be delivered again, with the same `id`. */
   readonly messages: readonly {
     [Key in keyof Topics & string]: Message<InputOf<Topics, Key>, NamesOf<Key>>
   }[keyof Topics & string][]
-  /** Only if messages before these are lost. */
+  /** Present only if earlier messages were lost. */
   readonly gap?: WebhookGap
 }
 
 export interface WebhookGap extends Omit<Gap, 'reason'> {
-  /** As for a subscription, or `skipped`: an operator has passed over a message. */
+  /** As for a subscription, or `skipped`: an operator has skipped a message. */
   readonly reason: Gap['reason'] | 'skipped'
   /** Topics that aren't listed may be affected too. */
   readonly truncated?: true

@@ -13,11 +13,11 @@ import {setTimeout as sleep} from 'node:timers/promises'
 export interface BrokerOptions {
   /** The path of a settings file. */
   readonly config?: string | undefined
-  /** Variables for the node. Of this process's own, it gets none that start with `REPL_`. */
+  /** Environment variables for the node. It doesn't inherit this process's variables that start with `REPL_`. */
   readonly env?: Readonly<Record<string, string | undefined>> | undefined
   /** Flags for the node, such as `--auto-create`. */
   readonly args?: readonly string[] | undefined
-  /** The path of the program. Default: that of the package `@repl-broker/cli`, or else `repl` from the `PATH`. */
+  /** The path of the binary. Default: the binary in the package `@repl-broker/cli`, or else `repl` from the `PATH`. */
   readonly program?: string | undefined
 }
 
@@ -55,7 +55,7 @@ exit $status`
 /**
  * Starts an empty node on free ports, and waits until it serves. It ends with this process at the latest.
  *
- * @throws {Error} The program is not installed, or doesn't start. The message says why.
+ * @throws {Error} The binary is not installed, or doesn't start. The message says why.
  */
 export async function startBroker(options: BrokerOptions = {}): Promise<Broker> {
   const {config, env, args = [], program = packagedProgram() ?? 'repl'} = options
