@@ -321,7 +321,7 @@ impl Node {
         &self.inner.formats
     }
 
-    pub(crate) fn overload(&self) -> &Overload {
+    pub(crate) fn overload(&self) -> &Arc<Overload> {
         &self.inner.overload
     }
 
