@@ -71,10 +71,15 @@ pub(super) fn command() -> Command {
             ])
             .args(client_arguments()),
         Command::new("idle")
-            .about("Memory per idle subscriber")
+            .about("Memory and CPU time per idle subscriber")
             .args([
                 systems_argument("repl"),
                 list("subscribers", "1000,10000", "Streams that are open"),
+                seconds(
+                    "arrival",
+                    "0",
+                    "Seconds over which they open. One heartbeat interval spreads their timers evenly",
+                ),
                 seconds("seconds", "3", "Seconds to hold them open"),
             ])
             .args(client_arguments()),

@@ -92,6 +92,7 @@ pub(crate) fn parse() -> Invocation {
         "idle" => Mode::Idle(idle::Options {
             under_test: under_test(matches, setup, System::fans_out),
             subscribers: many(matches, "subscribers"),
+            arrival_seconds: one(matches, "arrival"),
             seconds: one(matches, "seconds"),
         }),
         "resume" => Mode::Resume(resume::Options {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use super::audience::Share;
 use super::message::{Clock, PayloadCodec};
@@ -78,13 +78,24 @@ pub(crate) struct StreamChecks {
 /// # Errors
 /// A stream can't be opened.
 pub(crate) async fn open(subscribe_endpoint: &SubscribeEndpoint, count: usize) -> Result<Vec<Stream>> {
+    open_over(subscribe_endpoint, count, Duration::ZERO).await
+}
+
+/// As [`open`], but spreads the streams evenly over a period.
+pub(crate) async fn open_over(
+    subscribe_endpoint: &SubscribeEndpoint,
+    count: usize,
+    period: Duration,
+) -> Result<Vec<Stream>> {
     ensure_descriptors(count)?;
+    let began = Instant::now();
     let mut openers = JoinSet::new();
     for opener in 0..CONCURRENT_OPENS.min(count) {
         let subscribe_endpoint = subscribe_endpoint.clone();
         openers.spawn(async move {
             let mut streams = Vec::new();
             for number in (opener..count).step_by(CONCURRENT_OPENS) {
+                sleep_until((began + period * u32::try_from(number)? / u32::try_from(count)?).into()).await;
                 let mut stream = subscribe_endpoint.open(source_address(number)?, number).await?;
                 stream.wait_until_subscribed(|_| ()).await?;
                 streams.push((number, stream));

@@ -56,11 +56,6 @@ impl Interval {
         self.after.get(counter) - self.before.get(counter)
     }
 
-    /// Final value of a metric, summed over nodes.
-    pub(crate) fn at_end(&self, name: &str) -> f64 {
-        self.after.get(name)
-    }
-
     /// Number of elections. None while the leader keeps up.
     pub(crate) fn elections(&self, nodes: usize) -> f64 {
         ratio(self.increase("raft_term"), to_f64(nodes as u64))

@@ -2,6 +2,7 @@
 
 pub(crate) mod affinity;
 pub(crate) mod counts;
+pub(crate) mod disk;
 pub(crate) mod histogram;
 pub(crate) mod machine;
 pub(crate) mod process;

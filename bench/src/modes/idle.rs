@@ -1,7 +1,10 @@
 //! `idle`: memory and CPU time per idle subscriber.
 
-use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use anyhow::{Error, Result};
 use serde::Serialize;
+use tokio::task::JoinSet;
 
 use super::{measure_each, sleep_seconds};
 use crate::load::subscribers;
@@ -9,6 +12,7 @@ use crate::meter::counts::to_f64;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, number};
 use crate::systems::{Clients, RunningSystem, System, SystemsUnderTest};
+use crate::wire::Stream;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
@@ -16,6 +20,8 @@ pub(crate) struct Options {
     pub(crate) under_test: SystemsUnderTest,
     /// One row per subscriber count and system, each with freshly started servers, since they may not release memory.
     pub(crate) subscribers: Vec<usize>,
+    /// The streams open over this time. If they open at once, their heartbeats are due together, which makes them cheaper.
+    pub(crate) arrival_seconds: f64,
     /// How long the streams are held open. CPU time is measured during that time, memory at the end.
     pub(crate) seconds: f64,
 }
@@ -32,31 +38,35 @@ pub(crate) struct Measurement {
     pub(crate) pss_kib_per_subscriber: f64,
     rss_kib_per_subscriber: f64,
     server_cores: f64,
+    server_us_per_subscriber_second: f64,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("idle", &options.under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
         let workload = format!("{subscribers} subscribers");
-        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options.seconds).await;
+        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await;
         measure_each(&mut report, &options.under_test, *subscribers, &workload, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(running: &RunningSystem, count: usize, seconds: f64) -> Result<Measurement> {
+async fn measure(running: &RunningSystem, count: usize, options: &Options) -> Result<Measurement> {
     // Make one request of each kind first, to exclude one-time allocations.
     drop(subscribers::open(running.subscribe_endpoint()?, 1).await?);
     running.counters().await?;
     let before = running.memory()?;
-    let streams = subscribers::open(running.subscribe_endpoint()?, count).await?;
-    let start = running.snapshot().await?;
-    sleep_seconds(seconds).await;
-    let interval = start.until(running.snapshot().await?);
+    let arrival = Duration::from_secs_f64(options.arrival_seconds);
+    let streams = subscribers::open_over(running.subscribe_endpoint()?, count, arrival).await?;
+    let mut readers: JoinSet<_> = streams.into_iter().map(keep_reading).collect();
+    let start = running.begin().await?;
+    sleep_seconds(options.seconds).await;
+    let interval = running.end(start, "stream", count as u64).await?;
     let after = running.memory()?;
-    let open = interval.at_end("http_streams");
-    ensure!(running.cluster.is_none() || open >= to_f64(count as u64), "only {open} of {count} streams are still open");
-    drop(streams);
+    if let Some(error) = readers.try_join_next() {
+        return Err(error?.context("an idle stream has ended"));
+    }
+    readers.shutdown().await;
     let per_subscriber = |before: u64, after: u64| (to_f64(after) - to_f64(before)) / to_f64(count as u64);
     Ok(Measurement {
         system: running.system,
@@ -69,12 +79,30 @@ async fn measure(running: &RunningSystem, count: usize, seconds: f64) -> Result<
         pss_kib_per_subscriber: per_subscriber(before.pss_kib, after.pss_kib),
         rss_kib_per_subscriber: per_subscriber(before.rss_kib, after.rss_kib),
         server_cores: interval.server_cores(),
+        server_us_per_subscriber_second: interval.server_cores() * 1e6 / to_f64(count as u64),
     })
 }
 
+/// Reads heartbeats and answers pings, until the stream fails.
+async fn keep_reading(mut stream: Stream) -> Error {
+    loop {
+        if let Err(error) = stream.read(|_| ()).await {
+            return error;
+        }
+    }
+}
+
 impl Row for Measurement {
-    const COLUMNS: &'static [&'static str] =
-        &["system", "subscribers", "KiB each (PSS)", "KiB each (RSS)", "PSS MiB before", "PSS MiB", "server cores"];
+    const COLUMNS: &'static [&'static str] = &[
+        "system",
+        "subscribers",
+        "KiB each (PSS)",
+        "KiB each (RSS)",
+        "PSS MiB before",
+        "PSS MiB",
+        "server cores",
+        "CPU µs/s each",
+    ];
 
     fn cells(&self) -> Vec<String> {
         let mib = |kib: u64| to_f64(kib) / 1024.0;
@@ -84,6 +112,7 @@ impl Row for Measurement {
             mib(self.pss_kib_before),
             mib(self.pss_kib),
             self.server_cores,
+            self.server_us_per_subscriber_second,
         ];
         let start = [self.system.name().to_owned(), report::count(self.subscribers)];
         start.into_iter().chain(values.map(number)).collect()

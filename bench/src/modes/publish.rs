@@ -49,6 +49,8 @@ pub(crate) struct Measurement {
     entries_per_fsync: f64,
     messages_per_entry: f64,
     fsync_ms: f64,
+    /// Also per node. It includes what other programs write to that disk meanwhile.
+    disk_bytes_per_message: Option<f64>,
     /// CPU time of one follower.
     pub(crate) follower_us_per_entry: Option<f64>,
     elections: f64,
@@ -96,13 +98,14 @@ async fn measure(options: &Options, running: &RunningSystem, publishers: usize) 
     })?;
     sleep_seconds(options.warm_up_seconds).await;
     let (before, acknowledged_before) = (running.begin().await?, load.acknowledged());
-    let follower_before = follower_time()?;
+    let (follower_before, disk_before) = (follower_time()?, running.disk_bytes());
     load.measure(true);
     sleep_seconds(options.seconds).await;
     wait_until(|| load.acknowledged() > acknowledged_before).await;
     load.measure(false);
     let acknowledged = load.acknowledged() - acknowledged_before;
     let follower_us = follower_time()?.saturating_sub(follower_before).as_secs_f64() * 1e6;
+    let disk_bytes = running.system.repl_nodes().and_then(|_| Some(running.disk_bytes()? - disk_before?));
     let interval = running.end(before, "publish", acknowledged).await?;
     let totals = load.stop().await?;
 
@@ -123,6 +126,7 @@ async fn measure(options: &Options, running: &RunningSystem, publishers: usize) 
         entries_per_fsync: ratio(entries, fsyncs),
         messages_per_entry: ratio(messages_of_all_nodes, entries),
         fsync_ms: ratio(interval.increase("log_fsync_duration_seconds_sum") * 1_000.0, fsyncs),
+        disk_bytes_per_message: disk_bytes.map(|bytes| ratio(to_f64(bytes), messages_of_all_nodes)),
         follower_us_per_entry: (follower_entries > 0.0).then(|| follower_us / follower_entries),
         elections: interval.elections(nodes),
         load_cores: interval.load_cores(),
@@ -162,6 +166,7 @@ impl Row for Measurement {
         "entries/fsync",
         "fsync ms",
         "elections",
+        "disk B/msg",
         "follower µs/entry",
         "load cores",
         "errors",
@@ -174,9 +179,9 @@ impl Row for Measurement {
         let values = [self.server_cores, self.acks_per_server_cpu_second].map(number);
         let repl_values = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
         let repl_values = repl_values.map(|value| repl_only(self.system, value));
-        let follower = report::optional(self.follower_us_per_entry);
+        let [disk, follower] = [self.disk_bytes_per_message, self.follower_us_per_entry].map(report::optional);
         let errors = self.error_summary().unwrap_or_else(|| "–".to_owned());
-        start.chain(values).chain(repl_values).chain([follower, number(self.load_cores), errors]).collect()
+        start.chain(values).chain(repl_values).chain([disk, follower, number(self.load_cores), errors]).collect()
     }
 
     fn violation(&self) -> Option<String> {

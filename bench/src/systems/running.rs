@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use super::server::Server;
 use super::{Clients, Cluster, Setup, StartedSystem, System, centrifugo, etcd, nats, nchan, redis};
 use crate::meter::counts::{Counters, Interval, Snapshot, to_f64};
+use crate::meter::disk;
 use crate::meter::process::{self, Memory};
 use crate::print_progress;
 use crate::wire::jetstream::Jetstream;
@@ -30,24 +31,14 @@ pub(crate) struct RunningSystem {
     pub(crate) cluster: Option<Cluster>,
     servers: Vec<Server>,
     profiler_markers: bool,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl RunningSystem {
     pub(super) fn new(system: System, setup: &Setup, started: StartedSystem, dir: TempDir) -> Self {
         let StartedSystem { version, publish_endpoint, subscribe_endpoint, cluster, servers } = started;
         let Setup { clients, profiler_markers, .. } = *setup;
-        Self {
-            system,
-            clients,
-            version,
-            publish_endpoint,
-            subscribe_endpoint,
-            cluster,
-            servers,
-            profiler_markers,
-            _dir: dir,
-        }
+        Self { system, clients, version, publish_endpoint, subscribe_endpoint, cluster, servers, profiler_markers, dir }
     }
 
     /// Metrics of `repl`, summed over all nodes. Empty for other systems.
@@ -136,6 +127,11 @@ impl RunningSystem {
     /// Memory of all its processes.
     pub(crate) fn memory(&self) -> Result<Memory> {
         self.pids().into_iter().map(process::memory).sum()
+    }
+
+    /// See [`disk::written_bytes`].
+    pub(crate) fn disk_bytes(&self) -> Option<u64> {
+        disk::written_bytes(self.dir.path())
     }
 
     fn pids(&self) -> Vec<u32> {

@@ -157,6 +157,7 @@ impl Plan<'_> {
         let workload = idle::Options {
             under_test,
             subscribers: self.options.scaled_counts(&[subscribers]),
+            arrival_seconds: 0.0,
             seconds: self.options.seconds.min(1.0),
         };
         self.runner.measure(runs, async || idle::run(&workload).await).await
