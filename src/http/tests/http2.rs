@@ -231,10 +231,9 @@ async fn a_client_that_answers_no_ping_is_closed_with_goaway() {
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
 }
 
-#[tokio::test]
-async fn the_streams_of_a_client_that_answers_no_ping_have_stalled() {
-    let server = Server::with(Limits::default()).await;
-    let mut silent = silent_client(&server).await;
+/// What a silent client with an idle stream receives after `repl.ready`, until the node closes its connection.
+async fn read_silently(server: &Server) -> Vec<u8> {
+    let mut silent = silent_client(server).await;
     // The headers of a request on stream 3.
     let request = b"\0\0\x22\x01\x05\0\0\0\x03\x82\x86\x04\x13/sse?topic=t&as=ada\x01\x09localhost";
     silent.0.write_all(request).await.expect("written");
@@ -242,9 +241,28 @@ async fn the_streams_of_a_client_that_answers_no_ping_have_stalled() {
     while !read.ends_with(b"repl.ready") {
         read.push(silent.0.read_u8().await.expect("a byte"));
     }
+    read.clear();
     pause();
     silent.0.read_to_end(&mut read).await.expect("closed without a reset");
     resume();
+    read
+}
+
+#[tokio::test]
+async fn a_ping_goes_out_with_a_heartbeat_and_its_timeout_outlasts_the_next_one() {
+    let read = read_silently(&Server::with(Limits::default()).await).await;
+    let frame_at = |bytes: &[u8]| match bytes {
+        [0, 0, 8, 6, 0, 0, 0, 0, 0] => Some("ping"),
+        [0, 0, _, 0, 0, 0, 0, 0, 3] => Some("heartbeat"),
+        _ => None,
+    };
+    assert_eq!(read.windows(9).filter_map(frame_at).collect::<Vec<_>>(), ["ping", "heartbeat", "heartbeat"]);
+}
+
+#[tokio::test]
+async fn the_streams_of_a_client_that_answers_no_ping_have_stalled() {
+    let server = Server::with(Limits::default()).await;
+    read_silently(&server).await;
     server.wait_for_metric("repl_http_streams 0").await;
     let report = server.api.get("/users/ada").await;
     assert!(report.text().contains("because its connection stalled"), "{}", report.text());

@@ -8,6 +8,7 @@
 //! client knows which ones it can send again (RFC 9113, section 6.8).
 
 mod body;
+mod keep_alive;
 mod request;
 mod responder;
 mod shared;
@@ -16,15 +17,14 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
+use std::task::{Context, Poll, ready};
 
 use h2::server::Builder;
-use h2::{Ping, PingPong};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Sleep, sleep};
 use tracing::debug;
 
+use self::keep_alive::PING_INTERVAL;
 use self::shared::SharedConnection;
 use crate::http::limits::Remote;
 use crate::http::server::admission::{AddressShare, ConnectionAdmission};
@@ -43,9 +43,6 @@ const STREAMS_MAX: u32 = 256;
 
 /// How much of their bodies the requests of a connection may send ahead. The protocol's 64 KiB would slow down large batches.
 const WINDOW_BYTES: u32 = 1024 * 1024;
-
-/// The interval of pings, and the timeout for their acknowledgements.
-const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// A client's socket, with or without TLS.
 trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -78,15 +75,16 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
     let (mut handshake, server) = (Box::pin(handshake), Arc::clone(server));
     async move {
         let opened = poll_fn(|cx| {
-            handshake.as_mut().poll(cx).map_ok(|mut connection| {
-                let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here"));
-                (Arc::new(SharedConnection::new(connection, Arc::clone(&state))), keep_alive)
-            })
+            handshake
+                .as_mut()
+                .poll(cx)
+                .map_ok(|connection| Arc::new(SharedConnection::new(connection, Arc::clone(&state))))
         });
-        let Ok((connection, keep_alive)) = opened.await.inspect_err(log_failure) else { return CloseReason::Client };
+        let Ok(connection) = opened.await.inspect_err(log_failure) else { return CloseReason::Client };
         drop(handshake);
         let client = Client { remote, admission, state: &state, server: &server };
-        let mut http2 = Http2 { connection, keep_alive, client, has_writes, has_yielded: false };
+        let ping_timer = Box::pin(sleep(PING_INTERVAL));
+        let mut http2 = Http2 { connection, ping_timer, client, has_writes, has_yielded: false };
         let reason = drive(&mut http2, &state, remote, &server).await.err().unwrap_or(CloseReason::Client);
         drop(http2);
         if reason != CloseReason::Stalled {
@@ -98,7 +96,7 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
 
 struct Http2<'a, S, I: Io> {
     connection: Arc<SharedConnection<I>>,
-    keep_alive: KeepAlive,
+    ping_timer: Pin<Box<Sleep>>,
     client: Client<'a, S>,
     has_writes: Arc<AtomicBool>,
     has_yielded: bool,
@@ -112,9 +110,22 @@ struct Client<'a, S> {
     server: &'a Arc<Server<S>>,
 }
 
+impl<S, I: Io> Http2<'_, S, I> {
+    /// Sends the pings that no other write has carried. It is ready once the client has failed to answer one.
+    fn poll_ping_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while let Some(deadline) = self.connection.check_keep_alive() {
+            if deadline != self.ping_timer.deadline() {
+                self.ping_timer.as_mut().reset(deadline);
+            }
+            ready!(self.ping_timer.as_mut().poll(cx));
+        }
+        Poll::Ready(())
+    }
+}
+
 impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        if self.keep_alive.poll_timed_out(cx, self.client.state).is_ready() {
+        if self.poll_ping_timeout(cx).is_ready() {
             self.client.state.write_stalled();
             return Poll::Ready(CloseReason::Stalled);
         }
@@ -140,32 +151,6 @@ impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
 impl<S, I: Io> Drop for Http2<'_, S, I> {
     fn drop(&mut self) {
         self.connection.close();
-    }
-}
-
-/// Notices a client that has gone without closing its connection.
-struct KeepAlive {
-    pings: PingPong,
-    timer: Pin<Box<Sleep>>,
-}
-
-impl KeepAlive {
-    fn new(pings: PingPong) -> Self {
-        Self { pings, timer: Box::pin(sleep(PING_INTERVAL)) }
-    }
-
-    /// Ready if nothing has arrived between two pings. Anything counts, since an answer may wait behind a slow upload.
-    fn poll_timed_out(&mut self, cx: &mut Context<'_>, state: &ConnectionState) -> Poll<()> {
-        loop {
-            ready!(self.timer.as_mut().poll(cx));
-            if !state.take_has_read() {
-                return Poll::Ready(());
-            }
-            // `h2` sends a ping only once the answer to the last one was taken.
-            let _ = self.pings.poll_pong(&mut Context::from_waker(Waker::noop()));
-            let _ = self.pings.send_ping(Ping::opaque());
-            self.timer.as_mut().reset(Instant::now() + PING_INTERVAL);
-        }
     }
 }
 

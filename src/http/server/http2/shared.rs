@@ -11,7 +11,9 @@ use futures_util::task::AtomicWaker;
 use h2::server::{Connection, SendResponse};
 use h2::{Reason, RecvStream};
 use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
 
+use super::keep_alive::KeepAlive;
 use super::responder::Data;
 use super::{Io, log_failure};
 use crate::http::server::CloseReason;
@@ -31,6 +33,7 @@ tokio::task_local! {
 pub(super) struct SharedConnection<I> {
     /// `None` once it is closed.
     connection: Mutex<Option<Connection<SharedSocket<I>, Data>>>,
+    keep_alive: parking_lot::Mutex<KeepAlive>,
     state: Arc<ConnectionState>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
@@ -54,9 +57,10 @@ impl Wake for UnlessWriting {
 }
 
 impl<I: Io> SharedConnection<I> {
-    pub(super) fn new(connection: Connection<SharedSocket<I>, Data>, state: Arc<ConnectionState>) -> Self {
+    pub(super) fn new(mut connection: Connection<SharedSocket<I>, Data>, state: Arc<ConnectionState>) -> Self {
         let target = Arc::<UnlessWriting>::default();
-        Self { connection: Mutex::new(Some(connection)), state, task: Arc::clone(&target).into(), target }
+        let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here")).into();
+        Self { connection: Mutex::new(Some(connection)), keep_alive, state, task: Arc::clone(&target).into(), target }
     }
 
     /// For the connection's task: reads and writes. `None` when the connection has ended.
@@ -75,7 +79,10 @@ impl<I: Io> SharedConnection<I> {
             return queue();
         };
         let Some(connection) = slot.as_mut() else { return queue() };
-        let queued = WILL_WRITE.sync_scope((), queue);
+        let queued = WILL_WRITE.sync_scope((), || {
+            self.keep_alive.lock().piggyback(&self.state);
+            queue()
+        });
         let mut cx = Context::from_waker(&self.task);
         if let Poll::Ready(ended) = self.state.write_only(|| connection.poll_closed(&mut cx)) {
             ended.as_ref().err().inspect(|error| log_failure(error));
@@ -83,6 +90,11 @@ impl<I: Io> SharedConnection<I> {
             self.task.wake_by_ref();
         }
         queued
+    }
+
+    /// See [`KeepAlive::check`].
+    pub(super) fn check_keep_alive(&self) -> Option<Instant> {
+        self.keep_alive.lock().check(&self.state)
     }
 
     /// How many requests are being handled, or have a response in flight.
