@@ -135,6 +135,7 @@ pub struct Node {
 #[derive(Debug)]
 struct Inner {
     settings: Arc<NodeSettings>,
+    started_at: Instant,
     /// Identifies this cluster's history in cursors.
     epoch: Epoch,
     consensus: Consensus,

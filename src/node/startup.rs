@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
@@ -315,6 +315,7 @@ impl Startup {
             health_history: HealthHistory::new(consensus.clone()).into(),
             presence_expiry: PresenceExpiry::new(observer.clone(), writer.clone()).into(),
             work_budgets: TokenBuckets::new(WORK_PER_SECOND, WORK_PER_SECOND),
+            started_at: Instant::now(),
             frame_cache: FrameCache::default(),
             rollback_warning: Default::default(),
             windows: Default::default(),

@@ -103,7 +103,7 @@ impl Stream {
     /// On an idle stream, sends an SSE comment, or the new cursor if there were messages in other topics.
     pub(super) fn keep_alive(&mut self) {
         self.cut_if_never_begun();
-        if self.last_sent.elapsed() >= self.heartbeat_interval() {
+        if self.heartbeat_due() <= Instant::now() {
             let resume_at = match self.phase {
                 Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),
                 Phase::Waiting { .. } | Phase::Survey(_) | Phase::History { .. } => None,

@@ -14,6 +14,7 @@ mod backlog;
 mod cache;
 mod control;
 mod ending;
+mod heartbeat;
 mod hub;
 mod join;
 mod listing;
@@ -472,7 +473,7 @@ impl Stream {
 
     /// Sets the timer for the next keep-alive, recheck or the end of the stream, whichever comes first.
     fn reset_timer(&mut self) {
-        let keep_alive = self.last_sent + self.heartbeat_interval();
+        let keep_alive = self.heartbeat_due();
         let expires = self.auth.as_ref().map(|auth| auth.expires);
         let recheck = self.recheck.as_ref().map(|recheck| recheck.due);
         let others = [self.ending.deadline(), self.topic_due(), expires, recheck].into_iter().flatten();

@@ -1,0 +1,37 @@
+//! When an idle stream sends its next heartbeat.
+//!
+//! Waking a thread costs more than writing a heartbeat. So the due times are rounded down to ticks that all streams share.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Stream;
+
+/// Longer ticks would make groups that delay messages: with the default limits, a tick has about 70 heartbeats.
+const TICK_MAX: Duration = Duration::from_millis(100);
+
+/// Keeps a short `--keep-alive` accurate.
+const TICKS_PER_INTERVAL_MIN: u32 = 100;
+
+impl Stream {
+    pub(super) fn heartbeat_due(&self) -> Instant {
+        let interval = self.heartbeat_interval();
+        let due = self.last_sent + interval;
+        // A poll usually waits for one interval, so an early heartbeat would be a needless write just before its end.
+        if self.is_poll() { due } else { due - since_last_tick(due - self.node.inner.started_at, interval) }
+    }
+}
+
+fn since_last_tick(uptime: Duration, interval: Duration) -> Duration {
+    let tick = TICK_MAX.min(interval / TICKS_PER_INTERVAL_MIN);
+    Duration::from_nanos_u128(uptime.as_nanos().checked_rem(tick.as_nanos()).unwrap_or(0))
+}
+
+#[test]
+fn a_heartbeat_is_early_by_less_than_a_tick() {
+    let ms = Duration::from_millis;
+    for (uptime, interval, early) in [(15_200, 15_000, 0), (15_299, 15_000, 99), (15_299, 1_000, 9), (15_299, 0, 0)] {
+        assert_eq!(since_last_tick(ms(uptime), ms(interval)), ms(early));
+    }
+}
