@@ -253,7 +253,7 @@ async fn a_ping_goes_out_with_a_heartbeat_and_its_timeout_outlasts_the_next_one(
     let read = read_silently(&Server::with(Limits::default()).await).await;
     let frame_at = |bytes: &[u8]| match bytes {
         [0, 0, 8, 6, 0, 0, 0, 0, 0] => Some("ping"),
-        [0, 0, _, 0, 0, 0, 0, 0, 3] => Some("heartbeat"),
+        [0, 0, 1..=255, 0, 0, 0, 0, 0, 3] => Some("heartbeat"),
         _ => None,
     };
     assert_eq!(read.windows(9).filter_map(frame_at).collect::<Vec<_>>(), ["ping", "heartbeat", "heartbeat"]);
