@@ -163,15 +163,13 @@ impl ForwardAuth {
     }
 
     /// The user with these [credentials](Self::credentials), and the cookies to set in their browser. The application is asked
-    /// again if its last response was revoked. `on_late_user` is called if the application identifies the user after the request
-    /// has timed out, unless it has identified another one in time since then.
+    /// again if its last response was revoked.
     pub(crate) async fn identify(
         self: &Arc<Self>,
         mut headers: HeaderMap,
         arrival: Arrival<'_>,
         is_for_stream: bool,
         is_revoked: impl Fn(&Principal) -> bool,
-        on_late_user: impl FnOnce() + Send + 'static,
     ) -> (AuthResult, Vec<HeaderValue>) {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
         let client = arrival.client.filter(|_| !site.is_empty()).and_then(|ip| ip.to_string().parse().ok());
@@ -197,7 +195,7 @@ impl ForwardAuth {
         };
         if let Some(attempt) = own_attempt {
             // In its own task, since the request may be dropped.
-            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt, is_for_stream, on_late_user));
+            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt, is_for_stream));
         }
         let Some(Answer { attempt, user, cookies }) = lookup.answer().await else {
             self.lock().outage = Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
@@ -222,7 +220,6 @@ impl ForwardAuth {
         lookup: Lookup,
         attempt: Attempt,
         is_for_stream: bool,
-        on_late_user: impl FnOnce(),
     ) {
         let mut cookies = Vec::new();
         let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire(is_for_stream)).await {
@@ -245,11 +242,7 @@ impl ForwardAuth {
         match &result {
             Ok(Some(cached)) => {
                 self.cache.insert(key, cached);
-                if !lookup.is_overdue() {
-                    state.outage = None;
-                } else if state.outage.is_some() {
-                    on_late_user();
-                }
+                state.outage.take_if(|_| !lookup.is_overdue());
             }
             // Keep the error: calls may still fail for signed-in users.
             Ok(None) => {}

@@ -47,14 +47,8 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let overload = credentials::is_for_stream(parts).then(|| app.node.overload());
     let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
-    // Such a user may need many retries, since a balancer sends each to another node.
-    let on_late_user = {
-        let overload = overload.cloned();
-        move || overload.iter().for_each(|overload| overload.expect_retry())
-    };
     // Boxed, so that it doesn't make the future of every request larger.
-    let (user, cookies) =
-        Box::pin(forward_auth.identify(credentials, arrival, overload.is_some(), is_revoked, on_late_user)).await;
+    let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, overload.is_some(), is_revoked)).await;
     if let Some(NewCookies(slot)) = parts.extensions.get() {
         slot.get_or_init(|| cookies);
     }

@@ -322,7 +322,7 @@ impl Node {
         &self.inner.formats
     }
 
-    pub(crate) fn overload(&self) -> &Arc<Overload> {
+    pub(crate) fn overload(&self) -> &Overload {
         &self.inner.overload
     }
 

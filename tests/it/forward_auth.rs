@@ -84,26 +84,6 @@ impl Site {
             .status
     }
 
-    /// Returns her stream at this node.
-    async fn bring_ada_online(&self, node: usize) -> reqwest::Response {
-        let request =
-            self.cluster.client.request(Method::GET, &format!("{}/sse?topic=user:ada", self.cluster.url(node)));
-        let request = request.header("cookie", "session=ada");
-        let stream = wait_until("a stream is served", async || {
-            let mut stream = request.try_clone()?.send().await.ok()?;
-            while !String::from_utf8_lossy(&stream.chunk().await.ok()??).contains("repl.ready") {}
-            Some(stream)
-        })
-        .await;
-        wait_until("Ada is online", async || self.is_ada_online().await.then_some(())).await;
-        stream
-    }
-
-    async fn is_ada_online(&self) -> bool {
-        let presence = self.send(Method::GET, "/topics/user:ada/presence", &[("cookie", "session=ada")]).await;
-        presence.expect(200).json()["members"][0]["id"] == "ada"
-    }
-
     /// Delays all responses until the result is dropped.
     async fn hold_responses(&self) -> OwnedRwLockWriteGuard<()> {
         let gate = Arc::clone(&self.application.lock().unwrap().gate);
@@ -183,7 +163,19 @@ async fn nobody_leaves_while_sessions_queue_for_the_application_at_another_node(
     assert_eq!(site.publish("session=ada").await, 201);
     let other = site.cluster.join().await;
     site.cluster.wait_for_views("both are up", |view| view.ids(|node| node.state == "up").len() == 2).await;
-    let stream = site.bring_ada_online(other).await;
+    let request = site.cluster.client.request(Method::GET, &format!("{}/sse?topic=user:ada", site.cluster.url(other)));
+    let request = request.header("cookie", "session=ada");
+    let is_online = async || {
+        let presence = site.send(Method::GET, "/topics/user:ada/presence", &[("cookie", "session=ada")]).await;
+        presence.expect(200).json()["members"][0]["id"] == "ada"
+    };
+    let stream = wait_until("a stream is served", async || {
+        let mut stream = request.try_clone()?.send().await.ok()?;
+        while !String::from_utf8_lossy(&stream.chunk().await.ok()??).contains("repl.ready") {}
+        Some(stream)
+    })
+    .await;
+    wait_until("Ada is online", async || is_online().await.then_some(())).await;
 
     // The application hangs, so each wave outlasts the grace period, and most of it never gets its turn.
     site.force_response(Some((408, "")));
@@ -201,26 +193,9 @@ async fn nobody_leaves_while_sessions_queue_for_the_application_at_another_node(
     drop(stream);
     wave().await;
     wave().await;
-    assert!(site.is_ada_online().await, "she may be among those who wait");
+    assert!(is_online().await, "she may be among those who wait");
     site.force_response(None);
-    wait_until("Ada leaves", async || (!site.is_ada_online().await).then_some(())).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn nobody_leaves_while_the_application_identifies_users_too_late() {
-    let site = Site::with(&["--presence", "user:*", "--presence-grace", "1s"]).await;
-    assert_eq!(site.publish("session=ada").await, 201);
-    let stream = site.bring_ada_online(0).await;
-    let held = site.hold_responses().await;
-    site.send(Method::GET, "/sse?topic=user:eve", &[("cookie", "session=eve")]).await.expect(200);
-    // Only the call of that stream can answer the next request.
-    site.force_response(Some((408, "")));
-    drop(held);
-    assert_eq!(site.publish("session=eve").await, 404);
-    drop(stream);
-    assert_eq!(site.publish("session=bob").await, 503, "its timeout outlasts the grace period");
-    assert!(site.is_ada_online().await);
+    wait_until("Ada leaves", async || (!is_online().await).then_some(())).await;
 }
 
 #[tokio::test]
