@@ -38,7 +38,7 @@ pub(crate) struct ClusterBody {
 pub(crate) struct FormatBody {
     /// The format's version number, which never decreases.
     pub(crate) version: u8,
-    /// The oldest release of `repl` that can read it.
+    /// The oldest release of `repl` that can read this format.
     pub(crate) oldest_release: String,
     /// The format is not upgraded automatically before this time, a week after the nodes were upgraded. Absent if no
     /// format upgrade is being delayed.
@@ -51,30 +51,31 @@ pub(crate) struct FormatBody {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Node)]
 pub(crate) struct NodeBody {
-    /// Never reused for another node.
+    /// The node's id, which is never reused for another node.
     pub(crate) id: u64,
     #[schema(value_type = RoleBody)]
     pub(crate) role: Open<RoleBody>,
     /// True for a learner that joins and leaves the cluster automatically (`--ephemeral`). Absent for all others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ephemeral: bool,
-    /// True for a node that was started with `--learner`. It may be far away, so clients use it only if it is configured, or
-    /// no other node works. Absent for all others.
+    /// True for a node that was started with `--learner`. Such a node may be far away, so a client uses it only if the
+    /// client is configured with its URL, or if no other node works. Absent for all other nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) learner: bool,
     /// Where clients reach the node.
     pub(crate) client_url: String,
-    /// Where other nodes reach it. Only for admins.
+    /// The address at which other nodes reach this node. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) peer_addr: Option<String>,
     #[schema(value_type = StateBody)]
     pub(crate) state: Open<StateBody>,
-    /// Milliseconds since the responding node last heard from it, or was started. Absent if it is reachable.
+    /// Milliseconds since the responding node last heard from the listed node, or else since the responding node
+    /// started. Absent if the listed node is reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) silent_ms: Option<u64>,
     /// The position of the last message that the node is known to have applied.
     pub(crate) applied: u64,
-    /// How many messages it lags behind the most advanced node. Absent if it is unreachable.
+    /// How many messages the node lags behind the most advanced node. Absent if it is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag: Option<u64>,
     /// CPU usage, from 0 to 1 for all cores. Absent if unknown, or if the node is unreachable.
@@ -84,13 +85,13 @@ pub(crate) struct NodeBody {
     pub(crate) cores: u32,
     /// Client connections; 0 if the node is unreachable.
     pub(crate) connections: u64,
-    /// The version of `repl` that it runs.
+    /// The version of `repl` that the node runs.
     pub(crate) version: String,
-    /// By how many milliseconds its clock is ahead of the time that the leader stamps on log entries; negative if
-    /// behind. Absent if unknown.
+    /// By how many milliseconds the node's clock is ahead of the time that the leader stamps on log entries; negative
+    /// if behind. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) clock_offset_ms: Option<i64>,
-    /// Free bytes on the disk of its data directory. Only for admins; absent if unknown.
+    /// Free bytes on the disk of the node's data directory. Only for admins; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) disk_free_bytes: Option<u64>,
     /// The size of the disk that holds the node's data directory.

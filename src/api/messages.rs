@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub(crate) struct BatchBody<T = BatchMessage> {
-    /// One for each line, in the same order.
+    /// One result for each line, in the same order.
     #[schema(value_type = Vec<BatchMessage>)]
     pub(crate) messages: Vec<T>,
 }
@@ -22,7 +22,7 @@ pub(crate) struct BatchMessage {
 
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct LinesBody {
-    /// One for each line, in the same order.
+    /// One result for each line, in the same order.
     pub(crate) messages: Vec<StoredLine>,
 }
 

@@ -8,7 +8,7 @@ use super::topics::TopicNameSchema;
 use super::{Object, Open};
 use crate::domain::{Expiry, TopicName};
 
-/// Default settings for new topics. Omitted ones come from the node that is asked to create the topic.
+/// Default settings for new topics. Omitted settings come from the node that is asked to create the topic.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, bound(deserialize = "Name: From<TopicName>"))]
 #[schema(bound = "")]
@@ -47,10 +47,10 @@ pub(crate) struct PolicyBody {
     pub(crate) pattern: String,
     #[serde(deserialize_with = "TolerantRetention::deserialize")]
     pub(crate) retention: RetentionBody,
-    /// Whether the topics have presence. Absent: as the node is configured.
+    /// Whether the topics have presence. If absent, the node's setting applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence: Option<bool>,
-    /// Whether a publish creates a topic. Absent: as the node is configured.
+    /// Whether a publish creates a topic. If absent, the node's setting applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) auto_create: Option<bool>,
     /// Seconds without a publish after which a topic is deleted. Absent: never.
@@ -67,7 +67,8 @@ pub(crate) struct PolicyBody {
     /// The topic to which joins and leaves are appended. Absent: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence_log: Option<String>,
-    /// `true` if the settings of the responding node declare it, so that only they can change it. Otherwise absent.
+    /// `true` if the settings of the responding node declare the policy, so that requests can't change it. Otherwise
+    /// absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) declared: bool,
     /// A warning that the settings may not work as intended. Usually absent.

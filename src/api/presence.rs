@@ -25,10 +25,10 @@ pub(crate) struct MemberBody {
 #[schema(as = Roster)]
 pub(crate) struct RosterBody<T = MemberBody> {
     pub(crate) topic: String,
-    /// Increases with each change of presence in the cluster. `repl.presence` events with a higher version aren't
-    /// included.
+    /// Increases with each change of presence in the cluster. `repl.presence` events with a higher version describe
+    /// changes that this list doesn't include.
     pub(crate) version: u64,
-    /// All members, not only those on this page.
+    /// The total number of members, not only those on this page.
     pub(crate) count: usize,
     #[schema(value_type = Vec<MemberBody>)]
     pub(crate) members: Vec<T>,

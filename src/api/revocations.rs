@@ -26,7 +26,7 @@ pub(crate) struct RevocationList {
     pub(crate) revocations: Vec<ListedRevocation>,
 }
 
-/// It has either `token` or `subject`.
+/// A revocation, which has either `token` or `subject`.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedRevocation {

@@ -8,43 +8,43 @@ use super::Open;
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OpenStream {
-    /// The node that serves it. Absent in `/streams`.
+    /// The node that serves the stream. Absent in `/streams`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
-    /// Unique on its node. Later streams have higher ids.
+    /// The stream's id, which is unique on its node. Later streams have higher ids.
     pub(crate) id: u64,
-    /// The client's address, or that of its proxy if that isn't trusted. With the port, if it is known.
+    /// The client's address, or the proxy's address if the proxy isn't trusted. Includes the port, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<String>,
     /// The `sub` of the token, or the `as` parameter if the node doesn't require tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
-    /// Its topics.
+    /// The stream's topics.
     pub(crate) topics: Vec<String>,
-    /// Its patterns. At most 10 topics and patterns are listed.
+    /// The stream's patterns. At most 10 topics and patterns are listed.
     #[serde(rename = "match")]
     pub(crate) patterns: Vec<String>,
-    /// How many further topics and patterns it has.
+    /// How many further topics and patterns the stream has.
     pub(crate) more: usize,
-    /// The number of topics and users whose presence it reports.
+    /// The number of topics and users whose presence the stream reports.
     pub(crate) watched: usize,
-    /// When it was opened. RFC 3339, with millisecond precision.
+    /// When the stream was opened. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     pub(crate) since: String,
     #[schema(value_type = OpenStreamPhase)]
     pub(crate) phase: Open<OpenStreamPhase>,
-    /// Whether it fell behind what is in memory, or its client hasn't read for a second.
+    /// Whether the stream fell behind the messages that the node has in memory, or its client hasn't read for a second.
     pub(crate) slow: bool,
     /// Bytes of events sent.
     pub(crate) bytes: u64,
     /// How many messages the stream lags behind the cluster, counted across all topics. 0 if it is caught up.
     pub(crate) behind: u64,
-    /// For how many milliseconds the client hasn't read what was sent. After 25,000 the stream is closed.
+    /// For how many milliseconds the client hasn't read what was sent. After 25,000 ms, the stream is closed.
     pub(crate) blocked_ms: u64,
 }
 
-/// `waiting` until this node has what the client has seen on another one; reading `history`; `catching-up` because it
-/// was too slow; or `live`.
+/// A stream is `waiting` until this node has the messages that the client has seen on another node. It is in
+/// `history` while it reads past messages, `catching-up` after it was too slow, and otherwise `live`.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = StreamPhase)]

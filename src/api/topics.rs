@@ -34,8 +34,8 @@ pub(crate) struct NewTopic<Name = TopicName> {
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none. Default:
-    /// from the topic policy, or else none.
+    /// The topic to which joins and leaves are appended. Only operators and backends that may publish to that topic can
+    /// set this. `null`: none. Default: from the topic policy, or else none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -64,7 +64,8 @@ pub(crate) struct SettingsPatch<Name = TopicName> {
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none.
+    /// The topic to which joins and leaves are appended. Only operators and backends that may publish to that topic can
+    /// set this. `null`: none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -134,9 +135,9 @@ pub(crate) struct TopicPage<T = TopicBody> {
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[schema(as = Changed)]
 pub(crate) struct BulkResult {
-    /// How many topics were changed or deleted. Those that had the settings already don't count.
+    /// How many topics were changed or deleted. Topics that already had these settings don't count.
     pub(crate) topics: u64,
-    /// `true` if there are more: send the request again. Otherwise absent.
+    /// `true` if more matching topics remain: send the request again. Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) more: Option<bool>,
 }

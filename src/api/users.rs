@@ -32,7 +32,7 @@ pub(crate) struct UserReport {
 
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub(crate) struct UserRecord {
-    /// By the node's clock. RFC 3339, with millisecond precision.
+    /// When the event occurred, according to the node's clock. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     pub(crate) time: String,
     pub(crate) node: u64,
@@ -49,8 +49,8 @@ pub(crate) struct UserRecord {
 pub(crate) struct AskedNode {
     pub(crate) node: u64,
     pub(crate) answered: bool,
-    /// The node's records of the user are complete after this time. Absent if it didn't answer, or keeps none.
-    /// RFC 3339.
+    /// The node's records of the user are complete after this time. Absent if the node didn't respond, or keeps no
+    /// records. RFC 3339.
     #[schema(format = DateTime)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<String>,
@@ -64,9 +64,10 @@ pub(crate) struct AskedNode {
 pub(crate) struct VerdictBody {
     /// `sent`, `not-sent` or `unknown`.
     pub(crate) outcome: String,
-    /// Such as `narrowed` or `token-expired`. The manual's page on operations lists them; more may be added.
+    /// The cause of the outcome, such as `narrowed` or `token-expired`. The manual's page on operations lists the
+    /// causes; more may be added.
     pub(crate) cause: String,
-    /// The outcome and the evidence, for people. Its wording may change.
+    /// The outcome and the evidence, as human-readable text. Its wording may change.
     pub(crate) text: String,
     /// Absent in releases before 0.5.0.
     #[schema(nullable = false)]

@@ -66,7 +66,7 @@ catalogue! {
     /// Send JSON in UTF-8. `detail` says where the error is.
     MalformedJson: BAD_REQUEST, "malformed-json", "The body is not JSON";
     /// The body is JSON, but not of the form that the route expects.
-    /// Compare it with the route in `/openapi.json`. Unknown fields are rejected, too.
+    /// Compare the body with the route in `/openapi.json`. Unknown fields are rejected, too.
     InvalidBody: BAD_REQUEST, "invalid-body", "The body is not what the route expects";
     /// The body ended early.
     /// Send the whole body again. Nothing was done.
@@ -87,34 +87,34 @@ catalogue! {
     /// Send one key of 1 to 255 bytes: in the header, or as the `key` of a message.
     InvalidKey: BAD_REQUEST, "invalid-key", "Invalid idempotency key";
     /// A query parameter is unknown, missing, repeated or invalid.
-    /// `parameter` and `detail` say which one, and what is wrong.
+    /// `parameter` and `detail` say which parameter it is, and what is wrong.
     InvalidQuery: BAD_REQUEST, "invalid-query", "Invalid query";
-    /// The Mercure hub got a scheme other than `Bearer`, or its cookie from a page of another origin.
+    /// The Mercure hub received an authorization scheme other than `Bearer`, or received its token cookie from a page of another origin.
     /// Send `Authorization: Bearer …`, or allow the page's origin with `--cors-origin`.
     InvalidRequest: BAD_REQUEST, "invalid-request", "The hub does not accept a token sent this way";
     /// A client without TLS connected to a port that requires it.
     /// Use `https` in the URL.
     TlsRequired: BAD_REQUEST, "tls-required", "The port requires TLS";
     /// The request needs a token, and has none.
-    /// Send `Authorization: Bearer …`. The TypeScript client gets it from its `token` option.
+    /// Send `Authorization: Bearer …`. The TypeScript client gets the token from its `token` option.
     Unauthenticated: UNAUTHORIZED, "unauthenticated", "A token is required";
     /// The token is forged, expired, not valid yet, for another audience, or revoked.
     /// Get a new token and try once more. `detail` says what is wrong, and so does `repl token verify`.
     InvalidToken: UNAUTHORIZED, "invalid-token", "Invalid token";
-    /// The token is valid, but doesn't allow this.
+    /// The token is valid, but lacks the permission for this request.
     /// Get a token with this permission from your token issuer.
     Forbidden: FORBIDDEN, "forbidden", "The token does not allow this";
-    /// A page of another origin sent the cookie.
+    /// A page of another origin sent the token cookie.
     /// Allow the page's origin with `--cors-origin`, or send the token in `Authorization`.
     OriginNotAllowed: FORBIDDEN, "origin-not-allowed", "Pages of this origin may not use the cookie";
     /// The API has no such path.
     /// Compare the path with `/openapi.json`. Names in a path are percent-encoded.
     RouteNotFound: NOT_FOUND, "route-not-found", "No such route";
     /// The topic doesn't exist, or the token grants no access to it.
-    /// Create it with `POST /topics`, or let a publish do so: by a policy with `autoCreate`, or with `--auto-create`.
+    /// Create the topic with `POST /topics`. To create topics on the first publish, use a policy with `autoCreate`, or `--auto-create`.
     TopicNotFound: NOT_FOUND, "topic-not-found", "No such topic";
     /// There is no topic policy (defaults for new topics) for this pattern.
-    /// `/policies` lists all of them.
+    /// Check the pattern against `/policies`, which lists all policies.
     PolicyNotFound: NOT_FOUND, "policy-not-found", "No such policy";
     /// No node of the cluster has this id.
     /// `/cluster` lists the nodes with their ids.
@@ -123,19 +123,19 @@ catalogue! {
     /// Use one of the methods in the `Allow` header.
     MethodNotAllowed: METHOD_NOT_ALLOWED, "method-not-allowed", "The route does not have this method";
     /// The body didn't arrive in time.
-    /// Send it again. If that fails as well, the network is too slow for a body of this size: send less at once.
+    /// Retry the request. If it fails again, the network is too slow for a body of this size, so send smaller requests.
     BodyTimeout: REQUEST_TIMEOUT, "body-timeout", "The body took too long";
     /// The topic exists with other settings.
     /// Use the topic as it is (`existing`), or change its settings with `PATCH /topics/{topic}`.
     TopicExists: CONFLICT, "topic-exists", "The topic exists with other settings";
     /// The topic was closed by a final message (`"end": true`).
-    /// Publish to another topic. To start over, delete this one first.
+    /// Publish to another topic. To start over, delete the ended topic first.
     TopicEnded: CONFLICT, "topic-ended", "The topic has ended";
     /// Presence is turned off for the topic.
     /// Turn it on: `PATCH /topics/{topic}` with `{"presence": true}`.
     PresenceOff: CONFLICT, "presence-off", "The topic has no presence";
-    /// Not all nodes run the version that this needs.
-    /// Upgrade the nodes that `nodes` lists, or start them, and try again.
+    /// Not all nodes run the version that this request needs.
+    /// Upgrade the nodes that `nodes` lists, or start them if they are down, and try again.
     NotUpgraded: CONFLICT, "not-upgraded", "Not all nodes run this version";
     /// The node is the only voter.
     /// Add another node first, then remove this one.
@@ -156,28 +156,28 @@ catalogue! {
     /// Read without a cursor, or from `earliest`.
     ForeignCursor: GONE, "foreign-cursor", "The cursor is from another cluster, or from before a recovery";
     /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.
-    /// Check the topic before you send it with a new key. See `--key-max-age` and `--key-max-count`.
+    /// Check whether the topic has the message before you resend it with a new key. See `--key-max-age` and `--key-max-count`.
     KeyForgotten: GONE, "key-forgotten", "The idempotency key may have expired";
     /// The body, or a message in it, is too large.
-    /// Send at most `maxBytes` or `maxLines`. A message is limited by `--message-bytes-max` and by what its topic keeps.
+    /// Send at most `maxBytes` or `maxLines`. A message is limited by `--message-bytes-max` and by its topic's retention limit in bytes.
     TooLarge: PAYLOAD_TOO_LARGE, "too-large", "Too large";
     /// The URL is too long: URL and headers together are limited to 64 KiB.
-    /// Follow many topics by a pattern (`match=room:*`), or by several streams.
+    /// To subscribe to many topics, use a pattern (`match=room:*`), or split the topics over several streams.
     UrlTooLong: URI_TOO_LONG, "url-too-long", "The URL is too long";
     /// The headers are too large: URL and headers together are limited to 64 KiB, and to 100 headers.
-    /// Send fewer or smaller headers. Often these are cookies of other applications on the same host.
+    /// Send fewer or smaller headers. The cause is often cookies of other applications on the same host.
     HeadTooLarge: REQUEST_HEADER_FIELDS_TOO_LARGE, "head-too-large", "The headers are too large";
     /// The route doesn't accept this media type or encoding.
     /// Send the `Content-Type` that `detail` names, and no `Content-Encoding`.
     UnsupportedMediaType: UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", "Unsupported media type";
     /// The `Host` header doesn't name this machine.
-    /// Use localhost as the node's host name. A proxy in front of it has to send such a `Host`, too.
+    /// Use localhost as the node's host name. A proxy in front of the node must also send localhost in the `Host` header.
     HostNotAllowed: MISDIRECTED_REQUEST, "host-not-allowed", "The host is not served here";
     /// The idempotency key was used for another message.
     /// Use a new key for a new message. A retry has to send exactly the same message.
     KeyReused: UNPROCESSABLE_ENTITY, "key-reused", "The idempotency key was used for another message";
     /// The client publishes faster than the operator allows.
-    /// Slow down, and send it again with the same idempotency key after `Retry-After`.
+    /// Slow down, and send the message again with the same idempotency key after `Retry-After`.
     PublishRate: TOO_MANY_REQUESTS, "publish-rate", "Publishing too fast";
     /// The client creates topics or stream tickets (short-lived URL credentials) faster than the operator allows.
     /// Slow down, and try again after `Retry-After`.
@@ -192,7 +192,7 @@ catalogue! {
     /// Reuse existing tickets: each can open any number of streams until it expires.
     SubjectTicketsFull: TOO_MANY_REQUESTS, "subject-tickets-full", "The subject has too many tickets";
     /// An internal server error.
-    /// Check the node's log, and please report it. Retry a write only with an `Idempotency-Key`.
+    /// Check the node's log, and please report the error. Retry a write only with an `Idempotency-Key`.
     Internal: INTERNAL_SERVER_ERROR, "internal", "Internal error";
     /// The cluster has no leader at the moment.
     /// Nothing was written. Retry: a leader is elected within seconds if a majority of the voters is up.
@@ -204,19 +204,19 @@ catalogue! {
     /// Wait until `/cluster` shows the result, and try again.
     Busy: SERVICE_UNAVAILABLE, "busy", "The cluster is being changed";
     /// The node can't serve yet, or is still fetching a token's verification key.
-    /// Retry later, or use another node. `detail` says why; `missing` lists the voters to start again, out of `voters`.
+    /// Retry later, or use another node. `detail` gives the reason. `missing` lists the voters to start again, and `voters` is the total number of voters.
     NotReady: SERVICE_UNAVAILABLE, "not-ready", "The node is not ready";
     /// The cluster has reached its limit of tickets.
-    /// Retry later: tickets expire. Or raise `--max-tickets`.
+    /// Retry after some tickets have expired, or raise `--max-tickets`.
     TicketsFull: SERVICE_UNAVAILABLE, "tickets-full", "There are too many tickets";
     /// The cluster has reached its limit of revocations.
-    /// Each lasts for `--token-life-max` and a minute, so lower that setting, or raise `--max-revocations`. If it can't wait, lift one whose tokens have expired, or replace the key that the tokens are signed with.
+    /// Each revocation is kept for `--token-life-max` plus one minute, so lower that setting, or raise `--max-revocations`. If you must revoke a token now, lift (delete) a revocation whose tokens have expired, or replace the key that the tokens are signed with.
     RevocationsFull: SERVICE_UNAVAILABLE, "revocations-full", "There are too many revocations";
     /// The node is stopping.
     /// Nothing was written. Use another node.
     Stopping: SERVICE_UNAVAILABLE, "stopping", "The node is stopping";
     /// The write may or may not have been stored: a node failed while it was in flight, or `--publish-timeout` has passed.
-    /// Send it again with the same `Idempotency-Key`. Without one, first check whether it was done.
+    /// Retry with the same `Idempotency-Key`. If the request had no key, first check whether the write was applied.
     OutcomeUnknown: GATEWAY_TIMEOUT, "outcome-unknown", "The outcome of the write is unknown";
 }
 
@@ -237,8 +237,8 @@ impl ProblemType {
         code: "storage-full",
         status: StatusCode::INSUFFICIENT_STORAGE,
         title: "There is no room for more messages",
-        condition: "The disks of most voters (`nodes`) are nearly full, or all topics together are at `maxBytes`.",
-        advice: "Nothing was written. Delete topics, lower their retention, or add room: publishes then work again.",
+        condition: "The disks of most voters (`nodes`) are nearly full, or the total size of all topics has reached its limit (`maxBytes`).",
+        advice: "Nothing was written. Delete topics, lower their retention, or add storage capacity. Publishes then work again.",
         nearest: Code::TopicsFull,
     };
 
@@ -247,7 +247,7 @@ impl ProblemType {
         status: StatusCode::NOT_FOUND,
         title: "There is no such revocation",
         condition: "The subject or token was never revoked, or its revocation has expired or was lifted.",
-        advice: "`GET /revocations` lists those in force.",
+        advice: "`GET /revocations` lists the active revocations.",
         nearest: Code::RouteNotFound,
     };
 
@@ -265,7 +265,7 @@ impl ProblemType {
         status: StatusCode::CONFLICT,
         title: "Another writer has come this far",
         condition: "The topic already has a message with this `writerSeq` or a higher one, and doesn't know the idempotency key.",
-        advice: "Stop writing. To add to what the topic has, publish without `writerSeq`.",
+        advice: "Stop writing. To append to the topic's existing messages, publish without `writerSeq`.",
         nearest: Code::TopicEnded,
     };
 
@@ -275,7 +275,7 @@ impl ProblemType {
         status: StatusCode::CONFLICT,
         title: "The user's quota is used up",
         condition: "The user has stored as many bytes, or created as many topics, as the node allows per day.",
-        advice: "Tell the user, and try again at `retryAt`. `setting` names the quota. A backend needs a token with `repl.service`.",
+        advice: "Tell the user, and try again at `retryAt`. `setting` names the quota. To be exempt, a backend needs a token with `repl.service`.",
         nearest: Code::TopicEnded,
     };
 

@@ -138,11 +138,11 @@ fn limits(node: &Node, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let [usage, limits] = [usage, limits].map(|all| all.by_name().map(|(kind, count)| (kind.to_owned(), count)));
     out.gauges(
         "state_items",
-        "Members, tickets, revocations and the hub's subscriptions in the cluster",
+        "Presence members, tickets, revocations and Mercure subscriptions in the cluster",
         "kind",
         &usage,
     )?;
-    out.gauges("state_items_max", "The limit that is in force for each of these", "kind", &limits)
+    out.gauges("state_items_max", "Current limit for each kind of item in repl_state_items", "kind", &limits)
 }
 
 fn clock(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
@@ -172,8 +172,8 @@ fn members(own: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Res
 fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("health_status", "Health of the cluster: 0 ok, 1 warning, 2 critical", health.status as u64)?;
     out.gauge("writable", "1 if this node has contact with a leader that can commit", u64::from(health.writable))?;
-    out.gauge("failure_tolerance", "How many more voters may fail", health.failure_tolerance as u64)?;
-    let help = "1 for each thing that is wrong, by its code and the node that it is about";
+    out.gauge("failure_tolerance", "Further voters that may fail before writes stop", health.failure_tolerance as u64)?;
+    let help = "1 for each problem that the health check detects, by code and affected node";
     let mut encoder = out.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
     for finding in &health.findings {
         let node = finding.node.map(|node| node.to_string()).unwrap_or_default();
@@ -206,10 +206,10 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
         "Size of the deleted messages, keys and topics that are still on disk",
         dead.mixed + dead.held,
     )?;
-    let help = "Size of the damaged files that were set aside, and are still on disk";
+    let help = "Size of the damaged files that were quarantined, and are still on disk";
     out.gauge("store_set_aside_bytes", help, node.set_aside_bytes().unwrap_or(0))?;
     out.gauge("disk_free_bytes", "Free space on the disk of the data directory", disk.free)?;
-    out.gauge("disk_size_bytes", "Size of that disk", disk.size)
+    out.gauge("disk_size_bytes", "Size of the disk of the data directory", disk.size)
 }
 
 fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {

@@ -50,12 +50,12 @@ export type MessageOf<Map extends TopicMap, Name extends string> = Message<Value
 export interface Client<Map extends TopicMap = TopicMap> {
   /** The state of the connection. */
   readonly state: ConnectionState
-  /** Calls `listener` on every change of `state`. Returns a function that removes it. */
+  /** Calls `listener` on every change of `state`. Returns a function that removes the listener. */
   onState(listener: (state: ConnectionState) => void): () => void
   /**
    * The broker's time, in milliseconds since 1970, accurate to about 1 s: `client.now() - Date.parse(createdAt)` is the
-   * age of a message. It is learned from the `Date` header of the stream. Before there is a stream, it is this machine's
-   * time.
+   * age of a message. The client reads the time from the `Date` header of the stream. Until a stream is open, the
+   * method returns this machine's time.
    */
   now(): number
   /** Calls `handler` with each message. */
@@ -72,7 +72,8 @@ export interface Client<Map extends TopicMap = TopicMap> {
   /** Watches the members of a topic that has presence. Watching doesn't make the user a member; subscribing does. */
   presence<Data = unknown>(topic: TopicOf<Map>, options?: PresenceOptions<Data>): Presence<Data>
   /**
-   * Calls `handler` with whether each user is online (a member of any topic): once at the start, then on every change.
+   * Calls `handler` with each user's online status, once at the start and then on every change. A user is online while
+   * they are a member of any topic.
    */
   status(
     users: string | readonly string[],
@@ -80,8 +81,9 @@ export interface Client<Map extends TopicMap = TopicMap> {
     options?: Pick<SubscribeOptions, 'onError' | 'signal'>,
   ): Subscription
   /**
-   * Publishes a message. Retries under one idempotency key until it is stored or rejected. Publishes to one topic are
-   * stored in the order of the calls, awaited or not. If one fails, so does an `end` that is waiting behind it.
+   * Publishes a message. The client retries with the same idempotency key until the message is stored or rejected.
+   * Publishes to one topic are stored in the order of the calls, whether or not you await them. If a publish fails, a
+   * final message (`end: true`) that is queued behind it fails too.
    */
   publish<Name extends TopicOf<Map>>(
     topic: Name,
@@ -96,7 +98,7 @@ export interface Client<Map extends TopicMap = TopicMap> {
    * @throws {InvalidValueError} The schema rejects the value.
    */
   check<Name extends TopicOf<Map>>(topic: Name, value: InputOf<Map, Name>): InputOf<Map, Name>
-  /** Ends all subscriptions permanently. Publishes in progress continue. An idle client needs no closing. */
+  /** Ends all subscriptions permanently. Publishes in progress continue. You don't need to close an idle client. */
   close(): void
 }
 

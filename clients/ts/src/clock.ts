@@ -1,12 +1,12 @@
-/** Time and randomness. Tests replace them. */
+/** The client's source of time and random numbers, which tests can replace. */
 export interface Clock {
-  /** Monotonic milliseconds. */
+  /** Returns the time of a monotonic clock, in milliseconds. */
   now(): number
   /** Wall-clock time, in milliseconds since 1970. */
   date(): number
   /** Calls back once after `ms` milliseconds. Returns a function that cancels the call. */
   after(ms: number, callback: () => void): () => void
-  /** At least 0 and below 1. */
+  /** Returns a random number that is at least 0 and below 1. */
   random(): number
 }
 

@@ -1,6 +1,6 @@
 /**
- * A position in the cluster's global message order. Opaque: store it or pass it back as it is. It resumes any set of
- * topics on any node.
+ * A position in the cluster's global message order. A cursor is opaque: store it or pass it back unchanged. You can use
+ * it to resume any set of topics on any node.
  */
 export type Cursor = string
 

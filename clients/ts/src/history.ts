@@ -16,7 +16,10 @@ export interface HistoryOptions extends RequestOptions {
   readonly before?: Cursor
   /** Newest first. */
   readonly reverse?: boolean
-  /** Messages to fetch at a time, 1 to 1,000. Default 100. Fewer after a page has failed to arrive. */
+  /**
+   * Messages to fetch at a time, 1 to 1,000. Default 100. After a page has failed to arrive, the client requests
+   * smaller pages.
+   */
   readonly pageSize?: number
   /**
    * Called when a large chunk is skipped because its first parts are gone, or come before `after` (`piece-incomplete`).
@@ -26,8 +29,8 @@ export interface HistoryOptions extends RequestOptions {
 }
 
 /**
- * Returns the cursor of the newest message. Get it *before* you read the state of your own database, and subscribe from
- * `{after: cursor}`: then no change is missing.
+ * Returns the cursor of the newest message. Get the cursor *before* you read the state of your own database, and
+ * subscribe from `{after: cursor}`, so that you miss no change.
  */
 export async function getCursor(client: AnyClient, options?: RequestOptions): Promise<Cursor> {
   return ((await client.request({path: '/cursor', expects: 'cursor', ...options})).body as {cursor: Cursor}).cursor

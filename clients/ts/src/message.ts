@@ -2,19 +2,19 @@ import type {Cursor} from './cursor.js'
 
 /** A stored message. */
 export interface Message<T = unknown, Topic extends string = string> {
-  /** Its position in the cluster's global order. Reading can resume after it, on any node. */
+  /** The message's position in the cluster's global order. Reading can resume after this cursor, on any node. */
   readonly id: Cursor
   readonly topic: Topic
-  /** Its number within the topic, from 1. */
+  /** The message's sequence number within the topic, starting at 1. */
   readonly seq: number
   readonly value: T
-  /** Headers set by the publisher. On inboxes and topics of `--sender`, the broker sets `repl.sender`. */
+  /** Headers set by the publisher. On inboxes and topics that match `--sender`, the broker sets `repl.sender`. */
   readonly headers: Readonly<Record<string, string>>
-  /** RFC 3339 with milliseconds, by the leader's clock. */
+  /** When the message was created, according to the leader's clock. The format is RFC 3339 with milliseconds. */
   readonly createdAt: string
-  /** The type that the publisher gave it. */
+  /** The type that the publisher gave the message. */
   readonly type?: string
-  /** Whether it is the final message, which closes its topic. */
+  /** Whether this is the final message, which closes its topic. */
   readonly end?: true
 }
 
@@ -22,13 +22,13 @@ export interface Message<T = unknown, Topic extends string = string> {
 export interface Acknowledgement {
   readonly id: Cursor
   readonly seq: number
-  /** Whether it was a duplicate: an earlier attempt with the same idempotency key had already stored it. */
+  /** Whether the message was a duplicate: an earlier attempt with the same idempotency key had already stored it. */
   readonly repeated: boolean
 }
 
 /** Reports that a subscription missed messages. */
 export interface Gap {
-  /** The cursor from which it tried to resume. */
+  /** The cursor from which the subscription tried to resume. */
   readonly requested: Cursor
   /** The first message that is still available. */
   readonly firstAvailable: Cursor
@@ -37,13 +37,13 @@ export interface Gap {
    * is from another cluster, or from before a disaster recovery. `recreated`: the topic was deleted and created again.
    */
   readonly reason: 'retention' | 'overrun' | 'epoch' | 'recreated'
-  /** The topics affected, at most 100; empty if it could be any. */
+  /** The topics affected, at most 100. The list is empty if any topic may be affected. */
   readonly topics: readonly string[]
 }
 
 /** How much a topic keeps. The limit that is reached first applies. */
 export interface Retention {
-  /** 0: nothing is kept, subscribers get live messages only. */
+  /** The maximum number of retained messages. With 0, nothing is retained, and subscribers get only live messages. */
   readonly maxMessages?: number
   readonly maxBytes?: number
   readonly maxAgeSeconds?: number
@@ -56,18 +56,18 @@ export interface Topic {
   /** The `seq` of the oldest retained message, or `nextSeq` if there is none. */
   readonly firstSeq: number
   readonly nextSeq: number
-  /** Streams of the topic on the node that responded. */
+  /** The number of streams that subscribe to the topic on the node that responded. */
   readonly subscribers: number
   readonly retention: Required<Retention>
   /** Whether the cluster tracks who is subscribed. */
   readonly presence: boolean
-  /** The topic to which joins and leaves are appended. Absent: none. */
+  /** The topic to which joins and leaves are appended. Absent if they are not logged. */
   readonly presenceLog?: string
-  /** The topic is deleted after this long without a publish. Absent: never. */
+  /** The topic is deleted after this long without a publish. Absent if the topic never expires. */
   readonly expireAfterSeconds?: number
-  /** The topic is ended after this long without a publish. Absent: never. */
+  /** The topic is ended after this long without a publish. Absent if the topic never ends automatically. */
   readonly endAfterSeconds?: number
-  /** The permission required to end the topic. Absent: `publish`. */
+  /** The permission required to end the topic. If absent, `publish` is required. */
   readonly endPermission?: 'publish' | 'manage'
   /** A warning that the settings may not work as intended. Usually absent. */
   readonly warning?: string
@@ -80,7 +80,10 @@ export interface Topic {
 export interface ClusterNode {
   readonly id: number
   readonly role: 'leader' | 'follower' | 'learner'
-  /** Set if it was started with `--learner`. Clients use it only if it is configured, or no other node works. */
+  /**
+   * Set if the node was started with `--learner`. A client uses such a node only if its `url` option names the node, or
+   * if no other node works.
+   */
   readonly learner?: boolean
   readonly clientUrl: string
   /** Only visible to operators. */
@@ -89,7 +92,7 @@ export interface ClusterNode {
   /** Time since the node was last heard from; absent while it responds. */
   readonly silentMs?: number
   readonly applied: number
-  /** Messages by which it lags behind the leader; absent if it was not heard from lately. */
+  /** The number of messages by which the node lags behind the leader. Absent if the node hasn't responded recently. */
   readonly lag?: number
   /** CPU usage, 0 to 1 over all cores. */
   readonly cpu?: number
@@ -97,7 +100,9 @@ export interface ClusterNode {
   readonly cores: number
   readonly connections: number
   readonly version: string
-  /** Offset of its clock from the leader's timestamps on log entries; negative if behind, absent if unknown. */
+  /**
+   * The offset of the node's clock from the leader's timestamps on log entries; negative if behind, absent if unknown.
+   */
   readonly clockOffsetMs?: number
 }
 

@@ -8,8 +8,8 @@ import type {TokenSource} from './token.js'
 export interface ClientOptions {
   /**
    * The URL of a node or a proxy, a list of URLs, or a function that returns them. The function is called again when
-   * none of its nodes can be reached. Further nodes are learned from the cluster: streams spread over them, and other
-   * requests fall back to them. In a page, `'/'` is its own origin.
+   * none of its nodes can be reached. The client discovers the other nodes of the cluster, spreads streams over them,
+   * and uses them as fallbacks for other requests. In a browser, `'/'` means the page's own origin.
    */
   readonly url: UrlSource
   /**
@@ -19,24 +19,24 @@ export interface ClientOptions {
    */
   readonly token?: TokenSource
   /**
-   * The user's id, for brokers that require no token (in development). With tokens, the token names the user. The user
-   * becomes a member of topics with presence that are subscribed to by name.
+   * The user's id, for brokers that require no token (in development). With tokens, the token names the user. When the
+   * client subscribes to a topic by name, and the topic has presence, the user becomes a member of that topic.
    */
   readonly as?: string | undefined
-  /** Schemas by topic or pattern. They type and check values. */
+  /** Schemas by topic or pattern. They provide the TypeScript types of message values, and validate the values. */
   readonly topics?: Schemas
   /** Called when a subscription without its own `onGap` has permanently missed messages. Default: a console warning. */
   readonly onGap?: (gap: Gap) => void
   /**
-   * Asks for streams and pages of history in gzip, which `fetch` decodes. Don't use it if somebody may publish to a
-   * topic but must not read it, because compressed sizes can reveal the content. Inboxes are not affected. Default
+   * Asks for streams and pages of history in gzip, which `fetch` decodes. Don't use compression if somebody may publish
+   * to a topic but must not read it, because compressed sizes can reveal the content. Inboxes are not affected. Default
    * `false`.
    */
   readonly compress?: boolean | undefined
   /**
-   * Gives each subscription a stream of its own, for a server that subscribes for its users: a slow consumer doesn't
-   * delay the others, and there may be more than 256 subscriptions. Don't use it in browsers, where connections are
-   * scarce. Default `false`.
+   * Gives each subscription a stream of its own, for a server that subscribes on behalf of its users. A slow consumer
+   * then doesn't delay the others, and there may be more than 256 subscriptions. Don't use it in browsers, where
+   * connections are scarce. Default `false`.
    */
   readonly streamPerSubscription?: boolean | undefined
   /** Forces streams or long polling. By default, the client polls only while a proxy buffers its streams. */
@@ -48,7 +48,10 @@ export interface ClientOptions {
    * Default 10,000.
    */
   readonly answerMs?: number
-  /** Upper bound of the random wait after a node's first failure; doubles with each further one. Default 200. */
+  /**
+   * The upper bound of the random delay before a retry, after a node's first failure. The bound doubles with each
+   * further failure. Default 200.
+   */
   readonly backoffMinMs?: number
   /** The maximum wait between retries, at which the doubling of `backoffMinMs` stops. Default 15,000. */
   readonly backoffMaxMs?: number

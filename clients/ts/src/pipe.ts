@@ -22,8 +22,8 @@ export interface PipeOptions {
    */
   readonly append?: boolean | undefined
   /**
-   * How long to collect chunks for a batch, in milliseconds. Default 30. Raise it where requests are limited, as in a
-   * Cloudflare Worker.
+   * How long to collect chunks for a batch, in milliseconds. Default 30. Increase this time where the number of
+   * requests is limited, as in a Cloudflare Worker.
    */
   readonly lingerMs?: number | undefined
 }
@@ -45,10 +45,10 @@ export interface PipeResult {
 
 /**
  * Publishes a source to a topic, in order and exactly once, and then ends the topic with the value `null`. The source
- * is a `Response` with Server-Sent Events, whose `event` becomes a message's `type` and whose `data` its value, or an
- * async iterable of values, such as the stream of an SDK. A chunk that is too large for one message is stored in parts,
- * which readers reassemble. If somebody else ends the topic, or another writer has stored a different chunk, the source
- * is cancelled at its next chunk.
+ * is either an async iterable of values, such as the stream of an SDK, or a `Response` with Server-Sent Events. Each
+ * event's `event` field becomes the message's `type`, and its `data` field becomes the value. A chunk that is too large
+ * for one message is stored in parts, which readers reassemble. If somebody else ends the topic, or another writer has
+ * stored a different chunk, the source is cancelled at its next chunk.
  *
  * After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
  *

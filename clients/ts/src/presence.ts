@@ -5,22 +5,22 @@ import type {Member, PresenceSnapshot, UserStatus} from './presence-snapshot.js'
 
 /** Options for watching the members of a topic. */
 export interface PresenceOptions<Data = unknown> extends Pick<SubscribeOptions, 'onError' | 'signal'> {
-  /** A member joined. Not called for those present at the start. */
+  /** Called when a member joins. It is not called for members who are already present at the start. */
   readonly onJoin?: (member: Member<Data>) => void
-  /** A member left. */
+  /** Called when a member leaves. */
   readonly onLeave?: (member: Member<Data>) => void
-  /** A member's data changed. */
+  /** Called when a member's data changes. */
   readonly onUpdate?: (member: Member<Data>) => void
-  /** All members, at the start and after every change. Called before the other callbacks. */
+  /** Called with all members, at the start and after every change. It runs before the other callbacks. */
   readonly onChange?: (members: ReadonlyMap<string, Member<Data>>) => void
 }
 
 /**
- * The members of a topic. `for await` yields all of them, at the start and after every change; a slow consumer gets
- * only the latest.
+ * The members of a topic. `for await` yields the full member list, at the start and after every change. A slow consumer
+ * gets only the latest list.
  */
 export interface Presence<Data = unknown> extends Subscription, AsyncIterable<ReadonlyMap<string, Member<Data>>> {
-  /** The current members, by id. Empty until `ready`. */
+  /** The current members, by id. The map is empty until `ready` resolves. */
   readonly members: ReadonlyMap<string, Member<Data>>
   [Symbol.asyncIterator](): AsyncIterator<ReadonlyMap<string, Member<Data>>, void>
 }

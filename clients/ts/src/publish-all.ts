@@ -19,13 +19,14 @@ export type TopicMessage<Map extends TopicMap = TopicMap, Name extends string = 
 
 /**
  * Publishes up to 1,000 messages and 4 MiB to any topics. The publish is atomic: either all messages are stored,
- * consecutively and exactly once, or none is. Resolves with an acknowledgement for each, in their order.
+ * consecutively and exactly once, or none is. Resolves with an acknowledgement for each message, in the same order.
  *
- * It doesn't queue behind the client's other publishes: await those that must be stored first.
+ * This call doesn't wait for the client's other publishes. If they must be stored first, await them before you call it.
  *
  * @throws {RefusedError} If one message caused the rejection, `problem` has its `topic`, and its `line`, counted from
  * 1.
- * @throws {RangeError} There are too many messages or bytes. They are never split, since a part could fail alone.
+ * @throws {RangeError} There are too many messages or bytes. The client never splits the messages into several
+ * requests, because the publish would no longer be atomic.
  */
 export async function publishAll<Map extends TopicMap>(
   client: Client<Map>,

@@ -14,8 +14,8 @@ export const BATCH_BYTES_MAX = 4_194_304
 /** What is sent along with a value. */
 export interface MessageOptions {
   /**
-   * The idempotency key: a message is stored once under a key, however often it is sent. Default: random. With a key of
-   * your own, a publish can be repeated after a reload or restart, for ten minutes.
+   * The idempotency key: a message is stored once under a key, however often it is sent. Default: random. If you
+   * provide your own key, you can safely repeat the publish within ten minutes, even after a reload or restart.
    */
   readonly key?: string
   /** Headers that subscribers get with the message. */
@@ -29,11 +29,11 @@ export interface MessageOptions {
 export interface PublishOptions extends MessageOptions {
   /** Aborts the publish. The message may be stored anyway, even after later ones. */
   readonly signal?: AbortSignal
-  /** The retry timeout, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
+  /** The retry timeout, in milliseconds. Default: nine minutes, since the broker detects duplicates for ten minutes. */
   readonly patienceMs?: number
   /**
    * Use this when only the newest value matters, as with mouse positions. The message replaces a queued `latest`
-   * message of the same topic and `type`, and both promises settle together. It has no idempotency key, and
+   * message of the same topic and `type`, and both promises settle together. The message has no idempotency key, and
    * `patienceMs` defaults to 2,000.
    */
   readonly latest?: boolean

@@ -26,26 +26,32 @@ export interface PublisherOptions {
   readonly lingerMs?: number
   /** Maximum number of queued messages; `publish` rejects more with `queue-full`. Default 100,000. */
   readonly queueMax?: number
-  /** The retry timeout for a batch, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
+  /**
+   * The retry timeout for a batch, in milliseconds. Default: nine minutes, since the broker detects duplicates for ten
+   * minutes.
+   */
   readonly patienceMs?: number
   /** Aborts unacknowledged publishes. The messages may be stored anyway. */
   readonly signal?: AbortSignal
   /**
    * Use this for messages that belong together, such as the chunks of an LLM response. After a message has failed, all
-   * later ones and `flush` reject with its error, so the topic has no hole. By default only that message fails, along
-   * with any `end` that is queued behind it.
+   * later publishes and `flush` reject with its error, so no message is missing from the middle of the topic. By
+   * default only that message fails, along with any final message (`end: true`) that is queued behind it.
    */
   readonly stopOnFailure?: boolean
 }
 
 /**
- * Publishes many messages to one topic, in order. Messages that arrive while a batch is being sent form the next one.
- * Each is stored once.
+ * Publishes many messages to one topic, in order. Messages that arrive while a batch is being sent form the next batch.
+ * Each message is stored once.
  */
 export interface Publisher<Value = unknown> {
   /** Resolves when the message is on the disks of a majority of nodes. */
   publish(value: Value, options?: MessageOptions): Promise<Acknowledgement>
-  /** Resolves when every message is either acknowledged or has failed. With `stopOnFailure`, rejects if one has. */
+  /**
+   * Resolves when every message is either acknowledged or has failed. With `stopOnFailure`, the promise rejects if any
+   * message has failed.
+   */
   flush(): Promise<void>
 }
 

@@ -11,7 +11,8 @@ import {within} from './signal.js'
  * Resolves when no stream uses the old token any more. An idle client fetches nothing until it is used.
  *
  * @throws {RefusedError} The broker rejects the new token. Subscriptions continue with the old token while it is valid.
- * @throws What the `token` function throws, or an {@link UnavailableError} after `answerMs`. The client keeps trying.
+ * @throws The error that the `token` function throws, or an {@link UnavailableError} after `answerMs`. The client keeps
+ * trying.
  */
 export async function refreshToken(client: Pick<Client, 'onState'>): Promise<void> {
   const parts = internals.get(client.onState)

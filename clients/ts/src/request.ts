@@ -24,7 +24,7 @@ export interface Attempts {
  * @throws {RefusedError} Retrying can't help.
  * @throws {UnavailableError} No node responded in time. The request may have taken effect anyway.
  * @throws {ReplError} `user-changed`: another user signed in while it waited. It may have taken effect before.
- * @throws The signal's reason.
+ * @throws The signal's abort reason.
  */
 export function request(
   context: Context,

@@ -45,14 +45,15 @@ interface Output {
 }
 
 /**
- * Reads a topic from its start as one `Response` in the broker's raw format: for the `fetch` option of an LLM SDK, or
- * as the result of a route. It has a connection of its own, which resumes on other nodes and with new tokens.
+ * Reads a topic from its start as one `Response` in the broker's raw format. Use the response in the `fetch` option of
+ * an LLM SDK, or return it from a route handler. The response has its own connection, which fails over to other nodes
+ * and renews its token.
  *
  * The body ends without an error only after the topic's final message. Otherwise its last event is an `error`. If the
- * broker rejects the stream or can't be reached at the start, the response has that status (or 503), and the problem as
- * its body.
+ * broker rejects the stream or can't be reached at the start, the response has the status of the rejection (or 503),
+ * and the problem document as its body.
  *
- * @throws The signal's reason.
+ * @throws The signal's abort reason.
  */
 export async function response(
   client: Pick<Client, 'onState'>,

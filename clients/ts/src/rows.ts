@@ -14,19 +14,25 @@ const LOAD_MS_MAX = 60_000
 /** Where the rows of a list come from. */
 export interface RowSource<Row> {
   /**
-   * Reads all rows from your database, without a cache or a replica that lags. It is called at the start, and whenever
-   * changes may have been missed. If it fails, it is retried.
+   * Reads all rows from your database. It must not read from a cache or a lagging replica. The function is called at
+   * the start, and whenever changes may have been missed. If it fails, it is retried.
    */
   readonly load: (signal: AbortSignal) => Iterable<Row> | PromiseLike<Iterable<Row>>
-  /** What identifies a row. Default: its `id`. JSON rounds a number beyond 2^53, so such an id must come as text. */
+  /**
+   * Returns the unique key of a row. Default: the row's `id`. JSON rounds a number beyond 2^53, so such an id must be
+   * sent as a string.
+   */
   readonly key?: ((row: Row) => string | number) | undefined
 }
 
 /** Options of {@link watchRows}. */
 export interface WatchRowsOptions<Row> extends RowSource<Row> {
-  /** Called after each load and change, with the loaded rows and then the new ones. Later changes alter this map. */
+  /**
+   * Called after each load and change, with a map that lists the loaded rows first and then the rows added since. Later
+   * changes modify the same map.
+   */
   readonly onChange: (rows: ReadonlyMap<string, Row>) => void
-  /** A load has failed, and will be retried. Default: a console warning. */
+  /** Called when `load` has failed and will be retried. Default: a console warning. */
   readonly onLoadError?: (error: unknown) => void
   /**
    * Called when the list stops updating, because the broker rejected the subscription or the topic has ended. Default:
@@ -37,8 +43,8 @@ export interface WatchRowsOptions<Row> extends RowSource<Row> {
 
 /**
  * Keeps a list in sync with rows of your database. The topic carries the changes of each row in the order of their
- * commits: the whole row, with the type `deleted` if it has left the list. The value `null` reloads the list. So does
- * any other value that is not a row, with a warning.
+ * commits. Each message contains the whole row, and has the type `deleted` if the row was removed from the list. The
+ * value `null` reloads the list. Any other value that is not a row also reloads the list, and logs a warning.
  *
  * The function subscribes before it loads the rows, so each change is in the loaded rows, or arrives as a message, or
  * both.

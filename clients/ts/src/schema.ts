@@ -1,8 +1,9 @@
 import {InvalidValueError} from './error.js'
 
 /**
- * A schema of zod, valibot, arktype and others: the part of Standard Schema (https://standardschema.dev) used here. It
- * must validate synchronously, so that messages stay in order.
+ * A schema from zod, valibot, arktype or a similar library. This interface is the part of Standard Schema
+ * (https://standardschema.dev) that the client uses. The schema must validate synchronously, so that messages stay in
+ * order.
  */
 export interface Schema<Input = unknown, Output = Input> {
   readonly '~standard': {

@@ -12,27 +12,36 @@ import {cursorOf, runCallback, report, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
 
 /**
- * What to subscribe to: a topic, several, or patterns over topics, in which `*` matches one level and a final `**` the
- * rest.
+ * What to subscribe to: one topic, several topics, or patterns of topic names. In a pattern, `*` matches one level of a
+ * name (levels are separated by `:`), and a final `**` matches all remaining levels.
  */
 export type TopicSelection<Name extends string = string, Pattern extends string = string> =
   Name | readonly Name[] | {readonly topics?: Name | readonly Name[]; readonly match: Pattern | readonly Pattern[]}
 
 export interface SubscribeOptions {
-  /** Where to start. Default `now`: at this call, however long the stream takes to open. */
+  /**
+   * Where to start. The default, `now`, starts at the time of the `subscribe` call, however long the stream takes to
+   * open.
+   */
   readonly from?: StartPosition
-  /** Messages are missing before the next one. */
+  /** Called when the subscription has missed messages, before the next message is delivered. */
   readonly onGap?: (gap: Gap) => void
-  /** Reports no gaps, neither to `onGap` nor on the console: for topics of which only the newest value matters. */
+  /**
+   * Turns off gap reports, both to `onGap` and on the console. Use this for topics where only the newest value matters.
+   */
   readonly ignoreGaps?: boolean
-  /** A topic was deleted. The subscription continues if it is created again. */
+  /** Called when a topic is deleted. The subscription continues if the topic is created again. */
   readonly onDeleted?: (topic: string) => void
-  /** A topic's final message was published. A subscription to this topic alone ends after it. */
+  /**
+   * Called when a topic's final message has been published. If the subscription has no other topics, it ends after that
+   * message.
+   */
   readonly onEnd?: (topic: string) => void
   /**
-   * A value was skipped because it doesn't match its schema or some of its parts are missing (`piece-incomplete`), or
-   * the subscription was rejected, and has ended. Without this callback the error is reported as uncaught, or logged to
-   * the console in Node.js. A `for await` loop throws a rejection instead.
+   * Called when a value is skipped because it doesn't match its schema or some of its parts are missing
+   * (`piece-incomplete`). It is also called when the broker rejects the subscription, which ends the subscription.
+   * Without this callback the error is reported as uncaught, or logged to the console in Node.js. If you read with
+   * `for await`, a rejected subscription makes the loop throw instead.
    */
   readonly onError?: (error: ReplError) => void
   readonly signal?: AbortSignal

@@ -1,9 +1,9 @@
 import type {Clock} from './clock.js'
 
 /**
- * Why a token is requested. `first`: the client has none, since it is new or was idle. `expiring`: the current one is
- * about to expire, or `refreshToken` was called. `refused`: the broker rejected or revoked the token, or it lacks a
- * permission.
+ * Why a token is requested. `first`: the client has no token, because the client is new or was idle. `expiring`: the
+ * current token is about to expire, or `refreshToken` was called. `refused`: the broker rejected or revoked the token,
+ * or it lacks a permission.
  */
 export type TokenReason = 'first' | 'expiring' | 'refused'
 

@@ -15,11 +15,17 @@ export interface RequestOptions {
 export interface TopicSettings {
   /** Whether the cluster tracks who is subscribed. */
   readonly presence?: boolean
-  /** The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none. */
+  /**
+   * The topic to which joins and leaves are appended. Only operators and backends that may publish to that topic can
+   * set this. `null` turns the log off.
+   */
   readonly presenceLog?: string | null
-  /** The topic is deleted after this long without a publish. `null`: never. */
+  /** The topic is deleted after this long without a publish. With `null`, the topic never expires. */
   readonly expireAfterSeconds?: number | null
-  /** The topic is ended after this long without a publish, 1 to 86,400: its writer may have died. `null`: never. */
+  /**
+   * The topic is ended after this many seconds (1 to 86,400) without a publish, in case its publisher has crashed. With
+   * `null`, the topic never ends automatically.
+   */
   readonly endAfterSeconds?: number | null
   /** The permission required to end the topic. Default `publish`. */
   readonly endPermission?: 'publish' | 'manage'
@@ -37,10 +43,10 @@ export interface Occupancy {
 export type AnyClient = Pick<Client, 'request'>
 
 /**
- * Creates a topic. Limits that are left out get the broker's defaults. An existing topic with the same limits is
- * returned.
+ * Creates a topic. Limits that are left out get the broker's defaults. If the topic already exists with the same
+ * limits, the function returns it.
  *
- * @throws {RefusedError} `topic-exists`: it exists with other limits.
+ * @throws {RefusedError} `topic-exists`: the topic already exists with different limits.
  */
 export async function createTopic(
   client: AnyClient,
@@ -70,7 +76,7 @@ export async function changeTopic(
   return (await send(client, 'PATCH', topicPath(name), 'retention', change, options)) as Topic
 }
 
-/** Returns the number of open streams of a topic, or `undefined` if it doesn't exist. */
+/** Returns the number of open streams of a topic, or `undefined` if the topic doesn't exist. */
 export async function getOccupancy(
   client: AnyClient,
   name: string,

@@ -60,7 +60,7 @@ impl FromParameters for NodesQuery {
 /// With `for=stream`, the order is random each time, but less loaded nodes tend to be first. Clients that use the first
 /// node spread evenly.
 #[utoipa::path(get, path = "/cluster/nodes", operation_id = "listNodes", tag = "operations", params(NodesQuery),
-    responses((status = 200, description = "The nodes as this one sees them", body = NodesBody)))]
+    responses((status = 200, description = "The nodes as this node sees them", body = NodesBody)))]
 pub(crate) async fn list(
     State(app): State<Arc<App>>,
     AnyPermission { is_admin }: AnyPermission,

@@ -20,8 +20,9 @@ pub(crate) struct CurrentCursor {
 
 /// Get the current cursor
 ///
-/// For a page that shows the state of an application's own database, and then what changes: get a cursor, *then* read the
-/// database, and start the stream `after` the cursor. Changes made in between appear in both, and nothing is missing.
+/// Use this for a page that shows data from your own database, followed by live changes. Get a cursor, *then* read
+/// the database, and start the stream `after` the cursor. Changes made in between appear in both the database and
+/// the stream, and nothing is missing.
 #[utoipa::path(get, path = "/cursor", operation_id = "getCursor", tag = "streams",
     responses((status = 200, description = "The cursor of the newest message on this node", body = CurrentCursor)))]
 pub(crate) async fn get(State(app): State<Arc<App>>, _: AnyPermission) -> Json<CurrentCursor> {

@@ -25,8 +25,9 @@ pub(crate) async fn live() -> Json<Health> {
 
 /// Check whether the node can serve
 ///
-/// A node is ready once it has caught up and is in contact with a leader that can commit. After a start, success also
-/// means that a rolling restart may stop the next node: a node that is meant to be a voter has become one.
+/// A node is ready once it has caught up and is in contact with a leader that can commit. After a start, success
+/// also means that a rolling restart may stop the next node: if this node is meant to be a voter, it has become a
+/// voter by then.
 #[utoipa::path(get, path = "/readyz", operation_id = "ready", tag = "operations",
     responses((status = 200, description = "The node can serve", body = Health)))]
 pub(crate) async fn ready(State(app): State<Arc<App>>) -> Result<Json<Health>, Problem> {

@@ -46,7 +46,7 @@ pub(crate) struct Message {
     value: serde_json::Value,
     /// Strings that are delivered with the value.
     headers: std::collections::BTreeMap<String, String>,
-    /// By the leader's clock. RFC 3339, with millisecond precision.
+    /// When the message was created, according to the leader's clock. RFC 3339, with millisecond precision.
     #[schema(rename = "createdAt", format = DateTime)]
     created_at: String,
     /// The type of the SSE event, if it has one.
@@ -61,7 +61,7 @@ pub(crate) struct Message {
 pub(crate) struct MessagePage {
     /// Oldest first; with `reverse`, newest first.
     messages: Vec<Message>,
-    /// Send this as `after`, with `reverse` as `before`, for the next page. Absent on the last page.
+    /// To get the next page, send this cursor as `after`, or as `before` if you use `reverse`. Absent on the last page.
     next: Option<CursorText>,
 }
 

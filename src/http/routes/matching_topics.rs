@@ -46,7 +46,8 @@ impl FromParameters for MatchQuery {
 
 /// Change many topics
 ///
-/// Takes the same settings as for one topic, for up to 10,000 at a time. If it fails, some may have been changed.
+/// Changes up to 10,000 matching topics at a time, and takes the same settings as the request for one topic. If the
+/// request fails, some topics may have been changed.
 #[utoipa::path(patch, path = "/topics", operation_id = "changeTopics", tag = "topics", params(MatchQuery),
     request_body = SettingsPatch,
     responses((status = 200, description = "What was changed", body = BulkResult)))]
@@ -64,8 +65,8 @@ pub(crate) async fn change(
 
 /// Delete many topics
 ///
-/// Deletes their messages too, for up to 10,000 topics at a time. If it fails, some may have been deleted. A retry also
-/// deletes topics that were created meanwhile.
+/// Deletes up to 10,000 matching topics at a time, with their messages. If the request fails, some topics may have
+/// been deleted. A retry also deletes topics that were created meanwhile.
 #[utoipa::path(delete, path = "/topics", operation_id = "deleteTopics", tag = "topics", params(MatchQuery),
     responses((status = 200, description = "What was deleted", body = BulkResult)))]
 pub(crate) async fn delete(

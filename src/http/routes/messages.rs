@@ -37,7 +37,7 @@ pub(crate) struct LineBody<'a> {
     #[serde(borrow)]
     #[schema(value_type = TopicNameSchema)]
     topic: Cow<'a, str>,
-    /// Any JSON with at most 64 levels.
+    /// Any JSON with at most 64 levels of nesting.
     #[serde(borrow)]
     #[schema(value_type = serde_json::Value)]
     value: &'a RawValue,
@@ -52,7 +52,7 @@ pub(crate) struct LineBody<'a> {
     /// Whether this is the last message of its topic. No later line may be for that topic.
     #[serde(default)]
     end: bool,
-    /// An idempotency key. Each topic has its own.
+    /// An idempotency key. Keys are scoped to their topic.
     #[serde(borrow, default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     key: Option<Cow<'a, str>>,
@@ -67,16 +67,16 @@ struct Ends {
 
 /// Publish to many topics
 ///
-/// Each line names its topic. The publish is atomic: either all lines are stored consecutively, or none is. An error
-/// has the `line` and `topic` of the first rejected line. The syntax and permissions of all lines are checked before
-/// their topics are.
+/// Each line names its topic. The publish is atomic: either all lines are stored consecutively, or none is. An
+/// error has the `line` and `topic` of the first rejected line. The syntax and permissions of all lines are checked
+/// first, and their topics afterwards.
 #[utoipa::path(post, path = "/messages", operation_id = "publishAll", tag = "messages",
     params(("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
         were first sent. They are rejected if that exceeds the deduplication window of any of their topics")),
     request_body(content((LineBody<'static> = "application/x-ndjson"))),
     responses(
         (status = 201, description = "Stored: the result of each line", body = LinesBody),
-        (status = 200, description = "All were already stored with the same keys", body = LinesBody)))]
+        (status = 200, description = "All lines were already stored with the same keys", body = LinesBody)))]
 pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     requester: Requester,

@@ -63,8 +63,8 @@ pub(crate) async fn get(
 
 /// Create or replace a policy
 ///
-/// It applies to topics that are created from now on. Existing ones stay as they are. After a 504 it may have been set.
-/// If the node's settings declare the policy, the request must match that declaration.
+/// The policy applies to topics that are created from now on. Existing topics are unchanged. After a 504, the
+/// policy may have been set. If the node's settings declare the policy, the request must match that declaration.
 #[utoipa::path(put, path = "/policies/{pattern}", operation_id = "setPolicy", tag = "policies", params(PolicyPath),
     request_body = NewPolicy,
     responses(
@@ -104,7 +104,7 @@ pub(crate) async fn set(
 
 /// Delete a policy
 ///
-/// Existing topics are unaffected. After a 504, check whether it was deleted before retrying.
+/// Existing topics are unaffected. After a 504, check whether the policy was deleted before retrying.
 #[utoipa::path(delete, path = "/policies/{pattern}", operation_id = "deletePolicy", tag = "policies", params(PolicyPath),
     responses((status = 204, description = "The policy was deleted")))]
 pub(crate) async fn delete(

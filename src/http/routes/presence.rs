@@ -54,9 +54,9 @@ pub(crate) struct SubscriberCountBody {
 
 /// List a topic's members
 ///
-/// Users who have an open stream that names the topic, as this node knows them. A topic that doesn't exist yet can
-/// already have members, if it will be created with presence. If such a topic has no members, the response is a 404
-/// with `"count": 0`.
+/// Lists the users who, according to this node, have an open stream that subscribes to the topic by name. A topic
+/// that doesn't exist yet can already have members, if it will be created with presence. If such a topic has no
+/// members, the response is a 404 with `"count": 0`.
 #[utoipa::path(get, path = "/topics/{topic}/presence", operation_id = "listMembers", tag = "presence",
     params(TopicPath, MembersQuery),
     responses((status = 200, description = "A page of members", body = RosterBody)))]
@@ -102,7 +102,7 @@ pub(crate) async fn subscriber_count(
 
 /// Get a user's presence
 ///
-/// Whether the user is a member of any topic, as this node knows it.
+/// Whether the user is a member of any topic, according to this node.
 #[utoipa::path(get, path = "/users/{user}/presence", operation_id = "getUserPresence", tag = "presence",
     params(UserPath),
     responses((status = 200, description = "Whether the user is online, and in which topics", body = UserBody)))]

@@ -52,7 +52,7 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 #[serde(deny_unknown_fields)]
 #[schema(as = NewMessage)]
 pub(crate) struct MessageBody<'a> {
-    /// Any JSON with at most 64 levels. Stored as it was sent, except for insignificant whitespace.
+    /// Any JSON with at most 64 levels of nesting. Stored as it was sent, except for insignificant whitespace.
     #[serde(borrow)]
     #[schema(value_type = serde_json::Value)]
     pub(super) value: &'a RawValue,
@@ -65,7 +65,7 @@ pub(crate) struct MessageBody<'a> {
     #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
     pub(super) kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
-    /// set it. Inboxes, and topics whose `endPermission` says so, need the `manage` permission for it.
+    /// set it. Ending an inbox, or a topic whose `endPermission` is `manage`, requires the `manage` permission.
     #[serde(default)]
     pub(super) end: bool,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
@@ -84,13 +84,14 @@ enum Published {
 
 /// Publish
 ///
-/// A single message, or a batch as `application/x-ndjson`: all of its messages are stored, one after the other, or
-/// none. The response is sent once a majority of the nodes has the messages on disk and this node can serve them.
+/// Publishes a single message, or a batch as `application/x-ndjson`. A batch is atomic: either all of its messages
+/// are stored consecutively, or none is. The response is sent once a majority of the nodes has the messages on disk
+/// and this node can serve them.
 #[utoipa::path(post, path = "/topics/{topic}", operation_id = "publish", tag = "messages",
     params(
         TopicPath,
         ("Idempotency-Key" = Option<String>, Header, description = "However often the message is sent with this key, it \
-            is stored once. Not for batches: their lines have a `key`", min_length = 1, max_length = 255),
+            is stored once. In a batch, give each line a `key` instead", min_length = 1, max_length = 255),
         ("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
             were first sent. They are rejected if that exceeds the deduplication window"),
         ("writerSeq" = Option<u64>, Query, description = "The writer's sequence number for the message. In a batch, \

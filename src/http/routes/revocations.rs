@@ -38,11 +38,13 @@ impl FromParameters for LiftQuery {
 
 /// Revoke
 ///
-/// Once this returns, this node no longer accepts what was revoked, and has stopped sending to its streams; they
-/// end with `repl.auth`. The other nodes follow as soon as they apply the revocation. It is kept for `--token-life-max` and a
-/// minute, however soon the tokens expire. It is safe to retry.
+/// Once the request returns, this node rejects the revoked tokens or ticket, and has stopped sending to the streams
+/// that use them. Those streams end with `repl.auth`. The other nodes follow as soon as they apply the revocation.
+/// The revocation is kept for `--token-life-max` plus one minute, even if the tokens expire sooner. The request is
+/// safe to retry.
 ///
-/// For a subject it returns in the next whole second, so that a token that is signed afterwards has a later `iat`.
+/// When a subject is revoked, the response is delayed until the next whole second, so that a token that is signed
+/// afterwards has a later `iat`.
 #[utoipa::path(post, path = "/revocations", operation_id = "revoke", tag = "access", request_body = NewRevocation,
     responses((status = 204, description = "Revoked")))]
 pub(crate) async fn create(
@@ -100,8 +102,8 @@ pub(super) fn listed(Revocation { target, revoked_at, expires_at }: Revocation) 
 
 /// Lift a revocation
 ///
-/// The tokens that it covers are valid again until they expire, but not their tickets. Requires both the `lift` and
-/// `admin` permissions.
+/// The revoked tokens become valid again until they expire, but tickets that were created with them stay invalid.
+/// Requires both the `lift` and `admin` permissions.
 #[utoipa::path(delete, path = "/revocations", operation_id = "liftRevocation", tag = "access", params(LiftQuery),
     responses((status = 204, description = "Lifted")))]
 pub(crate) async fn lift(

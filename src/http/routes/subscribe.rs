@@ -56,8 +56,9 @@ pub(crate) struct StreamQuery {
     /// Start with this many of the last messages of each topic. Ignored if the stream resumes from a cursor.
     #[param(value_type = Option<u64>, minimum = 1, maximum = 1000)]
     tail: Option<u64>,
-    /// `message`: whole messages; `value`: only their values; `text`: the same, but strings without quotes; `raw`, for the
-    /// stream of one topic: as `text`, from `earliest` by default, and without the broker's events.
+    /// `message` sends whole messages. `value` sends only their values. `text` is like `value`, but sends strings
+    /// without quotes. `raw`, for the stream of one topic, is like `text`, but starts from `earliest` by default and
+    /// omits the broker's events.
     #[param(value_type = String, required = false, default = "message", pattern = "^(message|value|text|raw)$")]
     format: Encoding,
     /// `gzip`: compress the stream, if `Accept-Encoding` allows it.
@@ -160,7 +161,8 @@ impl SelectionQuery {
 /// Stream one topic
 ///
 /// Sends the topic's messages as Server-Sent Events. If the stream ends, an `EventSource` reconnects and resumes
-/// automatically. After the last message of a topic (`"end": true`) it gets a 204, and stops reconnecting.
+/// automatically. After the last message of a topic (`"end": true`), the `EventSource` gets a 204, and stops
+/// reconnecting.
 #[utoipa::path(get, path = "/topics/{topic}/sse", operation_id = "streamTopic", tag = "streams",
     params(TopicPath, StreamQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),

@@ -46,7 +46,7 @@ pub(crate) struct NewTicket {
 pub(crate) struct TicketBody {
     /// Send this as `?ticket=` to open a stream, any number of times.
     ticket: String,
-    /// Open streams end at this time, too. RFC 3339.
+    /// When the ticket expires. Streams that were opened with the ticket also end at this time. RFC 3339.
     #[schema(format = DateTime)]
     expires_at: String,
 }

@@ -41,7 +41,7 @@ pub(crate) struct TopicsQuery {
     /// Topics per page.
     #[param(required = false, minimum = 1, maximum = 1000, default = 1000)]
     limit: usize,
-    /// `cluster`: ask all nodes for their streams of these topics, for `clusterSubscribers`.
+    /// `cluster`: count each topic's streams on all nodes, and return the total as `clusterSubscribers`.
     #[param(value_type = Option<String>, rename = "count", pattern = "^cluster$")]
     counts_cluster: bool,
 }
@@ -63,7 +63,7 @@ impl FromParameters for TopicsQuery {
 
 /// List topics
 ///
-/// Only topics that the token has access to.
+/// Lists only the topics that the token has access to.
 #[utoipa::path(get, path = "/topics", operation_id = "listTopics", tag = "topics", params(TopicsQuery),
     responses((status = 200, description = "A page of topics", body = TopicPage)))]
 pub(crate) async fn list(

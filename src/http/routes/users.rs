@@ -23,9 +23,10 @@ use crate::node::UserReports;
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct UserQuery {
-    /// The `id` of a message, for a verdict on it.
+    /// The `id` of a message. The response's `verdict` says whether that message was sent to the user.
     message: Option<String>,
-    /// A topic, for a verdict on its newest message. With `message`: the topic of a message that is no longer kept.
+    /// A topic. The response's `verdict` says whether its newest message was sent to the user. Together with `message`,
+    /// this parameter names the topic of a message that is no longer kept.
     #[param(value_type = Option<String>)]
     topic: Option<TopicName>,
 }
@@ -47,7 +48,7 @@ impl FromParameters for UserQuery {
 ///
 /// Asks all nodes for the user's open streams and recent history, and says whether a message was sent to them. For admins.
 #[utoipa::path(get, path = "/users/{user}", operation_id = "getUser", tag = "operations", params(UserPath, UserQuery),
-    responses((status = 200, description = "What the nodes know, which may be nothing", body = UserReport)))]
+    responses((status = 200, description = "The user's records, which may be empty", body = UserReport)))]
 pub(crate) async fn get(
     State(app): State<Arc<App>>,
     _: Admin,

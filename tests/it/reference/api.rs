@@ -18,8 +18,9 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
         "Problems",
         "Errors are returned as `application/problem+json` (RFC 9457). Branch on `code`, whose meaning never changes. `detail`\n\
          explains the case at hand. `GET /problems/{code}` of a node redirects to the section here.\n\n\
-         With a `Retry-After` header, the same request may succeed later. Without one it will fail again, unless its section says\n\
-         otherwise. 503 means that nothing was done. 504 `outcome-unknown` means that the write may have been done: retry it with\n\
+         If the response has a `Retry-After` header, the same request may succeed later. Without that header, the request\n\
+         will fail again, unless the section for its error code says otherwise.\n\
+         503 means that nothing was done. 504 `outcome-unknown` means that the write may have been done: retry it with\n\
          the same `Idempotency-Key`. Streams never return a temporary error: see [the protocol](../protocol.md).",
     );
     let operations = parse_operations(api);

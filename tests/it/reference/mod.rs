@@ -214,9 +214,10 @@ async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
 fn metrics(exposition: &str) -> String {
     let mut text = page(
         "Metrics",
-        "`/metrics` reports these in the OpenMetrics text format, which Prometheus reads. Counters start at 0 with the process,\n\
-         and metrics with labels appear once there is something to count. With authentication on, it needs an `admin` token,\n\
-         and `repl_http_tokens_refused_total` counts refused tokens by `reason`. At `--metrics-listen` it needs none.",
+        "`/metrics` reports these metrics in the OpenMetrics text format, which Prometheus reads. Counters are reset to 0\n\
+         when the process starts, and metrics with labels appear once there is something to count. If authentication is\n\
+         enabled, `/metrics` requires an `admin` token, and `repl_http_tokens_refused_total` counts rejected tokens by\n\
+         `reason`. On the address of `--metrics-listen`, `/metrics` requires no token.",
     );
     let mut kinds = BTreeMap::new();
     let mut rows = BTreeMap::new();

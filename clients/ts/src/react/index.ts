@@ -56,7 +56,7 @@ export function useClient<Map extends TopicMap = TopicMap>(): Client<Map> {
   return client as Client<Map>
 }
 
-/** The state of the connection. `idle` when rendering on a server. */
+/** The state of the connection. The state is `idle` when rendering on a server. */
 export function useConnection(): ConnectionState {
   const client = useClient()
   return useSyncExternalStore(client.onState, () => client.state, idle)
@@ -67,7 +67,8 @@ const idle = (): ConnectionState => IDLE
 
 /**
  * The time of the broker ({@link Client.now}), updated every second. The time since the last message is
- * `now - Date.parse(createdAt)`. It is 0 on a server and during hydration, which must render the same.
+ * `now - Date.parse(createdAt)`. The hook returns 0 during server-side rendering and hydration, because both must
+ * render the same output.
  */
 export function useNow(everyMs = 1_000): number {
   const client = useClient()
@@ -93,15 +94,15 @@ export interface TopicOptions extends Pick<
   'from' | 'ignoreGaps' | 'onGap' | 'onDeleted' | 'onEnd' | 'onError'
 > {
   /**
-   * How many messages to keep for the component. Default 100. Above 1,000, the topic is read from its start, with a
-   * `gap` if that has expired.
+   * How many messages to keep for the component. Default 100. If `keep` is above 1,000, the hook reads the topic from
+   * its start, and reports a `gap` if the first messages have expired.
    */
   readonly keep?: number
 }
 
 /** What {@link useTopic} returns. */
 export interface TopicView<Message, Input> {
-  /** Oldest first. */
+  /** The messages, oldest first. */
   readonly messages: readonly Message[]
   /** Whether all past messages that were requested have arrived. */
   readonly isReady: boolean
@@ -109,14 +110,17 @@ export interface TopicView<Message, Input> {
   readonly gap: Gap | undefined
   /** Whether a final message (`end: true`) has closed the topic. */
   readonly hasEnded: boolean
-  /** Why the broker rejected the subscription. There are no messages then; `refreshToken` tries again. */
+  /**
+   * Why the broker rejected the subscription. While this error is set, `messages` is empty. Call `refreshToken` to
+   * retry with a new token.
+   */
   readonly error?: RefusedError
   readonly publish: (value: Input) => Promise<unknown>
 }
 
 /**
- * The last messages of a topic. Starts with the last `keep` retained ones, unless `from` says otherwise. Starts again
- * when the topic changes.
+ * The last messages of a topic. The list starts with the last `keep` retained messages, unless `from` says otherwise.
+ * The hook starts over when the `topic` argument changes.
  */
 export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<Map> = TopicOf<Map>>(
   topic: Name,
@@ -145,11 +149,12 @@ export interface TopicsOptions<Value = unknown> extends Pick<
   readonly version?: (value: Value) => number | string
 }
 
-/** Options of {@link useTopics} that starts with values from elsewhere. */
+/** Options of {@link useTopics} with initial values from another source, such as your backend. */
 export interface InitialOptions<Value = unknown> extends TopicsOptions<Value> {
   /**
-   * Values for topics that have no message yet, read *after* the cursor in `from`. Only read at the start. A value
-   * disappears when its topic expires, so show rows of a database with {@link useRows}.
+   * Values for topics that have no message yet. Load these values *after* you get the cursor that you pass in `from`.
+   * The hook reads this option only when it starts. A value disappears when its topic expires, so show rows of a
+   * database with {@link useRows}.
    */
   readonly initial: Iterable<{readonly topic: string; readonly value: Value}>
 }
@@ -164,20 +169,24 @@ export interface TopicsView<Row> {
   readonly messages: readonly Row[]
   /** The same messages, keyed by topic. */
   readonly byTopic: ReadonlyMap<string, Row>
-  /** Whether all past messages have arrived. They are shown together. */
+  /** Whether all past messages have arrived. The hook returns them all at once. */
   readonly isReady: boolean
   /**
-   * The last gap, if messages are missing. After one with the reason `epoch` (the cluster was replaced or rebuilt after
-   * a disaster) or `recreated`, deleted topics may still be shown: reload the page.
+   * The last gap, if messages are missing. After a gap with the reason `epoch` (the cluster was replaced or rebuilt
+   * after a disaster) or `recreated`, deleted topics may still be shown: reload the page.
    */
   readonly gap: Gap | undefined
-  /** Why the broker rejected the subscription. There are no messages then; `refreshToken` tries again. */
+  /**
+   * Why the broker rejected the subscription. While this error is set, `messages` is empty. Call `refreshToken` to
+   * retry with a new token.
+   */
   readonly error?: RefusedError
 }
 
 /**
- * The latest message of each topic: of those that match a pattern (`{match: 'orders:*'}`), or of several named ones.
- * Deleted topics disappear. Renders once for all messages that arrive together. Starts again when the selection changes.
+ * Returns the latest message of each topic that matches a pattern (`{match: 'orders:*'}`), or of each topic in a list.
+ * Deleted topics are removed from the result. The component renders once for all messages that arrive together. The
+ * hook starts over when the `topics` argument changes.
  */
 export function useTopics<
   Map extends TopicMap = TopicMap,
@@ -218,8 +227,9 @@ export function useTopics(
 export type SubscriptionView = Pick<TopicView<never, never>, 'isReady' | 'gap' | 'error'>
 
 /**
- * Calls `onMessage` for each message, from now on unless `from` says otherwise: for events that aren't state. A message
- * causes no render. The callback may be new in each render.
+ * Calls `onMessage` for each message, starting with new messages unless `from` says otherwise. Use this hook for
+ * messages that trigger an action, such as showing a notification, and that the component doesn't need to keep. A
+ * message doesn't cause a re-render. You can pass a new callback on each render.
  */
 export function useSubscription<
   Map extends TopicMap = TopicMap,
@@ -242,25 +252,31 @@ export function useSubscription<
 
 /** Options of {@link useRows}. */
 export interface RowsOptions<Row> extends RowSource<Row> {
-  /** The rows to show on a server, and until the first load has finished. */
+  /** The rows to show during server-side rendering, and until the first load has finished. */
   readonly initial?: readonly Row[] | undefined
 }
 
 /** What {@link useRows} returns. */
 export interface RowsView<Row> {
-  /** In the order of the last load, followed by the new ones. */
+  /** The rows in the order that `load` last returned, followed by the rows added since. */
   readonly rows: readonly Row[]
   /** Whether the first load has finished. */
   readonly isReady: boolean
-  /** What the last load threw. The rows may be outdated until a retry succeeds. */
+  /** The error that the last call of `load` threw. The rows may be outdated until a retry succeeds. */
   readonly loadError: unknown
-  /** Why the broker rejected the subscription. There are no rows then; `refreshToken` tries again. */
+  /**
+   * Why the broker rejected the subscription. While this error is set, `rows` is empty. Call `refreshToken` to retry
+   * with a new token.
+   */
   readonly error: RefusedError | undefined
 }
 
 const NO_ROWS: readonly never[] = []
 
-/** A list that stays in sync with rows of your database, as with `watchRows`. Starts again when the topic changes. */
+/**
+ * A list that stays in sync with rows of your database, as with `watchRows`. The hook starts over when the `topic`
+ * argument changes.
+ */
 export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
   const client = useClient()
   const latestLoad = useLatest(load)
@@ -278,11 +294,11 @@ export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: Rows
 
 /** What {@link usePresence} returns. */
 export interface PresenceView<Data = unknown> {
-  /** In the order in which they joined. */
+  /** The members, in the order in which they joined. */
   readonly members: readonly Member<Data>[]
   /** Whether the members are known yet. */
   readonly isReady: boolean
-  /** Why the broker rejected the request for the members. `refreshToken` tries again. */
+  /** Why the broker rejected the request for the members. Call `refreshToken` to retry with a new token. */
   readonly error?: RefusedError
 }
 

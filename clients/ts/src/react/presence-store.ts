@@ -4,7 +4,7 @@ import type {Store} from './use-store.js'
 
 /** Immutable: React compares it by identity. */
 export interface PresenceState {
-  /** In the order in which they joined. */
+  /** The members, in the order in which they joined. */
   readonly members: readonly Member[]
   readonly isReady: boolean
   /** Why the broker rejected the request for the members. */

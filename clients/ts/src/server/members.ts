@@ -13,7 +13,8 @@ interface Page<Data> {
 }
 
 /**
- * Returns who is present in a topic, sorted by the bytes of their ids. Needs `subscribe` for the topic.
+ * Returns the users who are present in a topic, sorted by the bytes of their ids. Requires the `subscribe` permission
+ * for the topic.
  *
  * @throws {RefusedError} The topic has no presence, or the token may not read it.
  */
@@ -34,7 +35,8 @@ export async function getMembers<Data = unknown>(
 }
 
 /**
- * Whether a user is a member of any topic that has presence. Needs `presence` for the user; `**` matches every id.
+ * Whether a user is a member of any topic that has presence. Requires the `presence` permission for that user. In the
+ * permission, `**` matches every user id.
  *
  * @throws {RangeError} The id is `.` or `..`, which `fetch` removes from a path, however it is encoded.
  */

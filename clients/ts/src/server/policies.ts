@@ -1,7 +1,7 @@
 import type {Retention} from '../message.js'
 import {ignore, send, type AnyClient, type RequestOptions, type TopicSettings} from '../topics.js'
 
-/** The settings that new topics get. Omitted ones are the nodes' defaults. */
+/** The settings that new topics get. Omitted settings use the nodes' defaults. */
 export interface PolicySettings extends TopicSettings {
   readonly retention?: Retention
   /** Whether a publish creates its topic. */
@@ -18,7 +18,7 @@ export interface Policy extends PolicySettings {
   readonly warning?: string
 }
 
-/** Sets or replaces the policy of a pattern. Existing topics stay as they are. Needs `admin`. */
+/** Sets or replaces the policy of a pattern. Existing topics stay as they are. Requires the `admin` permission. */
 export async function setPolicy(
   client: AnyClient,
   pattern: string,
@@ -28,12 +28,12 @@ export async function setPolicy(
   return (await send(client, 'PUT', policyPath(pattern), 'pattern', settings, options)) as Policy
 }
 
-/** Returns all policies, sorted by the bytes of their patterns. Needs `admin`. */
+/** Returns all policies, sorted by the bytes of their patterns. Requires the `admin` permission. */
 export async function listPolicies(client: AnyClient, options?: RequestOptions): Promise<Policy[]> {
   return ((await send(client, 'GET', '/policies', 'policies', undefined, options)) as {policies: Policy[]}).policies
 }
 
-/** Deletes the policy of a pattern, if it has one. Needs `admin`. */
+/** Deletes the policy of a pattern, if it has one. Requires the `admin` permission. */
 export async function deletePolicy(client: AnyClient, pattern: string, options?: RequestOptions): Promise<void> {
   await send(client, 'DELETE', policyPath(pattern), '', undefined, options).catch(ignore('policy-not-found'))
 }

@@ -1,12 +1,15 @@
 import {ignore, send, type AnyClient, type RequestOptions} from '../topics.js'
 import {idText, type Id} from './topic-name.js'
 
-/** All tokens that a user has been given until the revocation, or the one with this `jti`. */
+/**
+ * Selects either all tokens that were issued to a user up to the revocation (`subject`), or the single token whose
+ * `jti` claim is `tokenId`.
+ */
 export type RevokedTokens = {readonly subject: Id} | {readonly tokenId: string}
 
 /**
- * Revokes tokens or a ticket, and ends their streams. Needs `admin`. For a subject it takes up to a second; tokens that
- * are signed afterwards are valid.
+ * Revokes tokens or a ticket, and ends their streams. Requires the `admin` permission. When you revoke all tokens of a
+ * user (`subject`), the call takes up to a second. Tokens that are signed after the call has returned are valid.
  */
 export async function revoke(
   client: AnyClient,
@@ -16,7 +19,10 @@ export async function revoke(
   await send(client, 'POST', '/revocations', '', fieldsOf(target), options)
 }
 
-/** Lifts a revocation, if there is one: its tokens are valid again, but not their tickets. Needs `admin` and `lift`. */
+/**
+ * Lifts (undoes) a revocation, if it exists. The revoked tokens become valid again, but tickets that were created with
+ * them stay invalid. Requires the `admin` and `lift` permissions.
+ */
 export async function lift(client: AnyClient, target: RevokedTokens, options?: RequestOptions): Promise<void> {
   const path = `/revocations?${new URLSearchParams(fieldsOf(target))}`
   await send(client, 'DELETE', path, '', undefined, options).catch(ignore('revocation-not-found'))

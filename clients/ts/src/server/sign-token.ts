@@ -2,7 +2,7 @@ import {randomKey} from '../publish.js'
 import {binaryString, sign, type SigningAlgorithm} from './signing-key.js'
 import {idText, type Id} from './topic-name.js'
 
-/** One name or pattern, or several. Build those that contain an id with `topicName`. */
+/** One name or pattern, or several. Use `topicName` to build any name that contains an id. */
 export type Patterns = string | readonly string[]
 
 /** What a token allows. */
@@ -13,7 +13,7 @@ export interface Rights {
   readonly subscribe?: Patterns | undefined
   /** Topics to create, change and delete. */
   readonly manage?: Patterns | undefined
-  /** Users whose presence may be seen everywhere. */
+  /** Users whose online status the token may read, whichever topics they are present in. */
   readonly presence?: Patterns | undefined
   /** Marks a backend, to which per-user limits don't apply. Never give such a token to a browser. */
   readonly service?: boolean | undefined
@@ -26,15 +26,15 @@ export interface Rights {
 export interface TokenOptions extends Rights {
   /** The user. */
   readonly subject?: Id | undefined
-  /** What others see of this user where they are present: up to 1 KiB of JSON. */
+  /** Data about this user that other users see in the member lists of topics: up to 1 KiB of JSON. */
   readonly data?: unknown
   /** How long the token is valid, in seconds, at most the nodes' `--token-life-max`. Default 3,600. */
   readonly expiresIn?: number | undefined
   /** The `jti`, by which this token alone can be revoked. Default: random. */
   readonly tokenId?: string | undefined
-  /** For nodes with `--token-audience`. */
+  /** The `aud` claim. Set it if the nodes run with `--token-audience`. */
   readonly audience?: string | undefined
-  /** For nodes with `--token-issuer`. */
+  /** The `iss` claim. Set it if the nodes run with `--token-issuer`. */
   readonly issuer?: string | undefined
   /** The `kid`, which chooses among the keys of a JWKS. */
   readonly keyId?: string | undefined
@@ -45,7 +45,7 @@ export interface TokenOptions extends Rights {
 /**
  * Returns a token with these permissions, as `repl token create` does.
  *
- * @param key The nodes' token secret. With another `algorithm`, a private key in PEM.
+ * @param key The nodes' token secret. If `algorithm` is not `HS256`, pass a private key in PEM format instead.
  * @throws {TypeError} The key is missing or unsuitable, or an option has the wrong type.
  */
 export async function signToken(key: string | Uint8Array | undefined, options: TokenOptions = {}): Promise<string> {

@@ -6,7 +6,7 @@ export type Level<Text extends Id> = Text extends `${string}${'%' | ':' | '*' | 
   ? string
   : `${Text}`
 
-/** Levels with `:` between them. */
+/** The type of a topic name that consists of these levels, joined with `:`. */
 export type Joined<Levels extends readonly Id[]> = Levels extends readonly [
   infer First extends Id,
   ...infer Rest extends readonly Id[],

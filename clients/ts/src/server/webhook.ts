@@ -1,7 +1,10 @@
 import type {Gap, Message} from '../message.js'
 import type {InputOf, NamesOf, TopicMap} from '../topic-map.js'
 
-/** The body of a webhook's request, once a library of Standard Webhooks has verified it. No schema has checked it. */
+/**
+ * The body of a webhook's request, once a Standard Webhooks library has verified its signature. The message values have
+ * not been validated against a schema.
+ */
 export interface WebhookBody<Topics extends TopicMap = TopicMap> {
   /** Up to 100 messages, in order. A message may be delivered again, with the same `id`. */
   readonly messages: readonly {
@@ -12,8 +15,8 @@ export interface WebhookBody<Topics extends TopicMap = TopicMap> {
 }
 
 export interface WebhookGap extends Omit<Gap, 'reason'> {
-  /** As for a subscription, or `skipped`: an operator has skipped a message. */
+  /** One of the reasons that a subscription's gap can have, or `skipped` if an operator has skipped a message. */
   readonly reason: Gap['reason'] | 'skipped'
-  /** Topics that aren't listed may be affected too. */
+  /** If set, topics that aren't listed in `topics` may be affected too. */
   readonly truncated?: true
 }

@@ -8,14 +8,15 @@ import {createHubTransport} from './remote.js'
 /** Options for sharing between tabs. */
 export interface SharedOptions {
   /**
-   * Tabs of one origin with the same name and user share one stream, with the token of one of them. The user is the
-   * token's `sub`, or `as`. With a session cookie, include the user's id here. Default: derived from the broker's
-   * address.
+   * Tabs of one origin with the same name and user share one stream, which uses the token of one of those tabs. The
+   * user is the token's `sub`, or `as`. With a session cookie, include the user's id here. Default: derived from the
+   * broker's address.
    */
   readonly name?: string
   /**
-   * Creates the shared worker, for bundlers that don't find it themselves, from a module that imports
-   * `@repl-broker/client/shared/worker`. `false`: no worker; one of the tabs owns the stream.
+   * Creates the shared worker. Use this if your bundler doesn't find the worker automatically. Create the worker from a
+   * module that imports `@repl-broker/client/shared/worker`. With `false`, no worker is used, and one of the tabs owns
+   * the stream.
    */
   readonly worker?: false | ((name: string) => SharedWorker)
 }
@@ -23,7 +24,7 @@ export interface SharedOptions {
 /**
  * Creates a client that shares its stream with the other tabs of the same origin: through a shared worker, or else
  * through the tab that holds a lock. Without Web Locks (outside of browsers, or in pages served neither over TLS nor
- * from localhost) it has a stream of its own.
+ * from localhost), each client opens its own stream.
  */
 export function createSharedClient<const SchemaMap extends Schemas>(
   options: ClientOptions & SharedOptions & {readonly topics: SchemaMap},

@@ -13,7 +13,7 @@ import {setTimeout as sleep} from 'node:timers/promises'
 export interface BrokerOptions {
   /** The path of a settings file. */
   readonly config?: string | undefined
-  /** Environment variables for the node. It doesn't inherit this process's variables that start with `REPL_`. */
+  /** Environment variables for the node. The node doesn't inherit this process's variables that start with `REPL_`. */
   readonly env?: Readonly<Record<string, string | undefined>> | undefined
   /** Flags for the node, such as `--auto-create`. */
   readonly args?: readonly string[] | undefined
@@ -53,7 +53,8 @@ rm -rf "$directory"
 exit $status`
 
 /**
- * Starts an empty node on free ports, and waits until it serves. It ends with this process at the latest.
+ * Starts an empty node on free ports, and waits until it accepts requests. The node stops when this process exits,
+ * unless you stop it earlier.
  *
  * @throws {Error} The binary is not installed, or doesn't start. The message says why.
  */
