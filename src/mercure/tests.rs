@@ -93,6 +93,13 @@ fn patterns_that_backtrack_or_are_too_large_are_refused() {
 }
 
 #[test]
+fn a_pattern_with_a_stray_bracket_in_its_host_is_rejected() {
+    for text in ["https://a.example]/b/:id", "https://a][.example:8000/"] {
+        assert!(parse(Syntax::UrlPattern, text).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn a_private_update_needs_one_topic_that_is_subscribed_and_one_that_is_readable() {
     let exact = |texts: &[&str]| texts.iter().map(|text| parse(Syntax::Exact, text).expect("a selector")).collect();
     // What each stream subscribes to, and what its token may read.
