@@ -20,7 +20,7 @@ pub enum NotReady {
     Starting,
     #[error("the node is {behind} log entries behind the leader")]
     CatchingUp { behind: u64 },
-    /// The disk is full. The node continues by itself once there is free space.
+    /// The disk is full. The node continues automatically once there is free space.
     #[error("the disk has no room for the node's log")]
     NoRoom,
     /// There is no leader, and none can be elected.

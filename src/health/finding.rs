@@ -181,7 +181,9 @@ impl Finding {
     pub(super) fn node_down(node: &ObservedNode, down_reason: &DownReason, writable: bool) -> Self {
         let replaced;
         let (state, advice, cause) = match down_reason {
-            DownReason::Empty if writable => ("has lost its data", "It joins again by itself, under a new id.", None),
+            DownReason::Empty if writable => {
+                ("has lost its data", "It joins again automatically, under a new id.", None)
+            }
             DownReason::Empty => {
                 ("has lost its data", "It can't join again without a majority of nodes that have theirs.", None)
             }
@@ -223,7 +225,7 @@ impl Finding {
 
     pub(crate) fn node_lagging(node: NodeId, messages: u64) -> Self {
         let text = format!("Node {node} is {messages} {} behind.", if messages == 1 { "message" } else { "messages" });
-        let advice = "After a start it catches up by itself. Otherwise check its disk, CPU and network.";
+        let advice = "After a start it catches up automatically. Otherwise check its disk, CPU and network.";
         Self::new(FindingCode::NodeLagging, Some(node), text, advice)
     }
 

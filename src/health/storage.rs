@@ -30,7 +30,7 @@ pub(crate) struct DiskUse {
 impl Finding {
     pub(crate) fn disk_full(node: NodeId) -> Self {
         let text = format!("The disk of node {node} is full.");
-        let advice = "Free some space: the node then continues by itself. If its own data fills it, delete topics or enlarge it.";
+        let advice = "Free some space: the node then continues automatically. If its own data fills it, delete topics or enlarge it.";
         Self::new(FindingCode::DiskFull, Some(node), text, advice)
     }
 
@@ -43,7 +43,7 @@ impl Finding {
         } else {
             (
                 format!("The disk of node {node} has stopped completing writes."),
-                "Check its volume: the node continues by itself when the write completes.",
+                "Check its volume: the node continues automatically when the write completes.",
             )
         };
         Self::new(FindingCode::DiskStalled, Some(node), text, advice)
@@ -74,7 +74,7 @@ impl Finding {
 
     pub(crate) fn no_room_for_snapshot(node: NodeId, bytes: u64) -> Self {
         let text = format!("Node {node} needs a snapshot of {}, and has no room for it.", format_bytes(bytes));
-        let advice = format!("{FREE_SPACE}, or enlarge its disk: it then continues by itself.");
+        let advice = format!("{FREE_SPACE}, or enlarge its disk: it then continues automatically.");
         Self::new(FindingCode::DiskLow, Some(node), text, &advice)
     }
 
@@ -86,7 +86,7 @@ impl Finding {
             return Self::new(FindingCode::PublishesRefused, None, text, advice);
         }
         let text = "Publishes are refused, because the disks are nearly full.".to_owned();
-        let advice = format!("{FREE_SPACE}, or enlarge the disks: publishes then resume by themselves.");
+        let advice = format!("{FREE_SPACE}, or enlarge the disks: publishes then resume automatically.");
         Self::new(FindingCode::PublishesRefused, None, text, &advice)
     }
 
