@@ -86,7 +86,7 @@ impl Production {
             }
         };
         let compressed_memory = [COMPRESSED, HTTP2].map(|clients| memory(clients)(Repl));
-        let users = |rate| {
+        let users = |rate, bound| {
             let cpu = |system| {
                 self.users.median(
                     |row| (row.0.system, row.0.rate()) == (system, Some(rate)),
@@ -94,7 +94,7 @@ impl Production {
                 )
             };
             let what = format!("HTTP/2, a topic for each user, {}/s: CPU per message", number(rate));
-            Target::against(&what, cpu, [Repl, Centrifugo], AtMost(1.0))
+            Target::against(&what, cpu, [Repl, Centrifugo], bound)
         };
         vec![
             // This keeps what was reached before HTTP/2 was made cheaper: 0.70, and a margin for noise.
@@ -103,8 +103,8 @@ impl Production {
             Target::new("TLS and HTTP/1.1, idle: memory per stream", memory(TLS)(Repl), AtMost(8.0), " KiB"),
             Target::ratio("HTTP/2 and gzip, idle: memory per stream, against no gzip", compressed_memory, AtMost(1.05)),
             Target::ratio("HTTP/2 and gzip, paced: bytes per delivery, against nchan", bytes, AtMost(0.7)),
-            users(LOW_RATE),
-            users(HIGH_RATE),
+            users(LOW_RATE, AtMost(1.0)),
+            users(HIGH_RATE, AtMost(0.8)),
         ]
     }
 
