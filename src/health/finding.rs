@@ -127,7 +127,7 @@ impl FindingCode {
 pub(crate) struct Finding {
     pub(crate) code: FindingCode,
     pub(crate) status: Severity,
-    /// The id of the node that it is about.
+    /// The id of the node that the warning is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
     /// Human-readable description.
@@ -137,7 +137,7 @@ pub(crate) struct Finding {
     /// The underlying error. Only for operators.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
-    /// When the responding node noticed it, in milliseconds since 1970. Absent in the first second.
+    /// When the responding node noticed the problem, in milliseconds since 1970. Absent in the first second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<u64>,
     /// The section of the manual, relative to `/docs/`.
