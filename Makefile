@@ -74,7 +74,7 @@ CROSS = $(if $(PROGRAM)$(filter no,$(STATIC)),,$(filter-out $(shell uname -m),$(
 CROSS_PROGRAM = $(if $(CROSS),$(TARGET)/$(CROSS)-unknown-linux-gnu/dist/repl)
 
 packages: ## Write a release to target/packages: the program for tar, Debian, Docker, npm and pip; clients; checksums
-	$(if $(PROGRAM),,deploy/packages/compile)
+	$(if $(PROGRAM),,deploy/packages/$(if $(filter no,$(PGO)),compile,compile-pgo))
 	$(if $(CROSS),deploy/packages/compile $(CROSS))
 	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)" $(if $(CROSS_PROGRAM),"$(CROSS_PROGRAM)")
 
@@ -146,7 +146,6 @@ pictures: ## Take the pictures of docs/console.md again, with the fonts Inter an
 # bench/README.md.
 BENCH = $(CARGO) build --profile dist --locked --workspace --bins && ./target/dist/repl-bench
 
-# To update the page: make bench REPORT=docs/performance.md ARGS="--targets-report bench/targets.md".
 bench: ## Compare with other brokers, and show which performance targets are met (REPORT=FILE updates a page)
 	-bench/peers/install
 	$(BENCH) targets $(if $(REPORT),--report $(REPORT)) $(ARGS)
