@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::idle::IdleConnections;
+use super::idle::{IdleConnections, IdleMin};
 use super::{CloseReason, Limits};
 use crate::http::limits::{ClientIp, ConcurrencyLimit, Limit, Permit, Remote, TokenBuckets};
 
@@ -19,11 +19,14 @@ const BURST_SECONDS: f64 = 10.0;
 /// Connections reserved for requests other than streams, in total and per address: a quarter, up to this many.
 const RESERVED_MAX: usize = 100;
 
-/// A proxy's connection is evicted only if it has been idle for this long, since a request may be on its way over a newer one.
-const PROXIED_IDLE_MIN: Duration = Duration::from_secs(1);
+/// Behind a proxy, only a connection that has been idle for this long is evicted, since a request may be on its way over a newer
+/// one. Other clients get little time, or their silent connections would hold up the backlog.
+const IDLE_MIN: IdleMin = IdleMin { direct: EVICTION_INTERVAL, proxied: Duration::from_secs(1) };
 
-/// How often a waiting connection looks for an idle one to evict. Behind a proxy, other clients may be idle for only this long,
-/// or their silent connections would hold up the backlog.
+/// While no connection waits, a proxy keeps its idle ones, because an eviction can fail a publish that is on its way.
+const IDLE_MIN_WITH_ROOM: IdleMin = IdleMin { proxied: Duration::MAX, ..IDLE_MIN };
+
+/// How often a waiting connection looks for an idle one to evict.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Limits on open connections, in total and per address.
@@ -90,13 +93,10 @@ impl Admission {
     }
 
     /// Behind a proxy, waits until another connection fits. Calls `on_delay` for as long as no connection closes.
-    ///
-    /// Evicting a proxy's connection can fail a publish that is on its way, so that happens only if nothing else makes room.
     pub(super) async fn wait_for_room(&self, on_delay: impl Fn()) {
         while self.is_behind_proxy && self.open.all.available_permits() == 0 {
-            self.idle.close_one(EVICTION_INTERVAL);
-            let is_stuck = timeout(EVICTION_INTERVAL, self.open.all.acquire()).await.is_err();
-            if is_stuck && self.idle.close_proxied(PROXIED_IDLE_MIN) == 0 {
+            self.idle.close_one(IDLE_MIN);
+            if timeout(EVICTION_INTERVAL, self.open.all.acquire()).await.is_err() {
                 on_delay();
             }
         }
@@ -117,7 +117,7 @@ impl Admission {
         let permits = self.open.acquire(rate_limit_ip);
         // Close an idle connection before the limit is reached, since closing takes a moment.
         if self.open.is_nearly_full() {
-            self.idle.close_one(if self.is_behind_proxy { EVICTION_INTERVAL } else { Duration::ZERO });
+            self.idle.close_one(if self.is_behind_proxy { IDLE_MIN_WITH_ROOM } else { IdleMin::default() });
         } else if let Some(ip) = rate_limit_ip.filter(|ip| self.open.is_nearly_full_for(*ip)) {
             self.idle.close_one_from(ip);
         }
@@ -261,21 +261,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_proxy_loses_its_idle_connection_only_if_no_other_one_closes() {
+    async fn a_proxy_keeps_its_idle_connection_until_another_one_waits() {
         let admission = Admission::new(&Limits { connections_max: 2, ..Limits::default() }).behind_proxy(true);
         let proxy = Remote { rate_limit_ip: None, is_proxied: true, ..remote(1) };
-        let admit = || admission.admit(proxy).expect("there is room");
-        let (pooled, idle) = (admit(), admission.idle.add(proxy, true, Instant::now()));
-        advance(PROXIED_IDLE_MIN).await;
-        let room = || admission.wait_for_room(|| panic!("no room was made"));
+        let _pooled = admission.admit(proxy).expect("there is room");
+        let idle = admission.idle.add(proxy, true, Instant::now());
+        advance(IDLE_MIN.proxied).await;
 
-        let request = admit();
-        tokio::join!(room(), async { drop(request) });
+        let _last = admission.admit(proxy).expect("there is room");
         assert_eq!(idle.closed().now_or_never(), None);
-
-        let _stream = admit();
-        tokio::join!(room(), idle.closed().map(|()| drop(pooled)));
-        admit();
+        assert_eq!(admission.wait_for_room(|| ()).now_or_never(), None);
+        assert_eq!(idle.closed().now_or_never(), Some(()));
     }
 
     #[test]

@@ -14,6 +14,13 @@ use crate::http::limits::{ClientIp, Remote};
 #[derive(Debug, Default)]
 pub(super) struct IdleConnections(Mutex<Waiting>);
 
+/// How long a connection must have been idle to be evicted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct IdleMin {
+    pub(super) direct: Duration,
+    pub(super) proxied: Duration,
+}
+
 #[derive(Debug, Default)]
 struct Waiting {
     last: u64,
@@ -29,11 +36,14 @@ struct Entry {
 }
 
 impl Waiting {
-    /// The oldest connection of this kind, if it has been idle for at least `idle_min`.
-    fn oldest(&self, is_proxied: bool, had_request: bool, idle_min: Duration) -> Option<Rank> {
-        let rank = |number| Rank { is_proxied, had_request, number };
-        let (oldest, entry) = self.by_rank.range(rank(0)..=rank(u64::MAX)).next()?;
-        (entry.since.elapsed() >= idle_min).then_some(*oldest)
+    fn first_idle_for(&self, min: IdleMin) -> Option<Rank> {
+        // A proxy opens a connection only to send a request, so it is not evicted before its first one.
+        let classes = [(false, false, min.direct), (false, true, min.direct), (true, true, min.proxied)];
+        classes.into_iter().find_map(|(is_proxied, had_request, idle_min)| {
+            let rank = |number| Rank { is_proxied, had_request, number };
+            let (oldest, entry) = self.by_rank.range(rank(0)..=rank(u64::MAX)).next()?;
+            (entry.since.elapsed() >= idle_min).then_some(*oldest)
+        })
     }
 
     fn first_of(&self, ip: ClientIp) -> Option<Rank> {
@@ -70,21 +80,9 @@ impl IdleConnections {
         Idle { connections: self, rank, deadline }
     }
 
-    /// Closes the first connection in eviction order that has been idle for at least this long, and is not a proxy's.
-    pub(super) fn close_one(&self, idle_min: Duration) {
-        self.close(|waiting| waiting.oldest(false, false, idle_min).or_else(|| waiting.oldest(false, true, idle_min)));
-    }
-
-    /// Closes the connections of proxies that have been idle for at least this long, and returns how many there were.
-    /// A proxy opens a connection only to send a request, so it is not closed before its first one.
-    pub(super) fn close_proxied(&self, idle_min: Duration) -> usize {
-        let mut waiting = self.lock();
-        let mut closed = 0;
-        while let Some(waker) = waiting.oldest(true, true, idle_min).and_then(|rank| waiting.remove(rank)) {
-            waker.wake();
-            closed += 1;
-        }
-        closed
+    /// Closes the first connection in eviction order that has been idle for at least this long.
+    pub(super) fn close_one(&self, idle_min: IdleMin) {
+        self.close(|waiting| waiting.first_idle_for(idle_min));
     }
 
     /// Closes the first connection from this address in eviction order.
@@ -153,8 +151,7 @@ mod tests {
         let (old, unused) = (add(true), add(false));
         tokio::time::advance(second).await;
         let idle = [old, unused, add(true), connections.add(remote(None, false), true, Instant::now())];
-        (0..3).for_each(|_| connections.close_one(Duration::ZERO));
-        assert_eq!(connections.close_proxied(second), 1);
+        (0..3).for_each(|_| connections.close_one(IdleMin { direct: Duration::ZERO, proxied: second }));
         assert_eq!(
             idle.map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready()),
             [true, false, false, true]
@@ -168,13 +165,13 @@ mod tests {
         let idle = [a, b, a, b].map(|ip| connections.add(remote(Some(ip), false), true, Instant::now()));
         let closed = || idle.each_ref().map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready());
         let silent = connections.add(remote(Some(a), false), false, Instant::now());
-        connections.close_one(Duration::ZERO);
+        connections.close_one(IdleMin::default());
         assert!(silent.poll_close(&Context::from_waker(Waker::noop())).is_ready());
         assert_eq!(closed(), [false; 4]);
         connections.close_one_from(b);
         assert_eq!(closed(), [false, true, false, false]);
-        connections.close_one(Duration::ZERO);
-        connections.close_one(Duration::ZERO);
+        connections.close_one(IdleMin::default());
+        connections.close_one(IdleMin::default());
         assert_eq!(closed(), [true, true, true, false]);
         connections.close_one_from(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");
