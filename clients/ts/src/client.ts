@@ -40,7 +40,7 @@ export type SelectedTopics<S> = S extends string
       ? NamesOf<Extract<Patterns extends readonly (infer Each)[] ? Each : Patterns, string>> | ExplicitTopics<S>
       : string
 
-/** The topics that are listed by name alongside patterns. */
+/** The topic names in the `topics` property of a {@link TopicSelection} such as `{topics, match}`. */
 export type ExplicitTopics<S> = S extends {readonly topics: infer Topics} ? SelectedTopics<Topics> : never
 
 /** A message of a topic. */
@@ -106,7 +106,10 @@ export interface Client<Map extends TopicMap = TopicMap> {
 export function createClient<const SchemaMap extends Schemas>(
   options: ClientOptions & {readonly topics: SchemaMap},
 ): Client<MapOf<SchemaMap>>
-/** Creates a client. `createClient<{chat: ChatMessage}>(…)` types its topics. */
+/**
+ * Creates a client. To declare the value type of each topic, pass a type argument:
+ * `createClient<{chat: ChatMessage}>(…)`.
+ */
 export function createClient<Map extends TopicMap = TopicMap>(options: SchemalessOptions): Client<Map>
 export function createClient(options: ClientOptions): Client {
   const context = createContext(options)

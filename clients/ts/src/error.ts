@@ -14,10 +14,10 @@ export type UnavailableCode =
   | 'not-a-broker'
   /** The node is temporarily unable to serve, and responded with a status such as 503. */
   | 'busy'
-  /** No broker address is known, fetching a token failed, or the runtime allows no more streams. */
+  /** No broker address is known, fetching a token failed, or Bun's request limit allows no more streams. */
   | 'no-way'
 
-/** The base class of this package's errors. `code` is stable. */
+/** The base class of this package's errors. Use `code` to tell errors apart: its values are stable across versions. */
 export class ReplError extends Error {
   override readonly name: string = 'ReplError'
   /**
@@ -45,7 +45,7 @@ export interface ErrorResponse {
 export class UnavailableError extends ReplError {
   override readonly name = 'UnavailableError'
   declare readonly code: UnavailableCode
-  /** The node's `Retry-After`, or 0. */
+  /** The delay that the node asked for in `Retry-After`, in milliseconds, or 0 if it asked for none. */
   readonly retryMs: number
   /** The status of the response, if there was one. */
   readonly status: number | undefined
@@ -59,7 +59,7 @@ export class UnavailableError extends ReplError {
   }
 }
 
-/** The broker or an intermediary rejected the request. Retrying the same request won't help. */
+/** The broker, or a proxy or firewall in front of it, rejected the request. Retrying the same request won't help. */
 export class RefusedError extends ReplError {
   override readonly name = 'RefusedError'
   readonly status: number

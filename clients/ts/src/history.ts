@@ -22,8 +22,9 @@ export interface HistoryOptions extends RequestOptions {
    */
   readonly pageSize?: number
   /**
-   * Called when a large chunk is skipped because its first parts are gone, or come before `after` (`piece-incomplete`).
-   * Default: a console warning. If the callback throws, so does the loop.
+   * Called with the error `piece-incomplete` when `history` skips a value that it can't reassemble. `pipe` splits
+   * a large value over several messages, and the first of them may have expired or lie before the `after` cursor.
+   * Default: a console warning. If the callback throws, your `for await` loop throws the same error.
    */
   readonly onError?: (error: ReplError) => void
 }
@@ -36,7 +37,10 @@ export async function getCursor(client: AnyClient, options?: RequestOptions): Pr
   return ((await client.request({path: '/cursor', expects: 'cursor', ...options})).body as {cursor: Cursor}).cursor
 }
 
-/** Reads the retained messages of a topic, oldest first by default. Pages are fetched as the loop needs them. */
+/**
+ * Reads the retained messages of a topic, oldest first by default. The messages are fetched one page at a time, as your
+ * `for await` loop needs them.
+ */
 export async function* history<Topics extends TopicMap, Name extends TopicOf<Topics>>(
   client: Client<Topics>,
   topic: Name,

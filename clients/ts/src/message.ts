@@ -8,7 +8,10 @@ export interface Message<T = unknown, Topic extends string = string> {
   /** The message's sequence number within the topic, starting at 1. */
   readonly seq: number
   readonly value: T
-  /** Headers set by the publisher. On inboxes and topics that match `--sender`, the broker sets `repl.sender`. */
+  /**
+   * Headers set by the publisher. On inboxes (the per-user topics of `--inboxes`) and on topics that match `--sender`,
+   * the broker sets the header `repl.sender` to the publisher's user id.
+   */
   readonly headers: Readonly<Record<string, string>>
   /** When the message was created, according to the leader's clock. The format is RFC 3339 with milliseconds. */
   readonly createdAt: string
@@ -30,11 +33,12 @@ export interface Acknowledgement {
 export interface Gap {
   /** The cursor from which the subscription tried to resume. */
   readonly requested: Cursor
-  /** The first message that is still available. */
+  /** The cursor of the first message that is still available. */
   readonly firstAvailable: Cursor
   /**
-   * `retention`: the messages expired. `overrun`: they expired before the subscriber got to them. `epoch`: the cursor
-   * is from another cluster, or from before a disaster recovery. `recreated`: the topic was deleted and created again.
+   * `retention`: the messages expired. `overrun`: the subscriber read too slowly, and the messages expired before it
+   * reached them. `epoch`: the cursor is from another cluster, or from before a disaster recovery. `recreated`: the
+   * topic was deleted and created again.
    */
   readonly reason: 'retention' | 'overrun' | 'epoch' | 'recreated'
   /** The topics affected, at most 100. The list is empty if any topic may be affected. */
@@ -81,27 +85,28 @@ export interface ClusterNode {
   readonly id: number
   readonly role: 'leader' | 'follower' | 'learner'
   /**
-   * Set if the node was started with `--learner`. A client uses such a node only if its `url` option names the node, or
-   * if no other node works.
+   * Set if the node was started with `--learner`. A client uses such a node only if the client's `url` option names the
+   * node, or if no other node works.
    */
   readonly learner?: boolean
   readonly clientUrl: string
   /** Only visible to operators. */
   readonly peerAddr?: string
   readonly state: 'up' | 'suspect' | 'down' | 'draining'
-  /** Time since the node was last heard from; absent while it responds. */
+  /** Milliseconds since the node was last heard from. Absent while the node responds. */
   readonly silentMs?: number
   readonly applied: number
   /** The number of messages by which the node lags behind the leader. Absent if the node hasn't responded recently. */
   readonly lag?: number
-  /** CPU usage, 0 to 1 over all cores. */
+  /** CPU usage, from 0 (idle) to 1 (all cores are busy). */
   readonly cpu?: number
   /** CPU cores; 0 if unknown. */
   readonly cores: number
   readonly connections: number
   readonly version: string
   /**
-   * The offset of the node's clock from the leader's timestamps on log entries; negative if behind, absent if unknown.
+   * How many milliseconds the node's clock is ahead of the time that the leader stamps on messages. Negative if the
+   * node's clock is behind, and absent if the offset is unknown.
    */
   readonly clockOffsetMs?: number
 }

@@ -8,19 +8,20 @@ import type {TokenSource} from './token.js'
 export interface ClientOptions {
   /**
    * The URL of a node or a proxy, a list of URLs, or a function that returns them. The function is called again when
-   * none of its nodes can be reached. The client discovers the other nodes of the cluster, spreads streams over them,
-   * and uses them as fallbacks for other requests. In a browser, `'/'` means the page's own origin.
+   * none of the known nodes can be reached. The client discovers the other nodes of the cluster, spreads streams over
+   * them, and uses them as fallbacks for other requests. In a browser, `'/'` means the page's own origin.
    */
   readonly url: UrlSource
   /**
    * A bearer token, or a function that fetches one. The client calls the function on first use after being idle, before
    * the token expires, and once after the token is rejected or lacks a permission. If new tokens are rejected too, the
-   * client makes only a few calls in five seconds.
+   * client limits itself to a few calls of the function every five seconds.
    */
   readonly token?: TokenSource
   /**
-   * The user's id, for brokers that require no token (in development). With tokens, the token names the user. When the
-   * client subscribes to a topic by name, and the topic has presence, the user becomes a member of that topic.
+   * The user's id, for brokers that require no token (in development). If the client has a token, the user's id comes
+   * from the token instead. When the client subscribes to a topic by name, and the topic has presence, the user becomes
+   * a member of that topic.
    */
   readonly as?: string | undefined
   /** Schemas by topic or pattern. They provide the TypeScript types of message values, and validate the values. */
@@ -29,14 +30,14 @@ export interface ClientOptions {
   readonly onGap?: (gap: Gap) => void
   /**
    * Asks for streams and pages of history in gzip, which `fetch` decodes. Don't use compression if somebody may publish
-   * to a topic but must not read it, because compressed sizes can reveal the content. Inboxes are not affected. Default
-   * `false`.
+   * to a topic but must not read it, because compressed sizes can reveal the content. Inboxes (the per-user topics of
+   * `--inboxes`) are safe from this attack. Default `false`.
    */
   readonly compress?: boolean | undefined
   /**
    * Gives each subscription a stream of its own, for a server that subscribes on behalf of its users. A slow consumer
-   * then doesn't delay the others, and there may be more than 256 subscriptions. Don't use it in browsers, where
-   * connections are scarce. Default `false`.
+   * then doesn't delay the others, and there may be more than 256 subscriptions. Don't use this option in browsers,
+   * which allow only six HTTP/1.1 connections to a server. Default `false`.
    */
   readonly streamPerSubscription?: boolean | undefined
   /** Forces streams or long polling. By default, the client polls only while a proxy buffers its streams. */
@@ -44,8 +45,8 @@ export interface ClientOptions {
   /** The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected. Default 15,000. */
   readonly keepAliveMs?: number
   /**
-   * The request timeout: how long a node may be silent during a request, and how long `token` and `url` may take.
-   * Default 10,000.
+   * The request timeout: how long a node may be silent during a request, and how long your `token` and `url` functions
+   * may take. Default 10,000.
    */
   readonly answerMs?: number
   /**

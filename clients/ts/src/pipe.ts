@@ -13,12 +13,12 @@ const CAUSE_CHARS_MAX = 1_000
 
 /** Options of {@link pipe}. */
 export interface PipeOptions {
-  /** Cancels the source, and ends the topic as failed. */
+  /** Aborting this signal cancels the source, and ends the topic with the header `"repl.end": "failed"`. */
   readonly signal?: AbortSignal | undefined
   /**
-   * Appends to the topic's existing chunks, for example when a job resumes from a checkpoint. Chunks are then neither
-   * compared with another writer's nor treated as duplicates. By default, every writer is expected to start at the
-   * first chunk of the response.
+   * Appends to the topic's existing chunks, for example when a job resumes from a checkpoint. By default, `pipe`
+   * assumes that its source starts at the first chunk of the response: it skips chunks that are already stored, and
+   * stops if the topic holds different chunks. `append` turns off both checks.
    */
   readonly append?: boolean | undefined
   /**
@@ -37,23 +37,27 @@ export interface PipeResult {
   readonly stopped: boolean
   /**
    * Why `pipe` stopped. `lost`: the topic holds another writer's response, which may still be in progress.
-   * `already-ended`: the topic had ended before this writer stored its first chunk. The property is absent if this
-   * response was stopped partway, and is not enumerable.
+   * `already-ended`: the topic had ended before this writer stored its first chunk. The property is absent if the topic
+   * was ended after this writer had stored a chunk. It is not enumerable, so `JSON.stringify` omits it.
    */
   readonly reason?: 'lost' | 'already-ended'
 }
 
 /**
- * Publishes a source to a topic, in order and exactly once, and then ends the topic with the value `null`. The source
- * is either an async iterable of values, such as the stream of an SDK, or a `Response` with Server-Sent Events. Each
- * event's `event` field becomes the message's `type`, and its `data` field becomes the value. A chunk that is too large
- * for one message is stored in parts, which readers reassemble. If somebody else ends the topic, or another writer has
- * stored a different chunk, the source is cancelled at its next chunk.
+ * Publishes a source to a topic, in order and exactly once, and then ends the topic with a final message whose value is
+ * `null`. The source is either an async iterable of values, such as the stream of an SDK, or a `Response` with
+ * Server-Sent Events. Each event's `event` field becomes the message's `type`, and its `data` field becomes the value.
+ *
+ * Each value or event of the source is called a chunk. A chunk that is too large for one message is stored in parts,
+ * which readers reassemble. `pipe` stops if somebody else ends the topic, or if another writer (such as a second call
+ * of `pipe`) has stored a different chunk at the same position. It notices this when it publishes its next chunk, and
+ * then cancels the source.
  *
  * After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
  *
  * @throws {ReplError} `source-failed`: the source has a status other than 2xx, is truncated, or reports an error.
- * @throws {ReplError} `topic-deleted`: the topic was deleted meanwhile, and a later chunk has recreated it.
+ * @throws {ReplError} `topic-deleted`: the topic was deleted while `pipe` was running, and a later chunk has recreated
+ * it.
  * @throws The source's error, the error that kept a chunk from being stored, or the signal's abort reason.
  */
 export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(

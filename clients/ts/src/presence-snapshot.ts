@@ -6,11 +6,11 @@ export interface Member<Data = unknown> {
   readonly id: string
   /** When the user joined. RFC 3339. */
   readonly since: string
-  /** Data for other users, from the token (`repl.data`). */
+  /** Data about this user that other users can see. It comes from the `repl.data` claim of the user's token. */
   readonly data?: Data
 }
 
-/** Whether a user is online: a member of any topic. */
+/** A user's online status. A user is online while they are a member of at least one topic that has presence. */
 export interface UserStatus {
   readonly user: string
   readonly online: boolean

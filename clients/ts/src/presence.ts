@@ -26,8 +26,8 @@ export interface Presence<Data = unknown> extends Subscription, AsyncIterable<Re
 }
 
 /**
- * The value of a message in a presence log: a topic that records who joins and leaves other topics (see their
- * `presenceLog` setting). The message's type is `presence`.
+ * The value of a message in a presence log: a topic that records who joins and leaves other topics (the topics that
+ * name it in their `presenceLog` setting). The message's type is `presence`.
  */
 export interface PresenceLogValue {
   readonly changes: readonly PresenceLogChange[]

@@ -23,8 +23,8 @@ export type TopicMessage<Map extends TopicMap = TopicMap, Name extends string = 
  *
  * This call doesn't wait for the client's other publishes. If they must be stored first, await them before you call it.
  *
- * @throws {RefusedError} If one message caused the rejection, `problem` has its `topic`, and its `line`, counted from
- * 1.
+ * @throws {RefusedError} If one message caused the rejection, `problem.topic` is that message's topic, and
+ * `problem.line` is its position in `messages`, counted from 1.
  * @throws {RangeError} There are too many messages or bytes. The client never splits the messages into several
  * requests, because the publish would no longer be atomic.
  */

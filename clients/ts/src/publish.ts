@@ -11,7 +11,7 @@ export const MESSAGE_BYTES_MAX = 1_048_576
 export const BATCH_LINES_MAX = 1_000
 export const BATCH_BYTES_MAX = 4_194_304
 
-/** What is sent along with a value. */
+/** The options of a single message, which are published along with its value. */
 export interface MessageOptions {
   /**
    * The idempotency key: a message is stored once under a key, however often it is sent. Default: random. If you
@@ -27,14 +27,14 @@ export interface MessageOptions {
 }
 
 export interface PublishOptions extends MessageOptions {
-  /** Aborts the publish. The message may be stored anyway, even after later ones. */
+  /** Aborts the publish. The message may be stored anyway, even after messages that were published later. */
   readonly signal?: AbortSignal
   /** The retry timeout, in milliseconds. Default: nine minutes, since the broker detects duplicates for ten minutes. */
   readonly patienceMs?: number
   /**
    * Use this when only the newest value matters, as with mouse positions. The message replaces a queued `latest`
-   * message of the same topic and `type`, and both promises settle together. The message has no idempotency key, and
-   * `patienceMs` defaults to 2,000.
+   * message of the same topic and `type`, and both `publish` calls get the result of the newer message. The message has
+   * no idempotency key, and `patienceMs` defaults to 2,000.
    */
   readonly latest?: boolean
 }

@@ -22,9 +22,15 @@ import type {InputOf, TopicMap, TopicOf} from './topic-map.js'
 export interface PublisherOptions {
   /** Maximum number of messages in a batch, 1 to 1,000. Default 1,000. */
   readonly batchMax?: number
-  /** How long to collect messages for a batch, in milliseconds. Default 0: until the end of the current tick. */
+  /**
+   * How long to collect messages for a batch, in milliseconds. With the default of 0, a batch collects the messages
+   * that are published in the same tick of the event loop.
+   */
   readonly lingerMs?: number
-  /** Maximum number of queued messages; `publish` rejects more with `queue-full`. Default 100,000. */
+  /**
+   * Maximum number of queued messages. When the queue is full, `publish` rejects with the error `queue-full`. Default
+   * 100,000.
+   */
   readonly queueMax?: number
   /**
    * The retry timeout for a batch, in milliseconds. Default: nine minutes, since the broker detects duplicates for ten
@@ -36,14 +42,14 @@ export interface PublisherOptions {
   /**
    * Use this for messages that belong together, such as the chunks of an LLM response. After a message has failed, all
    * later publishes and `flush` reject with its error, so no message is missing from the middle of the topic. By
-   * default only that message fails, along with any final message (`end: true`) that is queued behind it.
+   * default, later publishes continue after a failure, except for a final message (`end: true`) that is already queued.
    */
   readonly stopOnFailure?: boolean
 }
 
 /**
- * Publishes many messages to one topic, in order. Messages that arrive while a batch is being sent form the next batch.
- * Each message is stored once.
+ * Publishes many messages to one topic, in order. Messages that you publish while a batch is being sent form the next
+ * batch. Each message is stored once.
  */
 export interface Publisher<Value = unknown> {
   /** Resolves when the message is on the disks of a majority of nodes. */

@@ -6,13 +6,14 @@ import {within} from './signal.js'
 /**
  * Tells a client that the user's permissions have changed, or that somebody signed in or out. The client fetches a new
  * token at once, and its subscriptions continue without a gap. Subscriptions that the new token doesn't allow are
- * ended. Later requests and subscriptions never use the old token. With a session cookie, the streams are opened again.
+ * ended. Later requests and subscriptions never use the old token. If users authenticate with a session cookie instead
+ * of a token, the client reopens its streams.
  *
  * Resolves when no stream uses the old token any more. An idle client fetches nothing until it is used.
  *
  * @throws {RefusedError} The broker rejects the new token. Subscriptions continue with the old token while it is valid.
- * @throws The error that the `token` function throws, or an {@link UnavailableError} after `answerMs`. The client keeps
- * trying.
+ * @throws The error that the `token` function throws, or an {@link UnavailableError} if a stream still uses the old
+ * token after the request timeout (`answerMs`). In both cases, the client keeps trying in the background.
  */
 export async function refreshToken(client: Pick<Client, 'onState'>): Promise<void> {
   const parts = internals.get(client.onState)

@@ -45,13 +45,13 @@ interface Output {
 }
 
 /**
- * Reads a topic from its start as one `Response` in the broker's raw format. Use the response in the `fetch` option of
- * an LLM SDK, or return it from a route handler. The response has its own connection, which fails over to other nodes
- * and renews its token.
+ * Reads a topic from its start as one `Response` in the broker's raw format: Server-Sent Events for readers that don't
+ * know the broker's protocol. Return the response from the function that you pass as an LLM SDK's `fetch` option, or
+ * from a route handler. The response has its own connection, which fails over to other nodes and renews its token.
  *
  * The body ends without an error only after the topic's final message. Otherwise its last event is an `error`. If the
- * broker rejects the stream or can't be reached at the start, the response has the status of the rejection (or 503),
- * and the problem document as its body.
+ * stream can't be opened at all, the body is a JSON problem document (RFC 9457). The HTTP status is then that of the
+ * broker's rejection, or 503 if the broker can't be reached.
  *
  * @throws The signal's abort reason.
  */

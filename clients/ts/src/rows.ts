@@ -19,8 +19,8 @@ export interface RowSource<Row> {
    */
   readonly load: (signal: AbortSignal) => Iterable<Row> | PromiseLike<Iterable<Row>>
   /**
-   * Returns the unique key of a row. Default: the row's `id`. JSON rounds a number beyond 2^53, so such an id must be
-   * sent as a string.
+   * Returns the unique key of a row. Default: the row's `id`. JavaScript rounds numbers above 2^53, so such an id must
+   * be sent as a string.
    */
   readonly key?: ((row: Row) => string | number) | undefined
 }
@@ -42,9 +42,10 @@ export interface WatchRowsOptions<Row> extends RowSource<Row> {
 }
 
 /**
- * Keeps a list in sync with rows of your database. The topic carries the changes of each row in the order of their
- * commits. Each message contains the whole row, and has the type `deleted` if the row was removed from the list. The
- * value `null` reloads the list. Any other value that is not a row also reloads the list, and logs a warning.
+ * Keeps a list in sync with rows of your database. Your backend must publish the changes of each row to the topic in
+ * the order of their commits. Each message contains the whole row, and has the type `deleted` if the row was removed
+ * from the list. The value `null` reloads the list. Any other value that is not a row also reloads the list, and logs a
+ * warning.
  *
  * The function subscribes before it loads the rows, so each change is in the loaded rows, or arrives as a message, or
  * both.

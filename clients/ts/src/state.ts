@@ -10,13 +10,14 @@ export type ConnectionState =
   | {readonly kind: 'connecting'; readonly attempt: number}
   /** Connected, and receiving past messages. */
   | {readonly kind: 'catching-up'; readonly url: string; readonly transport?: 'polling'}
-  /** Connected and up to date: messages arrive as they are published. `transport` is absent for a stream. */
+  /** Connected and up to date: messages arrive as they are published. `transport` is set only while polling. */
   | {readonly kind: 'live'; readonly url: string; readonly transport?: 'polling'}
   /** Disconnected because of `error`; the next attempt follows in `retryMs`. No message is lost meanwhile. */
   | {readonly kind: 'offline'; readonly retryMs: number; readonly error: ReplError}
   /**
-   * Either the subscriptions were refused and have ended with `onError`, or a gateway has answered everything with 401
-   * or 403 for 30 seconds and they keep trying. In both cases, you may subscribe again.
+   * Access is denied. If all subscriptions were rejected, they have ended with `onError`. If instead a gateway has
+   * answered every request with 401 or 403 for 30 seconds, the subscriptions keep retrying. In both cases, you may
+   * subscribe again.
    */
   | {
       readonly kind: 'denied'

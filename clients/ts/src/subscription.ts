@@ -38,10 +38,10 @@ export interface SubscribeOptions {
    */
   readonly onEnd?: (topic: string) => void
   /**
-   * Called when a value is skipped because it doesn't match its schema or some of its parts are missing
-   * (`piece-incomplete`). It is also called when the broker rejects the subscription, which ends the subscription.
-   * Without this callback the error is reported as uncaught, or logged to the console in Node.js. If you read with
-   * `for await`, a rejected subscription makes the loop throw instead.
+   * Called when a value is skipped because it doesn't match its schema, or because `pipe` split it over several
+   * messages and some of them are missing (`piece-incomplete`). The callback is also called when the broker rejects the
+   * subscription, which ends the subscription. Without this callback the error is reported as uncaught, or logged to
+   * the console in Node.js. If you read with `for await`, a rejected subscription makes the loop throw instead.
    */
   readonly onError?: (error: ReplError) => void
   readonly signal?: AbortSignal

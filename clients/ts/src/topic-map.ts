@@ -1,7 +1,7 @@
 import {matches} from './pattern.js'
 import type {Schema} from './schema.js'
 
-/** Types of a client's topics: the type of the values, or a schema for them, by topic or pattern (`orders:*`). */
+/** Maps each topic name or pattern (such as `orders:*`) to the type of its message values, or to a schema for them. */
 export type TopicMap = Record<string, unknown>
 
 /** The topic names that a `TopicMap` key (a name or a pattern) matches, approximated as a string type. */
@@ -25,7 +25,10 @@ export type PatternOf<Map extends TopicMap> = string extends keyof Map
   ? string
   : Extract<keyof Map & string, '*' | '**' | `${string}*${string}`>
 
-/** A topic's entry in a `TopicMap`, looked up by its exact name, else by the patterns that match it. */
+/**
+ * A topic's entry in a `TopicMap`: the entry with the topic's exact name or, if there is none, the entries whose
+ * patterns match the name.
+ */
 export type EntryOf<Map extends TopicMap, Name extends string> = Name extends keyof Map
   ? Map[Name]
   : {[Key in keyof Map & string]: Name extends NamesOf<Key> ? Map[Key] : never}[keyof Map & string]
@@ -41,7 +44,7 @@ export type InputOf<Map extends TopicMap, Name extends string> =
 /** Schemas by topic or pattern. Values of other topics are not checked. */
 export type Schemas = Readonly<Record<string, Schema>>
 
-/** The topic types that schemas define. */
+/** The {@link TopicMap} that is derived from the schemas in a client's `topics` option. */
 export type MapOf<SchemaMap extends Schemas> = {[Key in keyof SchemaMap]: SchemaMap[Key]}
 
 /** The schema of a topic: by its exact name, else the first pattern that matches. */

@@ -39,11 +39,11 @@ export interface Occupancy {
   readonly complete: boolean
 }
 
-/** A client with any topic types. */
+/** Any client, whatever value types it declares for its topics. */
 export type AnyClient = Pick<Client, 'request'>
 
 /**
- * Creates a topic. Limits that are left out get the broker's defaults. If the topic already exists with the same
+ * Creates a topic. Retention limits that you omit get the broker's defaults. If the topic already exists with the same
  * limits, the function returns it.
  *
  * @throws {RefusedError} `topic-exists`: the topic already exists with different limits.

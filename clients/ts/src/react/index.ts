@@ -44,7 +44,7 @@ const Context = createContext<Client | undefined>(undefined)
 
 /** Provides a client to the components inside. */
 export const ReplProvider: FunctionComponent<{
-  // A client with any topic types; `useClient` names them.
+  // Any client. Declare its topics' value types when you call `useClient`.
   readonly client: Pick<Client, keyof Client>
   readonly children?: ReactNode
 }> = ({client, children}) => createElement(Context.Provider, {value: client}, children)
@@ -66,7 +66,7 @@ const IDLE: ConnectionState = {kind: 'idle'}
 const idle = (): ConnectionState => IDLE
 
 /**
- * The time of the broker ({@link Client.now}), updated every second. The time since the last message is
+ * The time of the broker ({@link Client.now}), updated every `everyMs` milliseconds. The age of a message is
  * `now - Date.parse(createdAt)`. The hook returns 0 during server-side rendering and hydration, because both must
  * render the same output.
  */
@@ -120,7 +120,7 @@ export interface TopicView<Message, Input> {
 
 /**
  * The last messages of a topic. The list starts with the last `keep` retained messages, unless `from` says otherwise.
- * The hook starts over when the `topic` argument changes.
+ * The hook discards its data and subscribes again when the `topic` argument changes.
  */
 export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<Map> = TopicOf<Map>>(
   topic: Name,
@@ -143,8 +143,9 @@ export interface TopicsOptions<Value = unknown> extends Pick<
   'from' | 'ignoreGaps' | 'onGap' | 'onDeleted' | 'onEnd' | 'onError'
 > {
   /**
-   * A value's ordering key, such as the version of a row in your database: a value never replaces one with a higher
-   * version. Default: the order in which the broker stored the messages.
+   * Returns the version of a value, such as the version of a row in your database. The hook ignores a value whose
+   * version is lower than that of the topic's current value. By default, the hook shows the value that the broker
+   * stored last.
    */
   readonly version?: (value: Value) => number | string
 }
@@ -152,14 +153,17 @@ export interface TopicsOptions<Value = unknown> extends Pick<
 /** Options of {@link useTopics} with initial values from another source, such as your backend. */
 export interface InitialOptions<Value = unknown> extends TopicsOptions<Value> {
   /**
-   * Values for topics that have no message yet. Load these values *after* you get the cursor that you pass in `from`.
-   * The hook reads this option only when it starts. A value disappears when its topic expires, so show rows of a
-   * database with {@link useRows}.
+   * Values for topics that have no message yet. To miss no update, first call `getCursor`, then load these
+   * values, and pass the cursor as `from: {after: cursor}`. The hook reads this option only when it starts. A value
+   * disappears when its topic expires. For database rows, which must stay visible, use {@link useRows} instead.
    */
   readonly initial: Iterable<{readonly topic: string; readonly value: Value}>
 }
 
-/** A message, or a value from `initial`, which has only `topic` and `value`. */
+/**
+ * An entry in the result of {@link useTopics}: either a message, or an item of the `initial` option. Items of `initial`
+ * have only `topic` and `value`.
+ */
 export type TopicRow<Message extends {topic: string; value: unknown}> = Pick<Message, 'topic' | 'value'> &
   Partial<Message>
 
@@ -169,7 +173,7 @@ export interface TopicsView<Row> {
   readonly messages: readonly Row[]
   /** The same messages, keyed by topic. */
   readonly byTopic: ReadonlyMap<string, Row>
-  /** Whether all past messages have arrived. The hook returns them all at once. */
+  /** Whether all past messages have arrived. The hook shows none of the past messages until then. */
   readonly isReady: boolean
   /**
    * The last gap, if messages are missing. After a gap with the reason `epoch` (the cluster was replaced or rebuilt
@@ -186,7 +190,7 @@ export interface TopicsView<Row> {
 /**
  * Returns the latest message of each topic that matches a pattern (`{match: 'orders:*'}`), or of each topic in a list.
  * Deleted topics are removed from the result. The component renders once for all messages that arrive together. The
- * hook starts over when the `topics` argument changes.
+ * hook discards its data and subscribes again when the `topics` argument changes.
  */
 export function useTopics<
   Map extends TopicMap = TopicMap,
@@ -274,8 +278,8 @@ export interface RowsView<Row> {
 const NO_ROWS: readonly never[] = []
 
 /**
- * A list that stays in sync with rows of your database, as with `watchRows`. The hook starts over when the `topic`
- * argument changes.
+ * A list that stays in sync with rows of your database, as with `watchRows`. The hook discards its data and subscribes
+ * again when the `topic` argument changes.
  */
 export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
   const client = useClient()
@@ -302,7 +306,10 @@ export interface PresenceView<Data = unknown> {
   readonly error?: RefusedError
 }
 
-/** The members of a topic that has presence. Watching doesn't make the user a member; `useTopic` does. */
+/**
+ * The members of a topic that has presence. Watching doesn't make the user a member; subscribing to the topic, for
+ * example with `useTopic`, does.
+ */
 export function usePresence<Data = unknown>(topic: string): PresenceView<Data> {
   const client = useClient()
   return useStore(client, topic, '', () => createPresenceStore(client, topic))[0] as PresenceView<Data>

@@ -4,7 +4,7 @@ import {ignore, send, type AnyClient, type RequestOptions, type TopicSettings} f
 /** The settings that new topics get. Omitted settings use the nodes' defaults. */
 export interface PolicySettings extends TopicSettings {
   readonly retention?: Retention
-  /** Whether a publish creates its topic. */
+  /** Whether publishing to a topic that doesn't exist creates the topic. */
   readonly autoCreate?: boolean
 }
 

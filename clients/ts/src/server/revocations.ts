@@ -8,8 +8,9 @@ import {idText, type Id} from './topic-name.js'
 export type RevokedTokens = {readonly subject: Id} | {readonly tokenId: string}
 
 /**
- * Revokes tokens or a ticket, and ends their streams. Requires the `admin` permission. When you revoke all tokens of a
- * user (`subject`), the call takes up to a second. Tokens that are signed after the call has returned are valid.
+ * Revokes tokens or a ticket (a short-lived credential for URLs), and ends the streams that use them. Requires the
+ * `admin` permission. When you revoke all tokens of a user (`subject`), the call takes up to a second. Tokens that are
+ * signed after the call has returned are valid.
  */
 export async function revoke(
   client: AnyClient,
@@ -20,8 +21,8 @@ export async function revoke(
 }
 
 /**
- * Lifts (undoes) a revocation, if it exists. The revoked tokens become valid again, but tickets that were created with
- * them stay invalid. Requires the `admin` and `lift` permissions.
+ * Lifts (undoes) a revocation, if it exists. The revoked tokens become valid again, but tickets (short-lived
+ * credentials for URLs) that were created with those tokens stay invalid. Requires the `admin` and `lift` permissions.
  */
 export async function lift(client: AnyClient, target: RevokedTokens, options?: RequestOptions): Promise<void> {
   const path = `/revocations?${new URLSearchParams(fieldsOf(target))}`

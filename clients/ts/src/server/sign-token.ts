@@ -24,26 +24,26 @@ export interface Rights {
 }
 
 export interface TokenOptions extends Rights {
-  /** The user. */
+  /** The user's id, which becomes the `sub` claim. */
   readonly subject?: Id | undefined
   /** Data about this user that other users see in the member lists of topics: up to 1 KiB of JSON. */
   readonly data?: unknown
-  /** How long the token is valid, in seconds, at most the nodes' `--token-life-max`. Default 3,600. */
+  /** How long the token is valid, in seconds. It must not exceed the nodes' `--token-life-max`. Default 3,600. */
   readonly expiresIn?: number | undefined
-  /** The `jti`, by which this token alone can be revoked. Default: random. */
+  /** The token's id (the `jti` claim), which lets you revoke this single token. Default: random. */
   readonly tokenId?: string | undefined
   /** The `aud` claim. Set it if the nodes run with `--token-audience`. */
   readonly audience?: string | undefined
   /** The `iss` claim. Set it if the nodes run with `--token-issuer`. */
   readonly issuer?: string | undefined
-  /** The `kid`, which chooses among the keys of a JWKS. */
+  /** The `kid` header, which tells the nodes which key of a JSON Web Key Set (JWKS) verifies the token. */
   readonly keyId?: string | undefined
   /** Default `HS256`. */
   readonly algorithm?: SigningAlgorithm | undefined
 }
 
 /**
- * Returns a token with these permissions, as `repl token create` does.
+ * Returns a signed token with the permissions in `options`, as `repl token create` does.
  *
  * @param key The nodes' token secret. If `algorithm` is not `HS256`, pass a private key in PEM format instead.
  * @throws {TypeError} The key is missing or unsuitable, or an option has the wrong type.

@@ -1,4 +1,4 @@
-/** `HS256` signs with a shared secret, the others with a private key. */
+/** `HS256` signs with a shared secret. `EdDSA`, `ES256` and `RS256` sign with a private key. */
 export type SigningAlgorithm = 'HS256' | 'EdDSA' | 'ES256' | 'RS256'
 
 /** What Web Crypto needs to import a key, and to sign with it. */

@@ -26,10 +26,11 @@ const SPECIAL = /[%:*{\p{Cc}]/gu
 const RESERVED = /^(?=\$|repl\.|\.\.?$)./
 
 /**
- * Builds a topic name from its levels: `topicName('user', 'a:*')` is `user:a%3A%2A`. Whatever an id contains, it stays
- * one level, differs from every other id, and never acts as a wildcard in a token's permissions.
+ * Builds a topic name from its levels, the parts between colons: `topicName('user', 'a:*')` is `user:a%3A%2A`. Special
+ * characters are escaped, so you can pass any id as a level. Each id stays a single level, different ids give different
+ * names, and an id never acts as a wildcard in a token's permissions.
  *
- * @throws {TypeError} A level is not a valid id.
+ * @throws {TypeError} A level is not a valid id: it must be a non-empty string, a safe integer or a `bigint`.
  * @throws {RangeError} The name has more than 255 bytes.
  */
 export function topicName<const Levels extends readonly [Id, ...Id[]]>(...levels: Levels): Joined<Levels> {

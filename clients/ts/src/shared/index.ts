@@ -9,8 +9,8 @@ import {createHubTransport} from './remote.js'
 export interface SharedOptions {
   /**
    * Tabs of one origin with the same name and user share one stream, which uses the token of one of those tabs. The
-   * user is the token's `sub`, or `as`. With a session cookie, include the user's id here. Default: derived from the
-   * broker's address.
+   * user is identified by the token's `sub` claim, or by the client option `as`. If users authenticate with a session
+   * cookie, include the user's id in `name`. Default: derived from the broker's address.
    */
   readonly name?: string
   /**
@@ -22,9 +22,9 @@ export interface SharedOptions {
 }
 
 /**
- * Creates a client that shares its stream with the other tabs of the same origin: through a shared worker, or else
- * through the tab that holds a lock. Without Web Locks (outside of browsers, or in pages served neither over TLS nor
- * from localhost), each client opens its own stream.
+ * Creates a client that shares its stream with the other tabs of the same origin. The stream runs in a shared worker
+ * or, if no worker is available, in one tab that is chosen with the Web Locks API. Without Web Locks (outside of
+ * browsers, or in pages served neither over TLS nor from localhost), each client opens its own stream.
  */
 export function createSharedClient<const SchemaMap extends Schemas>(
   options: ClientOptions & SharedOptions & {readonly topics: SchemaMap},

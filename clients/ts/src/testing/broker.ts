@@ -26,7 +26,7 @@ export interface Broker extends AsyncDisposable {
   readonly url: string
   /** The key for `signToken`: random, unless `env` has `REPL_TOKEN_SECRET`. */
   readonly secret: string
-  /** Ends the node, and deletes its data. */
+  /** Stops the node, and deletes its data. */
   stop(): Promise<void>
 }
 
