@@ -18,7 +18,7 @@ pub(crate) struct ClusterBody {
     pub(crate) node: u64,
     /// The leader's id; null if this node knows of no leader.
     pub(crate) leader: Option<u64>,
-    /// The Raft term.
+    /// The Raft term, a number that increases with each leader election.
     pub(crate) term: u64,
     // The oldest nodes report none.
     #[serde(default, deserialize_with = "if_readable")]
@@ -40,8 +40,8 @@ pub(crate) struct FormatBody {
     pub(crate) version: u8,
     /// The oldest release of `repl` that can read this format.
     pub(crate) oldest_release: String,
-    /// The format is not upgraded automatically before this time, a week after the nodes were upgraded. Absent if no
-    /// format upgrade is being delayed.
+    /// The earliest time at which the cluster may upgrade its data format automatically. The cluster waits for a week
+    /// after all nodes were upgraded, so that you can still roll back. Absent if no format upgrade is being delayed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = DateTime)]
     pub(crate) held_until: Option<String>,
@@ -55,7 +55,8 @@ pub(crate) struct NodeBody {
     pub(crate) id: u64,
     #[schema(value_type = RoleBody)]
     pub(crate) role: Open<RoleBody>,
-    /// True for a learner that joins and leaves the cluster automatically (`--ephemeral`). Absent for all others.
+    /// True for a non-voting node that joins and leaves the cluster automatically (`--ephemeral`). Absent for all other
+    /// nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ephemeral: bool,
     /// True for a node that was started with `--learner`. Such a node may be far away, so a client uses it only if the
@@ -69,16 +70,16 @@ pub(crate) struct NodeBody {
     pub(crate) peer_addr: Option<String>,
     #[schema(value_type = StateBody)]
     pub(crate) state: Open<StateBody>,
-    /// Milliseconds since the responding node last heard from the listed node, or else since the responding node
-    /// started. Absent if the listed node is reachable.
+    /// Milliseconds since the responding node last heard from the listed node. If it has never heard from that node,
+    /// the time since the responding node started. Absent if the listed node is reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) silent_ms: Option<u64>,
-    /// The position of the last message that the node is known to have applied.
+    /// The position, in the cluster's total order, of the last message that the node is known to have applied.
     pub(crate) applied: u64,
     /// How many messages the node lags behind the most advanced node. Absent if it is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag: Option<u64>,
-    /// CPU usage, from 0 to 1 for all cores. Absent if unknown, or if the node is unreachable.
+    /// CPU usage, from 0 (idle) to 1 (all cores are busy). Absent if unknown, or if the node is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu: Option<f64>,
     /// CPU cores; 0 if unknown.
@@ -94,7 +95,7 @@ pub(crate) struct NodeBody {
     /// Free bytes on the disk of the node's data directory. Only for admins; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) disk_free_bytes: Option<u64>,
-    /// The size of the disk that holds the node's data directory.
+    /// The size in bytes of the disk that holds the node's data directory. Only for admins; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) disk_bytes: Option<u64>,
 }
@@ -109,7 +110,7 @@ pub(crate) enum RoleBody {
     Learner,
 }
 
-/// `suspect`: has missed some heartbeats. `draining`: about to stop.
+/// A node is `suspect` if it has missed some heartbeats, and `draining` if it is about to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = NodeState)]
@@ -149,7 +150,7 @@ impl fmt::Display for FormatBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { version, oldest_release, held_until } = self;
         write!(f, "data format {version}, which repl {oldest_release} and later can read")?;
-        held_until.iter().try_for_each(|until| write!(f, "; no newer one begins by itself before {until}"))
+        held_until.iter().try_for_each(|until| write!(f, "; no automatic format upgrade before {until}"))
     }
 }
 

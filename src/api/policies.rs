@@ -8,7 +8,8 @@ use super::topics::TopicNameSchema;
 use super::{Object, Open};
 use crate::domain::{Expiry, TopicName};
 
-/// Default settings for new topics. Omitted settings come from the node that is asked to create the topic.
+/// Default settings for new topics. For omitted settings, a topic gets the defaults of the node that receives the
+/// request to create it.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, bound(deserialize = "Name: From<TopicName>"))]
 #[schema(bound = "")]
@@ -16,24 +17,26 @@ pub(crate) struct NewPolicy<Name = TopicName> {
     #[schema(value_type = Option<RetentionBody>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Object<RetentionBody>>,
-    /// Whether the topics have presence.
+    /// Whether the topics track which users are subscribed (presence).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence: Option<bool>,
-    /// Whether a publish creates a topic.
+    /// Whether publishing to a topic that doesn't exist creates the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) auto_create: Option<bool>,
     /// Seconds without a publish after which a topic is deleted. `null` or left out: never.
     #[serde(default, with = "settings::expiry", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
     pub(crate) expire_after_seconds: Option<Expiry>,
-    /// Who may end the topics. Default: `publish`.
+    /// The permission required to end a topic. Default: `publish`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which a topic is ended. `null` or left out: never.
+    /// Seconds without a publish after which the broker ends a topic (closes it to further messages). `null` or left
+    /// out: never.
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. Needs the permission to publish there. `null` or left out: none.
+    /// The topic to which the broker publishes a message when members join or leave. Only operators and backends that
+    /// may publish to that topic can set this. `null` or left out: none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -43,32 +46,33 @@ pub(crate) struct NewPolicy<Name = TopicName> {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Policy)]
 pub(crate) struct PolicyBody {
-    /// If several patterns match a topic, the most specific one applies.
+    /// The pattern of topic names that the policy applies to. If several policies match a topic, the policy with the
+    /// most specific pattern applies.
     pub(crate) pattern: String,
     #[serde(deserialize_with = "TolerantRetention::deserialize")]
     pub(crate) retention: RetentionBody,
-    /// Whether the topics have presence. If absent, the node's setting applies.
+    /// Whether the topics track which users are subscribed (presence). If absent, the node's setting applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence: Option<bool>,
-    /// Whether a publish creates a topic. If absent, the node's setting applies.
+    /// Whether publishing to a topic that doesn't exist creates the topic. If absent, the node's setting applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) auto_create: Option<bool>,
     /// Seconds without a publish after which a topic is deleted. Absent: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = "uint64")]
     pub(crate) expire_after_seconds: Option<u64>,
-    /// Who may end the topics. Absent: `publish`.
+    /// The permission required to end a topic. Absent: `publish`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<EndPermissionBody>)]
     pub(crate) end_permission: Option<Open<EndPermissionBody>>,
-    /// Seconds without a publish after which a topic is ended. Absent: never.
+    /// Seconds without a publish after which the broker ends a topic (closes it to further messages). Absent: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_after_seconds: Option<u32>,
-    /// The topic to which joins and leaves are appended. Absent: none.
+    /// The topic to which the broker publishes a message when members join or leave. Absent: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence_log: Option<String>,
-    /// `true` if the settings of the responding node declare the policy, so that requests can't change it. Otherwise
-    /// absent.
+    /// `true` if the policy is declared in the responding node's configuration (`--policies`), so that the API can't
+    /// change it. Otherwise absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) declared: bool,
     /// A warning that the settings may not work as intended. Usually absent.

@@ -14,7 +14,7 @@ pub(crate) struct MemberBody {
     /// When the user joined. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     pub(crate) since: String,
-    /// Data for other members, from the user's token.
+    /// Custom data from the user's token, which the topic's other members can see.
     #[schema(value_type = Option<Object>)]
     #[serde(default, deserialize_with = "member_data", skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<Box<RawValue>>,
@@ -47,7 +47,7 @@ pub(crate) struct UserBody {
     #[schema(format = DateTime)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<String>,
-    /// The topics that the user is a member of. Only those that the token may read.
+    /// The topics that the user is a member of. Topics that the caller's token may not read are omitted.
     pub(crate) topics: Vec<UserTopic>,
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What to revoke: exactly one of these.
+/// What to revoke. Send exactly one of these fields.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Revocation)]
@@ -12,7 +12,8 @@ pub(crate) struct NewRevocation {
     #[schema(min_length = 1, max_length = 255)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// A subject (`sub`): all of its tokens that were issued until now or have no `iat`, and their tickets.
+    /// The id of a user (`sub`). Revokes all of the user's tokens that were issued up to now or have no `iat` claim,
+    /// and the tickets created with those tokens.
     #[schema(min_length = 1, max_length = 255)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) subject: Option<String>,
@@ -36,7 +37,7 @@ pub(crate) struct ListedRevocation {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) subject: Option<String>,
-    /// RFC 3339.
+    /// When the revocation was made. RFC 3339.
     #[schema(format = DateTime)]
     pub(crate) revoked_at: String,
     /// When the revocation expires. RFC 3339.

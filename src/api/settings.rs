@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::domain::{EndPermission, Ending, Expiry, Retention, RetentionChange, TopicName};
 
-/// The permission that a message with `end` needs.
+/// The permission required to end a topic, that is, to close it by publishing a final message with `"end": true`.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = EndPermission)]
@@ -29,20 +29,20 @@ impl From<EndPermissionBody> for EndPermission {
     }
 }
 
-/// How much a topic keeps. The first limit to be reached applies.
+/// How much history a topic keeps. When any of these limits is exceeded, the oldest messages are deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = Retention)]
 pub(crate) struct RetentionBody {
-    /// Number of messages. With 0, subscribers only get what is published while they are connected.
+    /// The maximum number of messages. With 0, subscribers only get what is published while they are connected.
     #[schema(format = "uint64")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_messages: Option<u64>,
-    /// Bytes of values, headers and types.
+    /// The maximum total size of the messages' values, headers and types, in bytes.
     #[schema(format = "uint64")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_bytes: Option<u64>,
-    /// Age in seconds.
+    /// The maximum age of a message, in seconds.
     #[schema(format = "uint64")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_age_seconds: Option<u64>,

@@ -8,7 +8,7 @@ use super::Open;
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OpenStream {
-    /// The node that serves the stream. Absent in `/streams`.
+    /// The node that serves the stream. Absent in the response of `GET /streams`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
     /// The stream's id, which is unique on its node. Later streams have higher ids.
@@ -24,7 +24,7 @@ pub(crate) struct OpenStream {
     /// The stream's patterns. At most 10 topics and patterns are listed.
     #[serde(rename = "match")]
     pub(crate) patterns: Vec<String>,
-    /// How many further topics and patterns the stream has.
+    /// How many of the stream's topics and patterns are omitted from `topics` and `match`.
     pub(crate) more: usize,
     /// The number of topics and users whose presence the stream reports.
     pub(crate) watched: usize,
@@ -33,7 +33,8 @@ pub(crate) struct OpenStream {
     pub(crate) since: String,
     #[schema(value_type = OpenStreamPhase)]
     pub(crate) phase: Open<OpenStreamPhase>,
-    /// Whether the stream fell behind the messages that the node has in memory, or its client hasn't read for a second.
+    /// `true` if the stream has fallen so far behind that its next messages are no longer buffered in memory, or if its
+    /// client hasn't read anything for a second.
     pub(crate) slow: bool,
     /// Bytes of events sent.
     pub(crate) bytes: u64,
@@ -43,8 +44,9 @@ pub(crate) struct OpenStream {
     pub(crate) blocked_ms: u64,
 }
 
-/// A stream is `waiting` until this node has the messages that the client has seen on another node. It is in
-/// `history` while it reads past messages, `catching-up` after it was too slow, and otherwise `live`.
+/// A stream is `waiting` until its node has received the messages that the client has already seen on another node. It
+/// is in `history` while it replays past messages, `catching-up` while it recovers from falling behind, and otherwise
+/// `live`.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = StreamPhase)]
@@ -55,7 +57,7 @@ pub(crate) enum OpenStreamPhase {
     Live,
 }
 
-/// A page of the cluster's streams: by node, and then oldest first.
+/// A page of the cluster's streams, sorted by node. Each node's oldest stream comes first.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub(crate) struct ClusterStreams<T = OpenStream> {
     #[schema(value_type = Vec<OpenStream>)]
@@ -63,6 +65,6 @@ pub(crate) struct ClusterStreams<T = OpenStream> {
     /// Send this as `after` for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<String>,
-    /// The nodes whose streams are missing, since they didn't answer.
+    /// The ids of the nodes that didn't respond. Their streams are missing from the list.
     pub(crate) unanswered: Vec<u64>,
 }

@@ -18,7 +18,8 @@ pub(crate) struct NewTopic<Name = TopicName> {
     #[schema(value_type = Option<RetentionBody>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Object<RetentionBody>>,
-    /// Whether the topic has presence. Default: from the topic policy, or else the node's setting.
+    /// Whether the topic tracks which users are subscribed (presence). Default: from the topic policy, or else the
+    /// node's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence: Option<bool>,
     /// Seconds without a publish after which the topic is deleted. `null`: never. Default: from the topic policy, or
@@ -26,16 +27,16 @@ pub(crate) struct NewTopic<Name = TopicName> {
     #[serde(default, with = "settings::expiry", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
     pub(crate) expire_after_seconds: Option<Expiry>,
-    /// Who may end the topic. Default: from the topic policy, or else `publish`.
+    /// The permission required to end the topic. Default: from the topic policy, or else `publish`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which the topic is ended. `null`: never. Default: from the topic policy, or else
-    /// never.
+    /// Seconds without a publish after which the broker ends the topic (closes it to further messages). `null`: never.
+    /// Default: from the topic policy, or else never.
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. Only operators and backends that may publish to that topic can
-    /// set this. `null`: none. Default: from the topic policy, or else none.
+    /// The topic to which the broker publishes a message when members join or leave. Only operators and backends that
+    /// may publish to that topic can set this. `null`: none. Default: from the topic policy, or else none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -50,22 +51,22 @@ pub(crate) struct SettingsPatch<Name = TopicName> {
     #[schema(value_type = Option<RetentionBody>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Object<RetentionBody>>,
-    /// Whether the topic has presence.
+    /// Whether the topic tracks which users are subscribed (presence).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence: Option<bool>,
     /// Seconds without a publish after which the topic is deleted. `null`: never.
     #[serde(default, with = "settings::expiry", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
     pub(crate) expire_after_seconds: Option<Expiry>,
-    /// Who may end the topic.
+    /// The permission required to end the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which the topic is ended. `null`: never.
+    /// Seconds without a publish after which the broker ends the topic (closes it to further messages). `null`: never.
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. Only operators and backends that may publish to that topic can
-    /// set this. `null`: none.
+    /// The topic to which the broker publishes a message when members join or leave. Only operators and backends that
+    /// may publish to that topic can set this. `null`: none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -76,7 +77,7 @@ pub(crate) struct SettingsPatch<Name = TopicName> {
 #[schema(as = Topic)]
 pub(crate) struct TopicBody {
     pub(crate) name: String,
-    /// Retained messages.
+    /// The number of retained messages.
     pub(crate) messages: u64,
     /// The size of the retained messages' values, headers and types, in bytes.
     pub(crate) bytes: u64,
@@ -84,28 +85,28 @@ pub(crate) struct TopicBody {
     pub(crate) first_seq: u64,
     /// The `seq` that the next message will have.
     pub(crate) next_seq: u64,
-    /// Streams of the topic on this node.
+    /// The number of streams on this node that subscribe to the topic.
     pub(crate) subscribers: usize,
-    /// Streams of the topic on all nodes. Only with `count=cluster`, for admins and those who may read the topic, and if all
-    /// nodes have answered.
+    /// The number of streams on all nodes that subscribe to the topic. Request it with `count=cluster`. Absent if a
+    /// node didn't respond, or if the caller is neither an admin nor allowed to read the topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_subscribers: Option<u64>,
     #[serde(deserialize_with = "TolerantRetention::deserialize")]
     pub(crate) retention: RetentionBody,
-    /// Whether the topic has presence.
+    /// Whether the topic tracks which users are subscribed (presence).
     pub(crate) presence: bool,
     /// Seconds without a publish after which the topic is deleted. Absent: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = "uint64")]
     pub(crate) expire_after_seconds: Option<u64>,
-    /// Who may end the topic. Absent: `publish`.
+    /// The permission required to end the topic. Absent: `publish`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<EndPermissionBody>)]
     pub(crate) end_permission: Option<Open<EndPermissionBody>>,
-    /// Seconds without a publish after which the topic is ended. Absent: never.
+    /// Seconds without a publish after which the broker ends the topic (closes it to further messages). Absent: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_after_seconds: Option<u32>,
-    /// The topic to which joins and leaves are appended. Absent: none.
+    /// The topic to which the broker publishes a message when members join or leave. Absent: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence_log: Option<String>,
     /// A warning that the settings may not work as intended. Usually absent.
@@ -114,7 +115,7 @@ pub(crate) struct TopicBody {
     /// `true` if the topic was closed by a final message. Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ended: Option<bool>,
-    /// RFC 3339, with millisecond precision.
+    /// When the topic was created. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     pub(crate) created_at: String,
 }
@@ -127,7 +128,8 @@ pub(crate) struct TopicPage<T = TopicBody> {
     /// Send this as `after` for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<String>,
-    /// `true` if the node requires tokens and none was sent, so that topics may be missing. Otherwise absent.
+    /// `true` if the node requires tokens and the request had none, in which case the list may be incomplete. Otherwise
+    /// absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) anonymous: Option<bool>,
 }
@@ -142,8 +144,8 @@ pub(crate) struct BulkResult {
     pub(crate) more: Option<bool>,
 }
 
-/// A topic name: 1 to 255 bytes of UTF-8 without control characters, not `.`, `..` or `*`, not starting with `repl.` or
-/// `$`.
+/// A topic name: 1 to 255 bytes of UTF-8 without control characters. It must not be `.`, `..` or `*`, and must not
+/// start with `repl.` or `$`.
 #[derive(Debug, ToSchema)]
 #[schema(as = TopicName, min_length = 1, max_length = 255, pattern = r"^(?!\*$|\.\.?$|repl\.|\$)[^\u0000-\u001f\u007f-\u009f]+$")]
 #[expect(dead_code, reason = "documentation")]

@@ -11,20 +11,21 @@ use super::streams::OpenStream;
 #[serde(rename_all = "camelCase")]
 pub(crate) struct UserReport {
     pub(crate) id: String,
-    /// The user's open streams: at most 100 of each node.
+    /// The user's open streams: at most 100 per node.
     pub(crate) streams: Vec<OpenStream>,
-    /// The user has at least this many further streams. `/cluster/streams` lists all.
+    /// A lower bound on how many of the user's streams are omitted from `streams`. `/cluster/streams` lists all of
+    /// them.
     pub(crate) more_streams: usize,
     pub(crate) presence: UserBody,
-    /// The revocation of the user's subject, while it is in force.
+    /// The active revocation of this user's tokens (by `subject`), if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) revocation: Option<ListedRevocation>,
     /// The user's recent events, oldest first.
     pub(crate) history: Vec<UserRecord>,
-    /// How far back the history of each node reaches.
+    /// For each node, whether it responded and how far back its records of the user reach.
     pub(crate) nodes: Vec<AskedNode>,
-    /// Only with `message` or `topic`.
+    /// Whether the message was sent to the user. Present only if the request has the `message` or `topic` parameter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) verdict: Option<VerdictBody>,
@@ -36,7 +37,7 @@ pub(crate) struct UserRecord {
     #[schema(format = DateTime)]
     pub(crate) time: String,
     pub(crate) node: u64,
-    /// `opened`, `gap`, `ended` or `refused`.
+    /// What happened: a stream was `opened`, reported a `gap` or `ended`, or a request was `refused`.
     pub(crate) kind: String,
     /// The id of the stream on its node. Absent for a rejected request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,6 +49,7 @@ pub(crate) struct UserRecord {
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 pub(crate) struct AskedNode {
     pub(crate) node: u64,
+    /// Whether the node responded.
     pub(crate) answered: bool,
     /// The node's records of the user are complete after this time. Absent if the node didn't respond, or keeps no
     /// records. RFC 3339.
@@ -58,18 +60,19 @@ pub(crate) struct AskedNode {
     pub(crate) text: String,
 }
 
-/// Whether a node wrote a message to one of the user's streams. No node knows what the client did with it.
+/// Whether a node wrote a message to one of the user's streams. The broker can't tell whether the client received or
+/// processed the message.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[schema(as = Verdict)]
 pub(crate) struct VerdictBody {
     /// `sent`, `not-sent` or `unknown`.
     pub(crate) outcome: String,
-    /// The cause of the outcome, such as `narrowed` or `token-expired`. The manual's page on operations lists the
-    /// causes; more may be added.
+    /// The cause of the outcome, such as `narrowed` or `token-expired`. The manual lists the causes under "A message
+    /// didn't arrive". Later releases may add causes.
     pub(crate) cause: String,
     /// The outcome and the evidence, as human-readable text. Its wording may change.
     pub(crate) text: String,
-    /// Absent in releases before 0.5.0.
+    /// The verdict, divided into parts for display. Absent in releases before 0.5.0.
     #[schema(nullable = false)]
     pub(crate) explanation: Option<Explanation>,
 }

@@ -12,7 +12,8 @@ use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 /// Certificates that are renewed automatically never get this close to their expiry.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 
-/// The kind of a health warning. More may be added; `other` is one that only a newer node knows.
+/// The kind of a health warning. Later releases may add codes. `other` stands for a code from a newer node that this
+/// release doesn't know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FindingCode {
@@ -134,13 +135,14 @@ pub(crate) struct Finding {
     pub(crate) text: String,
     /// What to do.
     pub(crate) advice: String,
-    /// The underlying error. Only for operators.
+    /// The underlying error. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
-    /// When the responding node noticed the problem, in milliseconds since 1970. Absent in the first second.
+    /// When the responding node noticed the problem, in milliseconds since 1970. Absent during the first second of the
+    /// problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<u64>,
-    /// The section of the manual, relative to `/docs/`.
+    /// The URL of the manual's section on this warning, relative to `/docs/`.
     pub(crate) help: String,
 }
 
@@ -318,8 +320,8 @@ impl Finding {
         (count >= max.div_ceil(2)).then(|| {
             let text =
                 format!("{count} of at most {max} revocations are in force. At the limit, nobody else can be revoked.");
-            let advice =
-                "Each lasts for `--token-life-max` and a minute. Lower that to the life of your tokens, or raise `--max-revocations`.";
+            let advice = "Each revocation is kept for `--token-life-max` plus one minute. Lower that setting to \
+                the lifetime of your tokens, or raise `--max-revocations`.";
             Self::new(FindingCode::RevocationLimit, None, text, advice)
         })
     }

@@ -48,7 +48,7 @@ pub(crate) enum Severity {
 #[schema(as = ClusterHealth)]
 pub(crate) struct Health {
     pub(crate) status: Severity,
-    /// Whether this node is in contact with a leader that can commit.
+    /// Whether this node is in contact with a leader that can commit writes.
     pub(crate) writable: bool,
     /// How many more voters may fail before writes stop.
     pub(crate) failure_tolerance: usize,

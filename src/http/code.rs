@@ -68,23 +68,23 @@ catalogue! {
     /// The body is JSON, but not of the form that the route expects.
     /// Compare the body with the route in `/openapi.json`. Unknown fields are rejected, too.
     InvalidBody: BAD_REQUEST, "invalid-body", "The body is not what the route expects";
-    /// The body ended early.
+    /// The request ended before its whole body had arrived.
     /// Send the whole body again. Nothing was done.
     IncompleteBody: BAD_REQUEST, "incomplete-body", "The body ended early";
     /// A topic name is invalid.
-    /// A name has 1 to 255 bytes, no control characters, and doesn't begin with `repl.` or `$`.
+    /// Use a name of 1 to 255 bytes without control characters. It must not be `.`, `..` or `*`, and must not begin with `repl.` or `$`.
     InvalidTopicName: BAD_REQUEST, "invalid-topic-name", "Invalid topic name";
     /// A pattern is invalid.
-    /// `*` matches one whole level between `:`, and a final `**` all further levels: `orders:*`, `orders:**`.
+    /// Colons divide a topic name into levels. Use `*` for one whole level (`orders:*`), and `**` only at the end, for all remaining levels (`orders:**`).
     InvalidPattern: BAD_REQUEST, "invalid-pattern", "Invalid pattern";
     /// A user id is invalid.
     /// A user id has 1 to 255 bytes and no control characters. In a path it is percent-encoded once.
     InvalidUser: BAD_REQUEST, "invalid-user", "Invalid user id";
     /// The cursor or start position of a stream or a history request is invalid.
-    /// Send an `id` exactly as it was received, `earliest`, `now`, how long ago (`10m`) or an RFC 3339 time.
+    /// Send a message's `id` exactly as it was received. A stream also accepts `earliest`, `now`, a duration (`10m` means ten minutes ago) or an RFC 3339 time.
     InvalidCursor: BAD_REQUEST, "invalid-cursor", "Invalid cursor";
     /// An idempotency key is invalid, or was given twice.
-    /// Send one key of 1 to 255 bytes: in the header, or as the `key` of a message.
+    /// Send one key of 1 to 255 bytes, either in the `Idempotency-Key` header or as the message's `key`. A batch accepts only `key`.
     InvalidKey: BAD_REQUEST, "invalid-key", "Invalid idempotency key";
     /// A query parameter is unknown, missing, repeated or invalid.
     /// `parameter` and `detail` say which parameter it is, and what is wrong.
@@ -104,7 +104,7 @@ catalogue! {
     /// The token is valid, but lacks the permission for this request.
     /// Get a token with this permission from your token issuer.
     Forbidden: FORBIDDEN, "forbidden", "The token does not allow this";
-    /// A page of another origin sent the token cookie.
+    /// The request was authenticated with a cookie, but came from a page whose origin isn't allowed.
     /// Allow the page's origin with `--cors-origin`, or send the token in `Authorization`.
     OriginNotAllowed: FORBIDDEN, "origin-not-allowed", "Pages of this origin may not use the cookie";
     /// The API has no such path.
@@ -125,8 +125,8 @@ catalogue! {
     /// The body didn't arrive in time.
     /// Retry the request. If it fails again, the network is too slow for a body of this size, so send smaller requests.
     BodyTimeout: REQUEST_TIMEOUT, "body-timeout", "The body took too long";
-    /// The topic exists with other settings.
-    /// Use the topic as it is (`existing`), or change its settings with `PATCH /topics/{topic}`.
+    /// A topic of this name already exists, and its settings differ from those in the request.
+    /// The response's `existing` field shows the current settings. Use the topic as it is, or change its settings with `PATCH /topics/{topic}`.
     TopicExists: CONFLICT, "topic-exists", "The topic exists with other settings";
     /// The topic was closed by a final message (`"end": true`).
     /// Publish to another topic. To start over, delete the ended topic first.
@@ -134,32 +134,32 @@ catalogue! {
     /// Presence is turned off for the topic.
     /// Turn it on: `PATCH /topics/{topic}` with `{"presence": true}`.
     PresenceOff: CONFLICT, "presence-off", "The topic has no presence";
-    /// Not all nodes run the version that this request needs.
-    /// Upgrade the nodes that `nodes` lists, or start them if they are down, and try again.
+    /// The request uses a feature that all nodes must support, but some nodes run an older release or are down.
+    /// Upgrade the nodes listed in the response's `nodes` field, or start them if they are down, and try again.
     NotUpgraded: CONFLICT, "not-upgraded", "Not all nodes run this version";
-    /// The node is the only voter.
+    /// You tried to remove the cluster's only voter (a node that takes part in leader elections).
     /// Add another node first, then remove this one.
     LastVoter: CONFLICT, "last-voter", "The node is the only voter";
-    /// Without the node, less than a majority of the voters would be reachable.
-    /// Start the other voters again, or first remove those that are gone for good.
+    /// You tried to remove a node, but too few of the remaining voters are reachable to form a majority, so writes would stop.
+    /// Restart the unreachable voters. If they are permanently lost, remove them first.
     QuorumAtRisk: CONFLICT, "quorum-at-risk", "The cluster would lose its majority";
-    /// The cluster has the maximum number of voters.
-    /// Leave the node a learner, or remove a voter first.
+    /// You tried to promote a node to voter, but the cluster already has the maximum number of voters.
+    /// Keep the node as a learner (a non-voting node), or remove a voter first.
     VotersFull: CONFLICT, "voters-full", "There are too many voters";
-    /// The node lags behind the leader, or is unreachable.
-    /// Wait until its `lag` in `/cluster` is 0, and try again.
+    /// The node that is to become a voter or the leader lags behind the current leader, or is unreachable.
+    /// Wait until that node's `lag` in `/cluster` is 0, and try again.
     NotCaughtUp: CONFLICT, "not-caught-up", "The node has not caught up";
-    /// The node is a learner.
-    /// Promote it first (`repl cluster promote`), or choose a voter. An ephemeral node can't be promoted.
+    /// You tried to transfer leadership to a learner (a non-voting node), or to promote an `--ephemeral` node.
+    /// Promote the learner first (`repl cluster promote`), or choose a voter. An ephemeral node can't be promoted.
     NotVoter: CONFLICT, "not-voter", "The node is not a voter";
-    /// The cursor is from before the cluster was restored or recovered.
-    /// Read without a cursor, or from `earliest`.
+    /// The cursor was issued by another cluster, or before this cluster was restored from a backup or recovered with `repl recover`.
+    /// Discard the cursor, and read the history without it.
     ForeignCursor: GONE, "foreign-cursor", "The cursor is from another cluster, or from before a recovery";
     /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.
     /// Check whether the topic has the message before you resend it with a new key. See `--key-max-age` and `--key-max-count`.
     KeyForgotten: GONE, "key-forgotten", "The idempotency key may have expired";
     /// The body, or a message in it, is too large.
-    /// Send at most `maxBytes` or `maxLines`. A message is limited by `--message-bytes-max` and by its topic's retention limit in bytes.
+    /// Stay within the limit in the response's `maxBytes` or `maxLines` field. A message is limited by `--message-bytes-max` and by its topic's retention limit in bytes.
     TooLarge: PAYLOAD_TOO_LARGE, "too-large", "Too large";
     /// The URL is too long: URL and headers together are limited to 64 KiB.
     /// To subscribe to many topics, use a pattern (`match=room:*`), or split the topics over several streams.
@@ -170,16 +170,16 @@ catalogue! {
     /// The route doesn't accept this media type or encoding.
     /// Send the `Content-Type` that `detail` names, and no `Content-Encoding`.
     UnsupportedMediaType: UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", "Unsupported media type";
-    /// The `Host` header doesn't name this machine.
-    /// Use localhost as the node's host name. A proxy in front of the node must also send localhost in the `Host` header.
+    /// The node listens only on loopback, and the `Host` header doesn't name this machine. The Mercure hub also returns this error for an invalid `Host`.
+    /// Connect to `localhost`, `127.0.0.1`, `[::1]` or the host in `--advertise`. A proxy in front of the node must also send one of these names in the `Host` header.
     HostNotAllowed: MISDIRECTED_REQUEST, "host-not-allowed", "The host is not served here";
     /// The idempotency key was used for another message.
     /// Use a new key for a new message. A retry has to send exactly the same message.
     KeyReused: UNPROCESSABLE_ENTITY, "key-reused", "The idempotency key was used for another message";
-    /// The client publishes faster than the operator allows.
+    /// The client publishes faster than `--max-publish-rate` allows.
     /// Slow down, and send the message again with the same idempotency key after `Retry-After`.
     PublishRate: TOO_MANY_REQUESTS, "publish-rate", "Publishing too fast";
-    /// The client creates topics or stream tickets (short-lived URL credentials) faster than the operator allows.
+    /// The client creates topics or stream tickets (short-lived URL credentials) faster than `--max-creation-rate` allows.
     /// Slow down, and try again after `Retry-After`.
     CreationRate: TOO_MANY_REQUESTS, "creation-rate", "Creating too fast";
     /// The cluster has reached its limit of topics.
@@ -188,7 +188,7 @@ catalogue! {
     /// The cluster has reached its limit of policies.
     /// Use patterns that match more topics, and delete policies that are no longer needed.
     PoliciesFull: TOO_MANY_REQUESTS, "policies-full", "There are too many policies";
-    /// The token's subject has reached its limit of stream tickets.
+    /// The user (the token's `sub`) has reached the limit of stream tickets, `--max-tickets-per-subject`.
     /// Reuse existing tickets: each can open any number of streams until it expires.
     SubjectTicketsFull: TOO_MANY_REQUESTS, "subject-tickets-full", "The subject has too many tickets";
     /// An internal server error.
@@ -200,13 +200,13 @@ catalogue! {
     /// The node that has to perform the operation is unreachable.
     /// Check that the node is running, and try again. If it is gone for good, remove it.
     NodeUnreachable: SERVICE_UNAVAILABLE, "node-unreachable", "The node is unreachable";
-    /// The membership is already being changed.
-    /// Wait until `/cluster` shows the result, and try again.
+    /// Another change to the cluster's membership, such as adding, promoting or removing a node, is in progress.
+    /// Wait until `/cluster` shows that the change is complete, and try again.
     Busy: SERVICE_UNAVAILABLE, "busy", "The cluster is being changed";
-    /// The node can't serve yet, or is still fetching a token's verification key.
-    /// Retry later, or use another node. `detail` gives the reason. `missing` lists the voters to start again, and `voters` is the total number of voters.
+    /// The node can't serve requests at the moment, for example because it is starting, has no contact with a leader, or is still fetching the key to verify the token.
+    /// Retry later, or use another node. `detail` gives the reason. If too few voters respond, `missing` lists the voters that you need to restart, and `voters` is the total number of voters.
     NotReady: SERVICE_UNAVAILABLE, "not-ready", "The node is not ready";
-    /// The cluster has reached its limit of tickets.
+    /// The cluster has reached its limit of stream tickets (short-lived URL credentials).
     /// Retry after some tickets have expired, or raise `--max-tickets`.
     TicketsFull: SERVICE_UNAVAILABLE, "tickets-full", "There are too many tickets";
     /// The cluster has reached its limit of revocations.
@@ -215,7 +215,7 @@ catalogue! {
     /// The node is stopping.
     /// Nothing was written. Use another node.
     Stopping: SERVICE_UNAVAILABLE, "stopping", "The node is stopping";
-    /// The write may or may not have been stored: a node failed while it was in flight, or `--publish-timeout` has passed.
+    /// The write may or may not have been stored: a node failed while the write was in progress, or `--publish-timeout` has passed.
     /// Retry with the same `Idempotency-Key`. If the request had no key, first check whether the write was applied.
     OutcomeUnknown: GATEWAY_TIMEOUT, "outcome-unknown", "The outcome of the write is unknown";
 }
@@ -237,7 +237,7 @@ impl ProblemType {
         code: "storage-full",
         status: StatusCode::INSUFFICIENT_STORAGE,
         title: "There is no room for more messages",
-        condition: "The disks of most voters (`nodes`) are nearly full, or the total size of all topics has reached its limit (`maxBytes`).",
+        condition: "The disks of most voters are nearly full (the response lists these voters in `nodes`), or the total size of all topics has reached `--max-total-bytes` (the response gives the limit in `maxBytes`).",
         advice: "Nothing was written. Delete topics, lower their retention, or add storage capacity. Publishes then work again.",
         nearest: Code::TopicsFull,
     };
@@ -255,7 +255,7 @@ impl ProblemType {
         code: "policy-declared",
         status: StatusCode::CONFLICT,
         title: "The policy is declared",
-        condition: "A request would change or delete a policy that the node's settings declare.",
+        condition: "The policy is defined in the node's configuration (`--policies`), so the API can't change or delete it.",
         advice: "Change `policies` in the settings of all nodes, and restart them.",
         nearest: Code::TopicExists,
     };
@@ -264,8 +264,8 @@ impl ProblemType {
         code: "writer-seq-reused",
         status: StatusCode::CONFLICT,
         title: "Another writer has come this far",
-        condition: "The topic already has a message with this `writerSeq` or a higher one, and doesn't know the idempotency key.",
-        advice: "Stop writing. To append to the topic's existing messages, publish without `writerSeq`.",
+        condition: "A sequence number conflict, which usually means that another publisher is writing to the same topic. The topic has already accepted a message with this `writerSeq` or a higher one. The request isn't treated as a retry, because it has no idempotency key that the topic remembers.",
+        advice: "Stop publishing, so that the messages of two publishers don't get mixed. If you do want to append to the topic's existing messages, publish without `writerSeq`.",
         nearest: Code::TopicEnded,
     };
 
@@ -275,7 +275,7 @@ impl ProblemType {
         status: StatusCode::CONFLICT,
         title: "The user's quota is used up",
         condition: "The user has stored as many bytes, or created as many topics, as the node allows per day.",
-        advice: "Tell the user, and try again at `retryAt`. `setting` names the quota. To be exempt, a backend needs a token with `repl.service`.",
+        advice: "Tell the user, and try again at the time in the response's `retryAt` field. The `setting` field names the quota. To exempt a backend, give it a token with the `repl.service` claim.",
         nearest: Code::TopicEnded,
     };
 

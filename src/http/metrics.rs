@@ -132,7 +132,7 @@ impl Metrics {
         registry.register("requests", "Completed requests, by status class", metrics.requests.clone());
         registry.register_with_unit(
             "request_duration",
-            "Time from request headers to response headers",
+            "Time from receiving a request's headers until the response's headers are ready",
             Unit::Seconds,
             metrics.durations.clone(),
         );
@@ -142,12 +142,12 @@ impl Metrics {
         registry.register("connections", "Open connections", metrics.connections.clone());
         registry.register("connections_closed", "Connections closed, by reason", metrics.connections_closed.clone());
         registry.register("polls", "Long polls served, in place of streams", metrics.polls.clone());
-        let help = "Streams closed at the per-request replay limit";
+        let help = "Streams closed because they had replayed the maximum amount of history (--replay-bytes-max)";
         registry.register("replays_cut", help, metrics.replays_truncated.clone());
         registry.register("problems", "Error responses, by problem code", metrics.problems.clone());
         let help = "Rejected tokens and stream tickets (short-lived URL credentials), by reason";
         registry.register("tokens_refused", help, metrics.tokens_refused.clone());
-        let help = "Connections, streams and requests that a limit has refused, by its setting";
+        let help = "Connections, streams and requests rejected by a limit, labelled with the limit's setting";
         registry.register("refusals", help, metrics.refusals.clone());
         metrics
     }

@@ -387,8 +387,9 @@ impl From<Refusal> for Problem {
             ),
             Refusal::RevocationsFull => Self::new(
                 Code::RevocationsFull,
-                "The cluster has reached its limit of revocations (`--max-revocations`). Each lasts for `--token-life-max` and a minute: \
-                 lower that setting to the life of your tokens. If it can't wait, lift an old revocation.",
+                "The cluster has reached its limit of revocations (`--max-revocations`). Each revocation is kept for \
+                 `--token-life-max` plus one minute, so lower that setting to the lifetime of your tokens. If you must \
+                 revoke a token now, lift an old revocation.",
             ),
             Refusal::TopicsFull => Self::new(
                 Code::TopicsFull,

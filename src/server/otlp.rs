@@ -65,8 +65,8 @@ pub(super) struct ExporterHandle {
 pub(super) fn prepare(config: &Config, registry: &mut Registry) -> Result<(Tracer, Option<Exporter>), reqwest::Error> {
     let (exported, dropped) = (Counter::default(), Counter::default());
     let registry = registry.sub_registry_with_prefix("trace");
-    registry.register("spans_exported", "Spans accepted by the collector", exported.clone());
-    let help = "Spans dropped because the collector was down or too slow, or refused them";
+    registry.register("spans_exported", "Spans accepted by the OpenTelemetry collector", exported.clone());
+    let help = "Spans dropped because the OpenTelemetry collector was down, was too slow or rejected them";
     registry.register("spans_dropped", help, dropped.clone());
     let Some(collector) = &config.otlp_endpoint else { return Ok((Tracer::default(), None)) };
     let client = proxy::client()

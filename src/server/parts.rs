@@ -61,7 +61,7 @@ impl<'a> Parts<'a> {
         let outbox = Outbox::default();
 
         let mut registry = Registry::with_prefix("repl");
-        let help = "Lines of the log that are lost, because they could not be written";
+        let help = "Lines of logging output that were dropped because they could not be written";
         registry.register("logging_lines_lost", help, logging::lines_lost());
         let (metrics, peer_metrics) = (Metrics::register(&mut registry), peer::Metrics::register(&mut registry));
         let (tracer, exporter) = otlp::prepare(config, &mut registry).map_err(RunError::Traces)?;

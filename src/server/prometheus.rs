@@ -40,9 +40,11 @@ impl Collector for NodeCollector {
         broker(&metrics, &mut out)?;
         streams(&metrics, &mut out)?;
         let lost = node.consensus().replica().read(Machine::lost_presence_changes);
-        out.counter("presence_log_lost", "Joins and leaves whose presenceLog was missing or had ended", None, lost)?;
+        let help = "Joins and leaves not recorded because the presenceLog topic was missing or had ended";
+        out.counter("presence_log_lost", help, None, lost)?;
         let dropped = node.endpoint().given_up.load(Ordering::Relaxed);
-        let help = "Connections from other nodes that were dropped as broken";
+        let help =
+            "Connections from other nodes closed because the other node was silent, stalled or sent invalid data";
         out.counter("peer_connections_given_up", help, None, dropped)
     }
 }
@@ -59,7 +61,7 @@ impl Collector for CertificateCollector {
         ];
         for (name, expires) in certificates {
             // Without a certificate, the metric is described but has no value.
-            let help = "Expiry time of this port's certificate, in seconds since 1970";
+            let help = "Unix time at which the TLS certificate expires (http: client port, peer: peer port)";
             let encoder = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             if let Some(expires) = expires {
                 ConstGauge::new(expires.as_second()).encode(encoder)?;
@@ -79,10 +81,12 @@ impl Collector for OutboxCollector {
         let refused_rows = leading.and_then(|leading| leading.refused_rows).map_or(0, |rows| rows.count);
         let mut out = Scrape(&mut encoder);
         out.counter("outbox_published", "Rows of the outbox that were published and deleted", None, published)?;
-        out.counter("outbox_refused", "Rows of the outbox that were marked as refused", None, refused)?;
+        out.counter("outbox_refused", "Outbox rows that the broker rejected and marked as refused", None, refused)?;
         out.counter("outbox_errors", "Failed attempts to read or publish the outbox", None, errors)?;
-        out.gauge("outbox_refused_rows", "On the leader: refused rows in the outbox, up to 10,000", refused_rows)?;
-        out.gauge("outbox_lag_seconds", "On the leader: time since it last read the outbox to its end", lag)
+        let help = "Rejected rows still in the outbox table, counted up to 10,000; 0 except on the leader";
+        out.gauge("outbox_refused_rows", help, refused_rows)?;
+        let help = "Time since the leader last caught up with the outbox table; 0 on other nodes";
+        out.gauge("outbox_lag_seconds", help, lag)
     }
 }
 
@@ -98,8 +102,9 @@ impl Collector for WebhookCollector {
             None,
             status.delivered,
         )?;
-        out.counter("webhook_failures", "Failed attempts of the webhook", None, status.failures)?;
-        out.counter("webhook_gaps", "Gaps that the webhook has reported to its receiver", None, status.gaps)?;
+        out.counter("webhook_failures", "Failed webhook delivery attempts", None, status.failures)?;
+        let help = "Gaps (messages deleted before delivery) reported to the webhook's receiver";
+        out.counter("webhook_gaps", help, None, status.gaps)?;
         let help = "On the leader: age of the oldest message that the webhook has yet to deliver";
         out.gauge("webhook_lag_seconds", help, status.lag().as_secs())
     }
@@ -112,25 +117,27 @@ pub(super) struct TokenCollector(pub(super) Option<Arc<TokenVerifier>>);
 impl Collector for TokenCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let count = self.0.as_ref().map_or(0, |auth| auth.unchecked_audiences());
-        let help = "Tokens accepted that name an audience (aud), while --token-audience is not set";
+        let help = "Tokens accepted without checking their audience (aud), because --token-audience is not set";
         Scrape(&mut encoder).counter("http_tokens_with_unchecked_audience", help, None, count)
     }
 }
 
 fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let status = &metrics.leadership;
-    out.gauge("raft_term", "Current term", status.term)?;
+    out.gauge("raft_term", "Current Raft term, which increases with each election", status.term)?;
     out.gauge("raft_is_leader", "1 if this node is the leader", u64::from(metrics.is_leader))?;
     out.gauge("raft_has_leader", "1 if this node has contact with a leader", u64::from(metrics.hears_leader))?;
     out.gauge("raft_last_log_index", "Index of the last log entry", status.last.unwrap_or(0))?;
     out.gauge("raft_purged_index", "Index of the last entry deleted from the log", status.purged.unwrap_or(0))?;
     out.gauge("raft_committed_index", "Index of the last entry known to be committed", status.committed.unwrap_or(0))?;
-    let help = "Time from a command's arrival at the leader until it was applied there";
+    let help = "Time from a write's arrival at the leader until the leader has committed and applied it";
     out.durations("commit_duration", help, &metrics.commits)?;
     out.counter("messages_evicted", "Messages deleted by retention limits", None, metrics.evicted)?;
-    out.gauge("position", "Cluster-wide offset of the last message applied", metrics.position.get())?;
-    out.gauge("topics", "Topics", u64::try_from(metrics.topics).unwrap_or(u64::MAX))?;
-    out.gauge("presence_members", "Users present in topics", u64::try_from(metrics.members).unwrap_or(u64::MAX))
+    let help = "Position, in the cluster's total order, of the last message that this node has applied";
+    out.gauge("position", help, metrics.position.get())?;
+    out.gauge("topics", "Topics in the cluster", u64::try_from(metrics.topics).unwrap_or(u64::MAX))?;
+    let help = "Presence members of all topics; a user counts once per topic";
+    out.gauge("presence_members", help, u64::try_from(metrics.members).unwrap_or(u64::MAX))
 }
 
 fn limits(node: &Node, out: &mut Scrape<'_, '_>) -> fmt::Result {
@@ -155,7 +162,7 @@ fn clock(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 fn members(own: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let voters: Vec<bool> = view.voters().map(|node| node.state.is_reachable()).collect();
     let up = voters.iter().filter(|is_reachable| **is_reachable).count();
-    out.gauge("voters", "Voters", voters.len() as u64)?;
+    out.gauge("voters", "Nodes that vote in leader elections", voters.len() as u64)?;
     out.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
     // The absence of an ephemeral node must raise no alert.
     let others = view.nodes.iter().filter(|node| node.id != view.node);
@@ -163,7 +170,7 @@ fn members(own: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Res
     let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.is_reachable()))).collect();
     out.gauges(
         "node_up",
-        "1 if the other node responds to this one; absent for an ephemeral node that doesn't",
+        "1 if the node named in the label responds to this node, otherwise 0; absent for an unreachable ephemeral node",
         "node",
         &others,
     )
@@ -171,8 +178,10 @@ fn members(own: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Res
 
 fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("health_status", "Health of the cluster: 0 ok, 1 warning, 2 critical", health.status as u64)?;
-    out.gauge("writable", "1 if this node has contact with a leader that can commit", u64::from(health.writable))?;
-    out.gauge("failure_tolerance", "Further voters that may fail before writes stop", health.failure_tolerance as u64)?;
+    let help = "1 if this node has contact with a leader that can commit writes";
+    out.gauge("writable", help, u64::from(health.writable))?;
+    let help = "How many more voters can fail without stopping writes";
+    out.gauge("failure_tolerance", help, health.failure_tolerance as u64)?;
     let help = "1 for each problem that the health check detects, by code and affected node";
     let mut encoder = out.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
     for finding in &health.findings {
@@ -184,26 +193,26 @@ fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
 
 fn log(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let log = &metrics.log;
-    out.counter("log_entries", "Entries written to the log", None, log.entries)?;
-    out.counter("log_written", "Bytes written to the log", Some(&Unit::Bytes), log.bytes)?;
-    out.durations("log_fsync_duration", "Duration of an fsync of the log", &log.fsyncs)?;
-    out.gauge("log_segments", "Log segments on disk", log.segments)?;
-    out.gauge("log_disk_bytes", "Size of the log on disk", log.disk_bytes)?;
-    out.gauge("log_cached_bytes", "Size of the log entries cached in memory", log.cached_bytes)
+    out.counter("log_entries", "Entries written to the Raft log", None, log.entries)?;
+    out.counter("log_written", "Bytes written to the Raft log", Some(&Unit::Bytes), log.bytes)?;
+    out.durations("log_fsync_duration", "Duration of an fsync of the Raft log", &log.fsyncs)?;
+    out.gauge("log_segments", "Segment files of the Raft log on disk", log.segments)?;
+    out.gauge("log_disk_bytes", "Size of the Raft log on disk", log.disk_bytes)?;
+    out.gauge("log_cached_bytes", "Size of the Raft log entries cached in memory", log.cached_bytes)
 }
 
 fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let (replica, disk) = (node.consensus().replica(), node.capacity().disk_of(view.node).unwrap_or_default());
-    out.gauge("retained_bytes", "Size of the messages of all topics", replica.read(Machine::retained_bytes))?;
+    out.gauge("retained_bytes", "Size of the retained messages of all topics", replica.read(Machine::retained_bytes))?;
     out.gauge(
         "store_disk_bytes",
-        "Size of the stored messages, keys and topics on disk",
+        "Size of the stored messages, idempotency keys and topics on disk",
         replica.store().segments_bytes(),
     )?;
     let dead = replica.store().dead_bytes();
     out.gauge(
         "store_dead_bytes",
-        "Size of the deleted messages, keys and topics that are still on disk",
+        "Size of the deleted messages, idempotency keys and topics that are still on disk",
         dead.mixed + dead.held,
     )?;
     let help = "Size of the damaged files that were quarantined, and are still on disk";
@@ -214,24 +223,26 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
 
 fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let broker = &metrics.broker;
-    out.gauge("subscriptions", "Subscriptions", broker.subscriptions)?;
-    let help = "Size of the batches kept for subscriptions that have not read them yet";
+    out.gauge("subscriptions", "Open subscriptions on this node", broker.subscriptions)?;
+    let help = "Size of the events buffered in memory for subscriptions that have not read them yet";
     out.gauge("fanout_kept_bytes", help, broker.kept_bytes)?;
-    out.counter("fanout_batches", "Batches created for subscribers", None, broker.batches)?;
-    out.counter("fanout_frames", "Events in batches created for subscribers", None, broker.frames)?;
-    let help = "Batches flushed by a timeout or the size limit while some subscribers were still writing";
+    out.counter("fanout_batches", "Batches of events prepared for delivery to subscribers", None, broker.batches)?;
+    let help = "Events prepared for delivery; an event shared by many subscribers counts once";
+    out.counter("fanout_frames", help, None, broker.frames)?;
+    let help = "Event batches flushed by a timeout or size limit while the previous batch was still being sent";
     out.counter("fanout_rounds_cut", help, None, broker.rounds_cut)?;
     out.counter("messages_delivered", "Events delivered to subscriptions", None, broker.delivered_frames)?;
     out.counter("messages_delivered", "Bytes delivered to subscriptions", Some(&Unit::Bytes), broker.delivered_bytes)?;
-    out.counter("subscriptions_behind", "Times a slow subscription had to read from history", None, broker.behind)
+    let help = "Times a subscription fell behind the in-memory buffer and had to read stored messages";
+    out.counter("subscriptions_behind", help, None, broker.behind)
 }
 
 fn streams(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let streams = &metrics.streams;
     let results = [("gap", streams.resumed_with_gap), ("whole", streams.resumed_whole)];
-    let help = "Streams that resumed from a cursor and have caught up, with missed messages (gap) or without (whole)";
+    let help = "Streams that resumed from a cursor and caught up, by result: gap if messages were lost, else whole";
     out.counters("stream_resumes", help, "result", &results)?;
-    out.gauge("slow_subscribers", "Streams that are catching up because they were too slow", streams.slow)?;
+    out.gauge("slow_subscribers", "Streams that are catching up because their clients read too slowly", streams.slow)?;
     let help = "Time from a message's arrival at the leader until it is written to a subscriber's connection";
     out.durations("publish_to_deliver", help, &metrics.deliveries)
 }

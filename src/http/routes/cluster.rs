@@ -34,7 +34,7 @@ pub(crate) struct NodesBody {
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct NodesQuery {
-    /// `stream`: only nodes that accept new streams, the best one first.
+    /// `stream`: only nodes that accept new streams. The recommended node comes first.
     #[param(value_type = Option<String>, rename = "for", pattern = "^stream$")]
     purpose: Option<Purpose>,
 }
@@ -57,8 +57,8 @@ impl FromParameters for NodesQuery {
 
 /// List nodes
 ///
-/// With `for=stream`, the order is random each time, but less loaded nodes tend to be first. Clients that use the first
-/// node spread evenly.
+/// With `for=stream`, the order is random each time, but less loaded nodes tend to be first. If each client connects to
+/// the first node in its list, the load is spread evenly.
 #[utoipa::path(get, path = "/cluster/nodes", operation_id = "listNodes", tag = "operations", params(NodesQuery),
     responses((status = 200, description = "The nodes as this node sees them", body = NodesBody)))]
 pub(crate) async fn list(

@@ -20,8 +20,8 @@ pub(crate) struct CurrentCursor {
 
 /// Get the current cursor
 ///
-/// Use this for a page that shows data from your own database, followed by live changes. Get a cursor, *then* read
-/// the database, and start the stream `after` the cursor. Changes made in between appear in both the database and
+/// Use this endpoint for a page that shows data from your own database, followed by live changes. Get a cursor, *then*
+/// read the database, and start the stream `after` the cursor. Changes made in between appear in both the database and
 /// the stream, and nothing is missing.
 #[utoipa::path(get, path = "/cursor", operation_id = "getCursor", tag = "streams",
     responses((status = 200, description = "The cursor of the newest message on this node", body = CurrentCursor)))]

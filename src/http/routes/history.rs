@@ -38,13 +38,15 @@ pub(crate) struct CursorText(String);
 #[derive(Debug, ToSchema)]
 #[expect(dead_code, reason = "documentation")]
 pub(crate) struct Message {
-    /// The message's cursor: reading can continue after it, on any node.
+    /// The message's cursor. Send it as `after`, to any node, to continue reading after this message.
     id: CursorText,
     topic: TopicNameSchema,
-    /// The message's number in the topic: 1, 2, 3 …
+    /// The message's sequence number in its topic, starting at 1. In the response to a publish, it is 0 if the topic is
+    /// another user's inbox (`inbox:USER`) and your token has no explicit permission for it. This hides how many
+    /// messages that user receives.
     seq: u64,
     value: serde_json::Value,
-    /// Strings that are delivered with the value.
+    /// Metadata that is delivered with the message, as pairs of names and string values.
     headers: std::collections::BTreeMap<String, String>,
     /// When the message was created, according to the leader's clock. RFC 3339, with millisecond precision.
     #[schema(rename = "createdAt", format = DateTime)]
@@ -80,7 +82,7 @@ pub(crate) struct MessagesQuery {
     /// Newest first.
     #[param(required = false, default = false)]
     reverse: bool,
-    /// `gzip`: compress the page, if `Accept-Encoding` allows it and the topic is not an inbox.
+    /// `gzip`: compress the page, if `Accept-Encoding` allows it and the topic is not a user's inbox (`inbox:USER`).
     #[param(value_type = Option<String>, rename = "compress", pattern = "^gzip$")]
     wants_gzip: bool,
 }

@@ -32,7 +32,8 @@ const WRITES_MAX: usize = 256;
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct MatchQuery {
-    /// A pattern of topic names: `*` matches one level, a final `**` all further levels.
+    /// A pattern of topic names, such as `room:*`. Colons divide a name into levels: `*` matches one level, and a final
+    /// `**` matches all remaining levels.
     #[param(value_type = String, rename = "match")]
     pattern: Pattern,
 }
@@ -46,11 +47,11 @@ impl FromParameters for MatchQuery {
 
 /// Change many topics
 ///
-/// Changes up to 10,000 matching topics at a time, and takes the same settings as the request for one topic. If the
-/// request fails, some topics may have been changed.
+/// Changes up to 10,000 matching topics per request, and takes the same body as `PATCH /topics/{topic}`. If the request
+/// fails, some topics may have been changed.
 #[utoipa::path(patch, path = "/topics", operation_id = "changeTopics", tag = "topics", params(MatchQuery),
     request_body = SettingsPatch,
-    responses((status = 200, description = "What was changed", body = BulkResult)))]
+    responses((status = 200, description = "The number of topics that were changed", body = BulkResult)))]
 pub(crate) async fn change(
     State(app): State<Arc<App>>,
     requester: Requester,
@@ -65,10 +66,10 @@ pub(crate) async fn change(
 
 /// Delete many topics
 ///
-/// Deletes up to 10,000 matching topics at a time, with their messages. If the request fails, some topics may have
-/// been deleted. A retry also deletes topics that were created meanwhile.
+/// Deletes up to 10,000 matching topics per request, with their messages. If the request fails, some topics may have
+/// been deleted. A retry also deletes matching topics that were created after the first attempt.
 #[utoipa::path(delete, path = "/topics", operation_id = "deleteTopics", tag = "topics", params(MatchQuery),
-    responses((status = 200, description = "What was deleted", body = BulkResult)))]
+    responses((status = 200, description = "The number of topics that were deleted", body = BulkResult)))]
 pub(crate) async fn delete(
     State(app): State<Arc<App>>,
     requester: Requester,

@@ -41,7 +41,7 @@ pub(crate) struct LineBody<'a> {
     #[serde(borrow)]
     #[schema(value_type = serde_json::Value)]
     value: &'a RawValue,
-    /// Strings that are delivered with the value.
+    /// Metadata that is delivered with the message, as pairs of names and string values.
     #[serde(borrow, default)]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     headers: Option<&'a RawValue>,
@@ -49,7 +49,7 @@ pub(crate) struct LineBody<'a> {
     #[serde(borrow, rename = "type", default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
     kind: Option<Cow<'a, str>>,
-    /// Whether this is the last message of its topic. No later line may be for that topic.
+    /// Whether this is the last message of its topic. If so, no later line of the request may publish to that topic.
     #[serde(default)]
     end: bool,
     /// An idempotency key. Keys are scoped to their topic.
@@ -67,16 +67,19 @@ struct Ends {
 
 /// Publish to many topics
 ///
-/// Each line names its topic. The publish is atomic: either all lines are stored consecutively, or none is. An
-/// error has the `line` and `topic` of the first rejected line. The syntax and permissions of all lines are checked
-/// first, and their topics afterwards.
+/// Each line of the body is a JSON object with one message and its topic. The publish is atomic: either all lines are
+/// stored consecutively, or none is. In an error response, `line` and `topic` identify the first rejected line. The
+/// node checks the syntax and permissions of all lines before it checks their topics (for example, whether they exist).
 #[utoipa::path(post, path = "/messages", operation_id = "publishAll", tag = "messages",
-    params(("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
-        were first sent. They are rejected if that exceeds the deduplication window of any of their topics")),
+    params(("ageMs" = Option<u64>, Query, description = "For a retry: the milliseconds since the first attempt. If any \
+        of the topics doesn't remember idempotency keys for that long, the request fails with 410 instead of risking \
+        duplicates")),
     request_body(content((LineBody<'static> = "application/x-ndjson"))),
     responses(
-        (status = 201, description = "Stored: the result of each line", body = LinesBody),
-        (status = 200, description = "All lines were already stored with the same keys", body = LinesBody)))]
+        (status = 201, description = "At least one new message was stored. The body has one result for each \
+            line", body = LinesBody),
+        (status = 200, description = "Nothing new was stored, because every message had already been stored with the \
+            same idempotency key. The body has one result for each line", body = LinesBody)))]
 pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     requester: Requester,

@@ -63,8 +63,9 @@ pub(crate) async fn get(
 
 /// Create or replace a policy
 ///
-/// The policy applies to topics that are created from now on. Existing topics are unchanged. After a 504, the
-/// policy may have been set. If the node's settings declare the policy, the request must match that declaration.
+/// The policy applies to topics that are created from now on. Existing topics are unchanged. After a 504, the policy
+/// may have been set. If the policy is declared in the node's configuration (`--policies`), the request must contain
+/// the same settings as that declaration.
 #[utoipa::path(put, path = "/policies/{pattern}", operation_id = "setPolicy", tag = "policies", params(PolicyPath),
     request_body = NewPolicy,
     responses(

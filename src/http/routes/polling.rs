@@ -40,7 +40,7 @@ pub(crate) struct PollQuery {
     /// for at most 50 seconds.
     #[param(value_type = Option<String>)]
     wait: Option<Duration>,
-    /// With `wait`: the `next` of the `repl.poll` event that has ended the previous poll.
+    /// For long polling with `wait`: the `next` field of the `repl.poll` event that ended the previous response.
     #[param(value_type = Option<String>, rename = "poll")]
     token: Option<PollToken>,
 }

@@ -25,7 +25,7 @@ const PAGE_MEMBERS_MAX: usize = 1_000;
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct MembersQuery {
-    /// Only members after this id: the `next` of the previous page.
+    /// Only members after this user id. To paginate, send the `next` field of the previous page.
     #[param(value_type = Option<String>)]
     after: Option<UserId>,
     /// Members per page.
@@ -46,7 +46,7 @@ impl FromParameters for MembersQuery {
 #[schema(as = Occupancy)]
 pub(crate) struct SubscriberCountBody {
     topic: String,
-    /// Open streams of the topic on all nodes, by name or by pattern.
+    /// The number of open streams on all nodes that subscribe to the topic, by name or by pattern.
     streams: u64,
     /// Whether all nodes responded.
     complete: bool,
@@ -54,8 +54,8 @@ pub(crate) struct SubscriberCountBody {
 
 /// List a topic's members
 ///
-/// Lists the users who, according to this node, have an open stream that subscribes to the topic by name. A topic
-/// that doesn't exist yet can already have members, if it will be created with presence. If such a topic has no
+/// Lists the users who, according to this node, have an open stream that subscribes to the topic by name. A topic that
+/// doesn't exist yet can already have members, if presence will be enabled when it is created. If such a topic has no
 /// members, the response is a 404 with `"count": 0`.
 #[utoipa::path(get, path = "/topics/{topic}/presence", operation_id = "listMembers", tag = "presence",
     params(TopicPath, MembersQuery),
@@ -86,7 +86,7 @@ pub(crate) async fn topic_presence(
 
 /// Count a topic's streams
 ///
-/// Counts the streams on all nodes. Works for any topic, with presence or without.
+/// Counts the streams on all nodes. Works whether or not presence is enabled for the topic.
 #[utoipa::path(get, path = "/topics/{topic}/occupancy", operation_id = "getOccupancy", tag = "presence",
     params(TopicPath),
     responses((status = 200, description = "The number of streams", body = SubscriberCountBody)))]

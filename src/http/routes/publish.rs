@@ -56,7 +56,7 @@ pub(crate) struct MessageBody<'a> {
     #[serde(borrow)]
     #[schema(value_type = serde_json::Value)]
     pub(super) value: &'a RawValue,
-    /// Strings that are delivered with the value.
+    /// Metadata that is delivered with the message, as pairs of names and string values.
     #[serde(borrow, default)]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     pub(super) headers: Option<&'a RawValue>,
@@ -65,7 +65,8 @@ pub(crate) struct MessageBody<'a> {
     #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
     pub(super) kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
-    /// set it. Ending an inbox, or a topic whose `endPermission` is `manage`, requires the `manage` permission.
+    /// set `end`. Ending a user's inbox (`inbox:USER`), or a topic whose `endPermission` is `manage`, requires the
+    /// `manage` permission.
     #[serde(default)]
     pub(super) end: bool,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
@@ -84,27 +85,32 @@ enum Published {
 
 /// Publish
 ///
-/// Publishes a single message, or a batch as `application/x-ndjson`. A batch is atomic: either all of its messages
-/// are stored consecutively, or none is. The response is sent once a majority of the nodes has the messages on disk
+/// Publishes a single message, or a batch as `application/x-ndjson`. A batch is atomic: either all of its messages are
+/// stored consecutively, or none is. The response is sent once a majority of the voting nodes has the messages on disk
 /// and this node can serve them.
 #[utoipa::path(post, path = "/topics/{topic}", operation_id = "publish", tag = "messages",
     params(
         TopicPath,
-        ("Idempotency-Key" = Option<String>, Header, description = "However often the message is sent with this key, it \
-            is stored once. In a batch, give each line a `key` instead", min_length = 1, max_length = 255),
-        ("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
-            were first sent. They are rejected if that exceeds the deduplication window"),
-        ("writerSeq" = Option<u64>, Query, description = "The writer's sequence number for the message. In a batch, \
-            lines are numbered consecutively from this value. A message with an unknown idempotency key is rejected \
-            unless its number is higher than all earlier ones in the topic. Topics that record senders ignore this \
-            parameter", minimum = 1)),
+        ("Idempotency-Key" = Option<String>, Header, description = "Makes retries safe: while the topic remembers this \
+            key, the message is stored only once, however often it is sent. In a batch, give each line a `key` \
+            instead", min_length = 1, max_length = 255),
+        ("ageMs" = Option<u64>, Query, description = "For a retry: the milliseconds since the first attempt. If the \
+            topic doesn't remember idempotency keys for that long, the request fails with 410 instead of risking \
+            duplicates"),
+        ("writerSeq" = Option<u64>, Query, description = "A sequence number that the publisher assigns to the message, \
+            to detect a competing publisher. In a batch, lines are numbered consecutively from this value. The number \
+            must be higher than every earlier `writerSeq` in the topic, unless the message is a retry whose \
+            idempotency key the topic remembers. Topics that record senders (inboxes, and topics that match \
+            `--sender`) ignore this parameter", minimum = 1)),
     request_body(content(
         (MessageBody<'static> = "application/json"),
         (MessageBody<'static> = "application/x-ndjson"))),
     responses(
-        (status = 201, description = "Stored: the message, or the result of each line", body = Published),
-        (status = 200, description = "Already stored with the same key: the stored message, or the result of each line if \
-            all were", body = Published)))]
+        (status = 201, description = "At least one new message was stored. The body is the stored message or, for a \
+            batch, one result for each line", body = Published),
+        (status = 200, description = "Nothing new was stored, because every message had already been stored with the \
+            same idempotency key. The body is the stored message or, for a batch, one result for each \
+            line", body = Published)))]
 pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     topic: Topic<access::Publish>,

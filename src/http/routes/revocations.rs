@@ -26,7 +26,7 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct LiftQuery {
     /// The id of a token (`jti`). Give either this or `subject`.
     token: Option<String>,
-    /// A subject (`sub`).
+    /// The id of a user (the `sub` claim of their tokens).
     subject: Option<String>,
 }
 
@@ -39,12 +39,12 @@ impl FromParameters for LiftQuery {
 /// Revoke
 ///
 /// Once the request returns, this node rejects the revoked tokens or ticket, and has stopped sending to the streams
-/// that use them. Those streams end with `repl.auth`. The other nodes follow as soon as they apply the revocation.
-/// The revocation is kept for `--token-life-max` plus one minute, even if the tokens expire sooner. The request is
-/// safe to retry.
+/// that use them. Those streams end with a `repl.auth` event. The other nodes do the same as soon as the revocation has
+/// been replicated to them and applied. The revocation is kept for `--token-life-max` plus one minute, even if the
+/// tokens expire sooner. The request is safe to retry.
 ///
-/// When a subject is revoked, the response is delayed until the next whole second, so that a token that is signed
-/// afterwards has a later `iat`.
+/// When a subject (a user) is revoked, the response is delayed until the next whole second. A token that you sign after
+/// the response therefore has a later `iat` (issue time) than the revocation, and is accepted.
 #[utoipa::path(post, path = "/revocations", operation_id = "revoke", tag = "access", request_body = NewRevocation,
     responses((status = 204, description = "Revoked")))]
 pub(crate) async fn create(
@@ -83,7 +83,7 @@ pub(crate) async fn create(
 
 /// List revocations
 ///
-/// Lists the active revocations of tokens and subjects. A revoked ticket is simply deleted.
+/// Lists the active revocations of tokens and subjects. Tickets aren't listed, because revoking a ticket deletes it.
 #[utoipa::path(get, path = "/revocations", operation_id = "listRevocations", tag = "access",
     responses((status = 200, description = "All revocations", body = RevocationList)))]
 pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Json<RevocationList> {
@@ -102,8 +102,8 @@ pub(super) fn listed(Revocation { target, revoked_at, expires_at }: Revocation) 
 
 /// Lift a revocation
 ///
-/// The revoked tokens become valid again until they expire, but tickets that were created with them stay invalid.
-/// Requires both the `lift` and `admin` permissions.
+/// Deletes a revocation. The revoked tokens become valid again until they expire, but tickets that were created with
+/// them stay invalid. Requires both the `lift` and `admin` permissions.
 #[utoipa::path(delete, path = "/revocations", operation_id = "liftRevocation", tag = "access", params(LiftQuery),
     responses((status = 204, description = "Lifted")))]
 pub(crate) async fn lift(

@@ -27,13 +27,13 @@ const PAGE_STREAMS_DEFAULT: usize = 100;
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct StreamsQuery {
-    /// Only streams after this id: the `next` of the previous page.
+    /// Only streams after this id. To paginate, send the `next` field of the previous page.
     #[param(required = false, default = 0)]
     after: u64,
     /// Streams per page.
     #[param(required = false, minimum = 1, maximum = 1000, default = 100)]
     limit: usize,
-    /// Only slow streams.
+    /// Only streams whose clients read too slowly (see `slow` in the response).
     #[param(required = false, default = false)]
     slow: bool,
 }
@@ -51,7 +51,7 @@ impl FromParameters for StreamsQuery {
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct ClusterStreamsQuery {
-    /// The `next` of the previous page.
+    /// To paginate, send the `next` field of the previous page.
     #[param(value_type = Option<String>, pattern = "^[0-9]+-[0-9]+$")]
     after: (NodeId, u64),
     /// Streams per page.
@@ -65,7 +65,7 @@ pub(crate) struct ClusterStreamsQuery {
     /// Only streams that subscribe to this topic, either by name or by a pattern.
     #[param(value_type = Option<String>)]
     topic: Option<TopicName>,
-    /// Only slow streams.
+    /// Only streams whose clients read too slowly (see `slow` in the response).
     #[param(required = false, default = false)]
     slow: bool,
 }
@@ -100,7 +100,7 @@ pub(crate) struct StreamPage {
 
 /// List open streams
 ///
-/// The streams on this node, for admins.
+/// Lists the open streams on this node. Requires the `admin` permission.
 #[utoipa::path(get, path = "/streams", operation_id = "listStreams", tag = "operations", params(StreamsQuery),
     responses((status = 200, description = "A page of streams", body = StreamPage)))]
 pub(crate) async fn list(
@@ -115,7 +115,7 @@ pub(crate) async fn list(
 
 /// List the cluster's open streams
 ///
-/// The streams on all nodes, for admins.
+/// Lists the open streams on all nodes. Requires the `admin` permission.
 #[utoipa::path(get, path = "/cluster/streams", operation_id = "listClusterStreams", tag = "operations",
     params(ClusterStreamsQuery),
     responses((status = 200, description = "A page of streams", body = ClusterStreams)))]

@@ -46,25 +46,28 @@ const TAIL_MAX: usize = 1_000;
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct StreamQuery {
-    /// Where to start: after a cursor, `earliest`, `now`, how long ago (`10m`), or an RFC 3339 time. The
-    /// `Last-Event-ID` header takes precedence.
+    /// Where the stream starts: a cursor (to start after that message), `earliest`, `now`, a duration (`10m` means ten
+    /// minutes ago), or an RFC 3339 time. The `Last-Event-ID` header takes precedence.
     #[param(value_type = String, required = false, default = "now")]
     after: After,
-    /// The `id` of the last event received, from polyfills that can't send `Last-Event-ID`. That header takes precedence.
+    /// The `id` of the last event received. For `EventSource` polyfills that can't send `Last-Event-ID`. That header
+    /// takes precedence.
     #[param(value_type = Option<String>, rename = "lastEventId")]
     last_event_id: Option<Cursor>,
-    /// Start with this many of the last messages of each topic. Ignored if the stream resumes from a cursor.
+    /// Start with the most recent messages of each topic, up to this number. Ignored if the stream resumes from a
+    /// cursor.
     #[param(value_type = Option<u64>, minimum = 1, maximum = 1000)]
     tail: Option<u64>,
     /// `message` sends whole messages. `value` sends only their values. `text` is like `value`, but sends strings
-    /// without quotes. `raw`, for the stream of one topic, is like `text`, but starts from `earliest` by default and
-    /// omits the broker's events.
+    /// without quotes. `raw` is like `text`, but starts from `earliest` by default and omits the broker's own `repl.*`
+    /// events. `raw` is only available on the stream of one topic.
     #[param(value_type = String, required = false, default = "message", pattern = "^(message|value|text|raw)$")]
     format: Encoding,
     /// `gzip`: compress the stream, if `Accept-Encoding` allows it.
     #[param(value_type = Option<String>, rename = "compress", pattern = "^gzip$")]
     wants_gzip: bool,
-    /// The user who reads the stream, if the node doesn't require tokens. Shown in the presence of the stream's topics.
+    /// The user id under which the client appears in the member lists (presence) of the stream's topics. Only for nodes
+    /// that don't require tokens.
     #[param(value_type = Option<String>, rename = "as", min_length = 1, max_length = 255)]
     user: Option<UserId>,
     /// A short-lived stream ticket from `POST /tickets`, for an `EventSource` that can't send a token.
@@ -78,7 +81,8 @@ pub(crate) struct SelectionQuery {
     /// A topic, which need not exist yet. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "topic", style = Form, explode)]
     topics: Vec<TopicName>,
-    /// A pattern of topic names: `*` matches one level, a final `**` all further levels. May be repeated.
+    /// A pattern of topic names, such as `room:*`. Colons divide a name into levels: `*` matches one level, and a final
+    /// `**` matches all remaining levels. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "match", style = Form, explode)]
     patterns: Vec<Pattern>,
     /// A topic whose presence to report: its members, and who joins and leaves. May be repeated.
@@ -87,8 +91,9 @@ pub(crate) struct SelectionQuery {
     /// A user whose presence to report: online or offline. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "user", style = Form, explode)]
     users: Vec<UserId>,
-    /// With a cursor in `after`: the `version` of each member list that the client has, in the order of `presence` and
-    /// separated by dots. The stream then sends only the changes of these lists, if it can.
+    /// The `version` of each member list that the client already has, in the order of the `presence` parameters and
+    /// separated by dots, such as `41.57`. If possible, the stream then sends only the changes since those versions
+    /// instead of the full lists. Works only if `after` is a cursor.
     #[param(value_type = Option<String>, rename = "presenceVersions")]
     versions: Option<String>,
 }
@@ -166,10 +171,11 @@ impl SelectionQuery {
 #[utoipa::path(get, path = "/topics/{topic}/sse", operation_id = "streamTopic", tag = "streams",
     params(TopicPath, StreamQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),
-    responses((status = 200, description = "An unbounded event stream; empty if the node can't serve now",
+    responses((status = 200, description = "An event stream that stays open. If the node is temporarily unable to \
+        serve it, the response ends without any events, and the client should reconnect",
         body = String, content_type = "text/event-stream",
         headers(("Repl-Time" = String, description = "The cluster time at which the stream opened, in RFC 3339"))),
-        (status = 204, description = "The client has the topic's final message")))]
+        (status = 204, description = "The topic has ended, and the client has already received its final message")))]
 pub(crate) async fn one(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
@@ -207,11 +213,12 @@ pub(crate) async fn one(
 /// Stream many topics
 ///
 /// Messages arrive in the cluster's total order. Topics that don't exist yet are included once they are created.
-/// Patterns match only what the token may read.
+/// Patterns match only the topics that the token may read.
 #[utoipa::path(get, path = "/sse", operation_id = "stream", tag = "streams",
     params(SelectionQuery, StreamQuery, PollQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),
-    responses((status = 200, description = "An unbounded event stream; empty if the node can't serve now",
+    responses((status = 200, description = "An event stream that stays open. If the node is temporarily unable to \
+        serve it, the response ends without any events, and the client should reconnect",
         body = String, content_type = "text/event-stream",
         headers(("Repl-Time" = String, description = "The cluster time at which the stream opened, in RFC 3339")))))]
 pub(crate) async fn many(

@@ -32,7 +32,7 @@ pub(crate) struct NewTicket {
     #[serde(default)]
     #[schema(value_type = Vec<TopicNameSchema>)]
     topics: Vec<String>,
-    /// Patterns of topics to read. They match only what the token allows.
+    /// Patterns of topics to read. They match only the topics that the token may read.
     #[serde(default, rename = "match")]
     patterns: Vec<String>,
     /// How long the ticket is valid. It never outlives the token.
@@ -53,8 +53,9 @@ pub(crate) struct TicketBody {
 
 /// Create a ticket
 ///
-/// A ticket is a random string for the URL of a stream. It is valid on every node, for a short time, and allows reading
-/// a part of what the token allows. So it does less harm than a token if the URL shows up in a log.
+/// A ticket is a short-lived random string that you put in the URL of a stream instead of a token. It is valid on every
+/// node, and grants read access to a subset of the token's topics. If the URL shows up in a log, a ticket therefore
+/// does less harm than a token.
 #[utoipa::path(post, path = "/tickets", operation_id = "createTicket", tag = "access", request_body = NewTicket,
     responses((status = 201, description = "The ticket was created", body = TicketBody)))]
 pub(crate) async fn create(

@@ -32,10 +32,10 @@ const PAGE_TOPICS_MAX: usize = 1_000;
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct TopicsQuery {
-    /// Only topics whose names start with this.
+    /// Only topics whose names start with this prefix.
     #[param(required = false)]
     prefix: String,
-    /// Only topics after this name: the `next` of the previous page.
+    /// Only topics after this name. To paginate, send the `next` field of the previous page.
     #[param(value_type = Option<String>)]
     after: Option<TopicName>,
     /// Topics per page.
@@ -85,7 +85,8 @@ pub(crate) async fn list(
 
 /// Create a topic
 ///
-/// Succeeds without a change if the topic exists with the settings in the request. So it is safe to retry.
+/// If the topic already exists with the requested settings, the request succeeds and changes nothing, so it is safe to
+/// retry.
 #[utoipa::path(post, path = "/topics", operation_id = "createTopic", tag = "topics", request_body = NewTopic,
     responses(
         (status = 201, description = "The topic was created", body = TopicBody,
@@ -134,7 +135,7 @@ pub(crate) async fn get(
 
 /// Change a topic's settings
 ///
-/// After a 504 the change may have been made: look at the topic before you retry.
+/// After a 504 response, the change may or may not have been applied. Check the topic's settings before you retry.
 #[utoipa::path(patch, path = "/topics/{topic}", operation_id = "changeTopic", tag = "topics",
     params(TopicPath), request_body = SettingsPatch,
     responses((status = 200, description = "The topic after the change", body = TopicBody)))]
@@ -152,8 +153,8 @@ pub(crate) async fn change(
 
 /// Delete a topic
 ///
-/// Subscribers get a `repl.topic` event. After a 504 the topic may already be deleted. Check before you retry, because
-/// a retry could delete a new topic of the same name.
+/// Subscribers get a `repl.topic` event. After a 504 the topic may already be deleted. Check whether it still exists
+/// before you retry, because a retry could delete a new topic of the same name.
 #[utoipa::path(delete, path = "/topics/{topic}", operation_id = "deleteTopic", tag = "topics",
     params(TopicPath),
     responses((status = 204, description = "The topic and its messages were deleted")))]

@@ -25,8 +25,8 @@ use crate::node::UserReports;
 pub(crate) struct UserQuery {
     /// The `id` of a message. The response's `verdict` says whether that message was sent to the user.
     message: Option<String>,
-    /// A topic. The response's `verdict` says whether its newest message was sent to the user. Together with `message`,
-    /// this parameter names the topic of a message that is no longer kept.
+    /// A topic. The response's `verdict` says whether the topic's newest message was sent to the user. If you also send
+    /// `message`, this parameter instead names that message's topic, in case the message is no longer retained.
     #[param(value_type = Option<String>)]
     topic: Option<TopicName>,
 }
@@ -46,7 +46,8 @@ impl FromParameters for UserQuery {
 
 /// Inspect a user
 ///
-/// Asks all nodes for the user's open streams and recent history, and says whether a message was sent to them. For admins.
+/// Asks all nodes for the user's open streams and recent history, and can report whether a given message was sent to
+/// the user. Requires the `admin` permission.
 #[utoipa::path(get, path = "/users/{user}", operation_id = "getUser", tag = "operations", params(UserPath, UserQuery),
     responses((status = 200, description = "The user's records, which may be empty", body = UserReport)))]
 pub(crate) async fn get(

@@ -17,11 +17,12 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
     let mut text = page(
         "Problems",
         "Errors are returned as `application/problem+json` (RFC 9457). Branch on `code`, whose meaning never changes. `detail`\n\
-         explains the case at hand. `GET /problems/{code}` of a node redirects to the section here.\n\n\
+         explains the specific error. On any node, `GET /problems/{code}` redirects to that code's section below.\n\n\
          If the response has a `Retry-After` header, the same request may succeed later. Without that header, the request\n\
          will fail again, unless the section for its error code says otherwise.\n\
          503 means that nothing was done. 504 `outcome-unknown` means that the write may have been done: retry it with\n\
-         the same `Idempotency-Key`. Streams never return a temporary error: see [the protocol](../protocol.md).",
+         the same `Idempotency-Key`. A stream request never gets an error status for a temporary failure. Instead, the\n\
+         response is a 200 that ends immediately, and the client reconnects: see [the protocol](../protocol.md).",
     );
     let operations = parse_operations(api);
     for ProblemType { code: name, status, title, condition, advice, nearest } in ProblemType::all() {
@@ -99,10 +100,12 @@ pub(super) fn operations(api: &Value) -> String {
     let common = COMMON_PROBLEMS.map(problem_link).join(", ");
     let about = [
         "Bodies are JSON. This page is also available as OpenAPI 3.1: [openapi.json](openapi.json), or `/openapi.json` of a \
-         node. Fields with a `?` are optional, and unknown ones are rejected. See [the protocol](../protocol.md) for the events of \
+         node. Fields with a `?` are optional. A request body with an unknown field is rejected. See \
+         [concepts](../concepts.md) for terms such as cursor and voter, [the protocol](../protocol.md) for the events of \
          streams, and [access control](../access.md) for tokens and permissions."
             .to_owned(),
-        "Requests may carry a `traceparent` header (W3C Trace Context), and each problem has the id of its trace. See \
+        "Requests may carry a `traceparent` header (W3C Trace Context), and each error response (a *problem*) has the \
+         id of its trace in `traceId`. See \
          [traces](../operations.md#request-tracing-with-opentelemetry)."
             .to_owned(),
         format!("Any operation may also return {common}."),
@@ -226,10 +229,10 @@ fn sentence(text: &str, schema: &Value) -> String {
     let mut parts = vec![text.trim_end_matches('.').replace('\n', " ")];
     if let Some(values) = schema["enum"].as_array().filter(|values| values.len() < 10) {
         let values: Vec<_> = values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")).collect();
-        parts.push(values.join(", "));
+        parts.push(format!("Values: {}", values.join(", ")));
     }
     if schema["maximum"].is_number() {
-        parts.push(format!("{} to {}", schema["minimum"], schema["maximum"]));
+        parts.push(format!("Range: {} to {}", schema["minimum"], schema["maximum"]));
     }
     match &schema["default"] {
         Value::Null => {}
