@@ -22,10 +22,12 @@ use crate::platform::SyncingWriter;
 use crate::server::{self, BackupSummary};
 
 const AFTER_HELP: &str = "\
-A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving meanwhile, \
-and needs no extra disk space. It first catches up with the leader. If there is no leader, it saves its own data, with a \
-warning. Restoring a backup creates a new cluster, with a new id and a single node that others can join. Clients that resume \
-with a cursor of the old cluster are told that messages may be missing (repl.gap).";
+A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
+clients during a backup, and needs no extra disk space. Before saving, the node catches up with the leader. If there \
+is no leader, the node saves the data that it has, which may be out of date, and the command prints a warning.
+
+Restoring a backup creates a new cluster, with a new id and a single node that other nodes can join. Clients that \
+resume with a cursor of the old cluster are told that messages may be missing (a `repl.gap` event).";
 
 const STDIN: &str = "/dev/stdin";
 
@@ -37,12 +39,13 @@ pub(super) fn command() -> Command {
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
         .subcommand(
             Command::new("save")
-                .about("Save the data of a running node (--data-dir)")
+                .about("Save the data of the running node that uses --data-dir")
                 .arg(file("File to write; - for standard output"))
                 .arg(switch("force", "Replace an existing file, once the backup is complete"))
                 .arg(switch(
                     "force-stale",
-                    "Replace an existing file even if it has newer data and there is no leader",
+                    "Like --force, but replace the file even if it holds newer data than this backup. --force \
+                     refuses to do that when the node has no leader",
                 )),
         )
         .subcommand(

@@ -23,25 +23,28 @@ Examples:
   repl pub news --text hello         in a third terminal: publish a message
   repl dev                           try a cluster of three nodes, with temporary data
   repl config defaults >repl.toml    write a file with all settings, to edit
-  repl --config repl.toml            start a node with it
+  repl --config repl.toml            start a node with that file
 
 A node keeps its data in ./repl-data. It serves the manual and a console: http://127.0.0.1:7375
-Until you give it a key for tokens (--token-secret-file), every client has full access.
+Until you give it a key to verify tokens (--token-secret-file), every client has full access.
 All commands and settings follow. Each command has its own help: repl pub --help
 
 {all-args}{after-help}";
 
 const AFTER_HELP: &str = "\
 Settings:
-  Each option can also be set by a variable (REPL_DATA_DIR), or in the --config file (data-dir = \"…\").
+  Each option (such as --data-dir) can also be set by an environment variable (REPL_DATA_DIR),
+  or in the --config file (data-dir = \"…\").
   An option overrides the variable, which overrides the file, which overrides the default.
-  SIZE is 65536, 64KiB, 16MiB or 1GB. TIME is 500ms, 15s, 10m, 24h, 7d or 1h30m.
+  A SIZE is written like 65536 (bytes), 64KiB, 16MiB or 1GB.
+  A TIME is written like 500ms, 15s, 10m, 24h, 7d or 1h30m.
   Options with an ellipsis (…) can be repeated, or take several values separated by commas.
 
 Signals:
   SIGINT (Ctrl-C) and SIGTERM stop the node. If there are other nodes, they take over its leadership and streams.
   A second signal ends the process at once. No acknowledged message is lost.
-  SIGHUP reloads certificates and token keys. Without it, changed files are detected within seconds.
+  SIGHUP reloads certificates and token keys. Even without SIGHUP, the node detects changes to
+  these files within seconds.
   Closing the terminal stops a node that runs in the foreground and logs to that terminal.";
 
 /// Settings that are accepted before and after every command: `repl --data-dir X cluster status`.
@@ -228,8 +231,8 @@ fn help(setting: &Setting) -> String {
     };
     let bounds = match (setting.min, setting.max) {
         (None, None) => String::new(),
-        (Some(min), None) => format!(" [from {min}]"),
-        (None, Some(max)) => format!(" [to {max}]"),
+        (Some(min), None) => format!(" [{min} or more]"),
+        (None, Some(max)) => format!(" [up to {max}]"),
         (Some(min), Some(max)) => format!(" [{min} to {max}]"),
     };
     format!("{}\n[env: {}] [default: {default}]{bounds}", setting.help.trim(), setting.variable())

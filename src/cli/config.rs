@@ -13,7 +13,8 @@ use crate::config::{self, CONFIG, Config, ConfigError, Kind, Origin, SETTINGS, S
 use crate::server::Server;
 
 const AFTER_HELP: &str = "\
-The commands take all options of a node (`repl --help`), and read the environment and the --config file as a node does.
+`show` and `check` take all options of a node (`repl --help`), and read the environment and the --config file as a \
+node does.
 
 Examples:
   repl config defaults >repl.toml                 # create a file

@@ -31,7 +31,7 @@ pub const EXIT_CODES: [(u8, &str); 8] = [
     (REMOVED, "the cluster has removed this node; restarting it doesn't help"),
     (UNREACHABLE, "no server responds, or the node is not running"),
     (NOT_FOUND, "the topic doesn't exist, or the token gives no access to it"),
-    (NOT_ALLOWED, "the token is missing or invalid, or doesn't allow this"),
+    (NOT_ALLOWED, "the token is missing or invalid, or doesn't allow the operation"),
     (TIMED_OUT, "timeout"),
 ];
 

@@ -19,11 +19,12 @@ Examples:
   repl outbox schema --outbox-table repl.outbox --role repl --app-role app >outbox.sql";
 
 pub(super) fn command() -> Command {
-    let role = option("role", "NAME", "Database role of the broker, which is granted the privileges that it needs");
-    let app_role = option("app-role", "NAME", "Database role of the application, which is allowed to insert rows");
+    let role =
+        option("role", "NAME", "Database role of the broker. The SQL grants it the privileges that the broker needs");
+    let app_role = option("app-role", "NAME", "Database role of the application. The SQL allows it to insert rows");
     command_group("outbox", "Set up the outbox: a table in PostgreSQL whose rows are published").subcommand(
         Command::new("schema")
-            .about("Print the SQL that creates the tables")
+            .about("Print the SQL that creates the outbox tables")
             .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
             .args([role, app_role].map(|role| role.value_parser(NonEmptyStringValueParser::new())))
             .args(command::arguments(&["outbox_table", "message_bytes_max"])),

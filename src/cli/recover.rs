@@ -16,25 +16,36 @@ use crate::outbox;
 use crate::server::{Loss, RecoveredCluster, RecoveryPlan, RecoveryPoint};
 
 const AFTER_HELP: &str = "\
-Use this after restoring a data directory from a snapshot or a copy, when damage keeps a single node from starting, or when \
-most voters are permanently lost. The node of --data-dir must not be running. It becomes the only node of a new cluster, \
-with all data that can be read. Files that can't be used are moved to set-aside-<n> in the directory, and nothing is \
-deleted. Clients that resume with an old cursor are told that messages may be missing (repl.gap). If the command is \
+Use this command in any of these cases:
+  - You have restored a data directory from a disk snapshot or a copy.
+  - Damaged files keep a stand-alone node from starting.
+  - A majority of the voting nodes is permanently lost.
+
+The node that uses --data-dir must not be running. It becomes the only node of a new cluster, with all data that can \
+be read. Files that can't be used are moved to set-aside-<n> in the data directory, and nothing is deleted. Clients \
+that resume with an old cursor are told that messages may be missing (a `repl.gap` event). If the command is \
 interrupted, run it again.
 
-In a cluster, bringing a majority back is always better. Otherwise choose the most up-to-date node: messages that it never \
-received are lost, even if they were acknowledged. Never start the other nodes with their old data: if most of them ran again, \
-the old cluster would continue next to the new one.";
+In a cluster, it is always better to get a majority of the voting nodes running again. If you can't, run this command \
+on the most up-to-date node: messages that this node never received are lost, even if they were acknowledged. Never \
+start the other nodes with their old data: if most of them ran again, the old cluster would run alongside the new \
+cluster.";
 
 const FORCE: &str = "force-new-cluster";
 
 pub(super) fn command() -> Command {
     Command::new("recover")
-        .about("Continue with one node after a restore, damage, or the loss of the majority")
+        .about(
+            "Create a new cluster from one node's data, after a restore, data corruption, or the loss of \
+             most voting nodes",
+        )
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
         .arg(output::argument())
         .arg_required_else_help(true)
-        .arg(switch(FORCE, "Create the new cluster. Without this, only show what would be kept and lost"))
+        .arg(switch(
+            FORCE,
+            "Create the new cluster. Without this option, the command only shows what would be kept and lost",
+        ))
         .args(command::arguments(&["outbox_table"]))
 }
 

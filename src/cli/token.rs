@@ -58,24 +58,38 @@ pub(super) fn command() -> Command {
                 .arg(file("key-file", "Private key to sign with, in PEM (PKCS #8)"))
                 .arg(file("secret-file", "Secret to sign with (HS256) [default: the secret in REPL_TOKEN_SECRET]"))
                 .group(ArgGroup::new("signer").args(["key-file", "secret-file"]))
-                .arg(option("subject", "TEXT", "User that the token is for (sub)"))
-                .arg(patterns("publish", "Topics that can be published to; {sub} stands for the subject"))
-                .arg(patterns("subscribe", "Topics that can be read"))
-                .arg(patterns("manage", "Topics that can be created, changed and deleted"))
-                .arg(patterns("presence", "Users whose presence can be seen"))
-                .arg(option("data", "JSON", "Data that others see about the user in presence lists").value_parser(data))
-                .arg(switch("admin", "Grant the admin permission: metrics, revocations and the console"))
-                .arg(switch("lift", "Allow lifting revocations").requires("admin"))
-                .arg(switch("service", "Create a backend's token, which is exempt from per-user limits"))
+                .arg(option("subject", "TEXT", "User that the token is for (`sub` claim)"))
+                .arg(patterns(
+                    "publish",
+                    "Topics that the token may publish to. In a pattern, {sub} stands for --subject",
+                ))
+                .arg(patterns("subscribe", "Topics that the token may read"))
+                .arg(patterns("manage", "Topics that the token may create, change and delete"))
+                .arg(patterns("presence", "Users whose online status the token may look up"))
                 .arg(
-                    option("expires-in", "TIME", "Lifetime of the token. The default is capped at REPL_TOKEN_LIFE_MAX")
-                        .default_value("1h")
-                        .value_parser(ttl),
+                    option("data", "JSON", "Data that other users see about the user in presence lists")
+                        .value_parser(data),
                 )
-                .arg(option("id", "TEXT", "Id by which the token can be revoked (jti) [default: a random one]"))
-                .arg(option("key-id", "TEXT", "Id of the signing key (kid)"))
-                .arg(option("audience", "TEXT", "Audience of the token (aud)"))
-                .arg(option("issuer", "TEXT", "Issuer of the token (iss)")),
+                .arg(switch("admin", "Grant the admin permission: metrics, revocations and the console"))
+                .arg(
+                    switch("lift", "With --admin: allow undoing revocations (`repl revocation lift`)")
+                        .requires("admin"),
+                )
+                .arg(switch("service", "Create a service token for a backend. It is exempt from per-user limits"))
+                .arg(
+                    option(
+                        "expires-in",
+                        "TIME",
+                        "Lifetime of the token. If the environment variable REPL_TOKEN_LIFE_MAX is less than 1h, its \
+                         value is the default",
+                    )
+                    .default_value("1h")
+                    .value_parser(ttl),
+                )
+                .arg(option("id", "TEXT", "Id by which the token can be revoked (`jti` claim) [default: random]"))
+                .arg(option("key-id", "TEXT", "Id of the signing key (`kid` header)"))
+                .arg(option("audience", "TEXT", "Audience of the token (`aud` claim)"))
+                .arg(option("issuer", "TEXT", "Issuer of the token (`iss` claim)")),
         )
         .subcommand(
             Command::new("verify")

@@ -19,16 +19,20 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(30);
 const SKIP_POLL: Duration = Duration::from_millis(200);
 
 const AFTER_HELP: &str = "\
-The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
+These commands connect to a node on this machine, through the admin socket in its --data-dir. You can use any node of \
+the cluster.";
 
 pub(super) fn command() -> Command {
     let id = Arg::new("id").value_name("ID").help("Skip the failing message only if it has this id");
     command_group("webhook", "Show the webhook's status, or skip a message that blocks it")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
-        .subcommand(Command::new("status").about("Show the lag, the last response, and any message that keeps failing"))
+        .subcommand(
+            Command::new("status")
+                .about("Show the webhook's lag, your endpoint's last response, and any message that keeps failing"),
+        )
         .subcommand(
             Command::new("skip")
-                .about("Skip the message that keeps failing. The receiver is notified of the gap")
+                .about("Skip the message that keeps failing. Your endpoint is told that it missed a message")
                 .arg(id),
         )
         .mut_subcommands(|command| command.arg(output::argument()))

@@ -33,95 +33,119 @@ settings! {
     "Addresses" => {
         /// Address that clients connect to, for requests and event streams. Port 0 picks a free port.
         listen: SocketAddr = Value("127.0.0.1:7375");
-        /// Address that other nodes connect to. Any address other than loopback requires a cluster secret or --peer-tls-cert.
-        peer_listen: Option<SocketAddr> = Unset("the port after --listen, on the same host if nodes authenticate each other, else on loopback");
+        /// Address that other nodes connect to. Any address other than loopback requires a cluster secret
+        /// (--cluster-secret-file) or --peer-tls-cert.
+        peer_listen: Option<SocketAddr> = Unset(
+            "the --listen address with its port plus 1, but on loopback if the node has neither a cluster secret nor \
+             --peer-tls-cert"
+        );
         /// URL or host at which clients reach this node, if it differs from --listen (behind a proxy or NAT).
         advertise: Option<Advertised> = Unset("the address of --listen");
         /// Host and port at which other nodes reach this node, if they differ from --peer-listen.
         advertise_peer: Option<PeerAddress> = Unset("the address of --peer-listen");
         /// TLS certificate to present to clients, in PEM, followed by its intermediate certificates. Clients can then
-        /// connect over TLS only.
-        /// The variable can also hold the PEM itself.
-        tls_cert: Option<Input> = Unset("none: no TLS");
-        /// Private key of --tls-cert, in PEM. Both files are reloaded when they change, and on SIGHUP.
-        /// The variable can also hold the PEM itself.
+        /// connect over TLS only. The environment variable REPL_TLS_CERT can hold either the file's path or the PEM
+        /// text.
+        tls_cert: Option<Input> = Unset("none (clients connect without TLS)");
+        /// Private key of --tls-cert, in PEM. The key and the certificate are reloaded when their files change, and on
+        /// SIGHUP. The environment variable REPL_TLS_KEY can hold either the file's path or the PEM text.
         tls_key: Option<Input> = Unset("none");
         /// Origin of web pages and apps that may use the API from a browser. `https://*.app.example` allows all
-        /// subdomains, `*` all origins.
+        /// subdomains, and `*` allows all origins.
         cors_origin: Vec<CorsOrigin> = Unset("pages served from localhost");
-        /// Allow the node to run without authentication even if other machines can reach it, it is behind a proxy, or it has
-        /// token settings.
+        /// Allow the node to run without authentication in cases where it otherwise refuses to: when other machines can
+        /// reach it, when it is behind a proxy, or when it has a setting such as --token-issuer but no key to verify
+        /// tokens.
         insecure: bool = Unset("off");
-        /// Address or network of a reverse proxy. Its connections are not limited by address. Limits and logs use the client
-        /// that it names in X-Forwarded-For or Forwarded.
-        trusted_proxy: Vec<IpNet> = Unset("none: these headers are ignored");
-        /// The only header in which a --trusted-proxy names the client, such as X-Forwarded-For, Forwarded or X-Real-IP. The
-        /// proxy that clients connect to must write it.
-        trusted_proxy_header: Option<HeaderName> = Unset("X-Forwarded-For and Forwarded, if they agree");
+        /// Address or network of a reverse proxy. Per-address limits don't apply to the proxy's own IP address.
+        /// Instead, limits and logs use the client address that the proxy sends in the X-Forwarded-For or Forwarded
+        /// header.
+        trusted_proxy: Vec<IpNet> = Unset("none (both headers are ignored)");
+        /// Header in which a --trusted-proxy sends the client's IP address, such as X-Forwarded-For, Forwarded or
+        /// X-Real-IP. The node then reads the address from this header only. The proxy that clients connect to must set
+        /// the header or append to it, or clients can spoof their address.
+        trusted_proxy_header: Option<HeaderName> = Unset(
+            "X-Forwarded-For and Forwarded, which must agree if a request has both"
+        );
         /// Address at which monitoring systems can read /metrics, /livez, /readyz and /cluster, without a token and without
         /// TLS.
         metrics_listen: Option<SocketAddr> = Unset("none");
     }
     "Access" => {
-        /// Public key that verifies tokens (JWT), in PEM, or several keys as JWK or JWKS. EdDSA, ES256 and RS256 are
-        /// supported. The file is reloaded when it changes.
-        /// The variable REPL_TOKEN_KEY can hold the key itself.
-        token_key_file: Vec<Input> = Unset("none; without keys and anonymous permissions, every client has full access");
-        /// Secret that verifies tokens signed with HS256, at least 32 bytes. The file is reloaded when it changes.
-        /// The variable REPL_TOKEN_SECRET can hold the secret itself.
+        /// File with the public keys that verify tokens (JWT): one key in PEM, or keys in JWK or JWKS format. EdDSA,
+        /// ES256 and RS256 are supported. The file is reloaded when it changes. Instead of using a file, you can put
+        /// the key in the environment variable REPL_TOKEN_KEY.
+        token_key_file: Vec<Input> = Unset(
+            "none (if neither authentication nor anonymous permissions are configured, every client has full \
+             access)"
+        );
+        /// File with the secret that verifies tokens signed with HS256. The secret must be at least 32 bytes long. The
+        /// file is reloaded when it changes. Instead of using a file, you can put the secret in the environment
+        /// variable REPL_TOKEN_SECRET.
         token_secret_file: Vec<Input> = Unset("none");
         /// URL at which a token issuer publishes its keys (JWKS). The keys are fetched every minute.
         token_jwks_url: Option<JwksUrl> = Unset("none");
-        /// URL of your application that authenticates requests without a token (forward auth). It receives the request's
-        /// Cookie and Authorization headers, and responds with the claims of a token.
+        /// Endpoint of your application that the node calls to authenticate a request that has no token (forward auth).
+        /// The endpoint receives the request's Cookie and Authorization headers, and responds with the claims that the
+        /// user's token would contain.
         auth_url: Option<AuthUrl> = Unset("none");
-        /// Additional request header to send to --auth-url.
+        /// Name of a header of the client's request to forward to --auth-url, in addition to Cookie and Authorization.
         auth_header: Vec<HeaderName> = Unset("none");
-        /// Audience that tokens must name (`aud`).
+        /// Audience that a token must have in its `aud` claim.
         token_audience: Option<String> = Unset("not checked");
-        /// Issuer that tokens must name (`iss`).
+        /// Issuer that a token must have in its `iss` claim.
         token_issuer: Option<String> = Unset("not checked");
-        /// Maximum lifetime of a token. Tokens that are valid for longer are rejected. A revocation lasts for this time plus
-        /// one minute.
+        /// Maximum lifetime of a token. Tokens that are valid for longer are rejected. When you revoke a token, the
+        /// revocation is kept for this time plus one minute.
         token_life_max: Duration = Value("1d"), from "1s";
-        /// Topics that clients without a token may read, as patterns.
+        /// Patterns of the topics that clients without a token may read.
         anonymous_subscribe: Vec<Pattern> = Unset("none");
-        /// Topics that clients without a token may publish to, as patterns.
+        /// Patterns of the topics that clients without a token may publish to.
         anonymous_publish: Vec<Pattern> = Unset("none");
         /// Token claim that identifies the user.
         token_subject_claim: String = Value("sub");
-        /// Public site of your application, such as `https://app.example` or `https://*.app.example`. Calls to --auth-url name it in
-        /// Host, X-Forwarded-Host and X-Forwarded-Proto.
-        auth_site: Vec<OriginPattern> = Unset("the site that a --trusted-proxy reports, otherwise none");
+        /// Public origin of your application, such as `https://app.example` or `https://*.app.example`. When the node
+        /// calls --auth-url, it sets the Host, X-Forwarded-Host and X-Forwarded-Proto headers from this origin.
+        auth_site: Vec<OriginPattern> = Unset("the origin that a --trusted-proxy reports, otherwise none");
     }
     "Mercure" => {
-        /// Key that verifies the tokens of publishers: a secret of at least 32 bytes, or a public key. Setting it enables the
-        /// Mercure hub at /.well-known/mercure. The file is reloaded when it changes.
-        /// The variable REPL_MERCURE_PUBLISHER_KEY can hold the key itself.
-        mercure_publisher_key_file: Vec<Input> = Unset("none: no hub");
-        /// Key that verifies the tokens of subscribers. It can be the same as the publishers' key.
-        /// The variable REPL_MERCURE_SUBSCRIBER_KEY can hold the key itself.
+        /// File with the key that verifies the tokens of Mercure publishers: a secret of at least 32 bytes, or a public
+        /// key. Setting it enables the Mercure hub at /.well-known/mercure. The file is reloaded when it changes.
+        /// Instead of using a file, you can put the key in the environment variable REPL_MERCURE_PUBLISHER_KEY.
+        mercure_publisher_key_file: Vec<Input> = Unset(
+            "none (the hub is disabled unless --mercure-publisher-jwks-url is set)"
+        );
+        /// File with the key that verifies the tokens of Mercure subscribers. It can be the same as the publishers'
+        /// key. Instead of using a file, you can put the key in the environment variable REPL_MERCURE_SUBSCRIBER_KEY.
         mercure_subscriber_key_file: Vec<Input> = Unset("none");
-        /// Send public updates to subscribers without a token.
+        /// Allow clients without a token to subscribe to the Mercure hub. They receive only public updates.
         mercure_anonymous: bool = Unset("off");
-        /// Accept tokens in URLs, tokens of Mercure 0.x without `exp`, and tokens that outlive --token-life-max.
+        /// Make the Mercure hub also accept tokens passed in a URL, Mercure 0.x tokens without an `exp` claim, and
+        /// tokens that are valid for longer than --token-life-max.
         mercure_legacy_tokens: bool = Unset("off");
-        /// Issuer that tokens of Mercure 1.x may name (`iss`).
+        /// Issuer that a Mercure 1.x token must have in its `iss` claim. If you list several issuers, any of them is
+        /// accepted.
         mercure_issuer: Vec<String> = Unset("not checked");
-        /// Public URL of the hub, which tokens of Mercure 1.x must name (`aud`). If you list several URLs, a token can name
-        /// any of them.
-        mercure_audience: Option<AudienceUrl> = Unset("the URL of each request");
-        /// Name of the cookie that holds a token.
-        mercure_cookie: Option<String> = Unset("the cookie names of Mercure 0.x and 1.x");
-        /// List active subscriptions, and publish an update when one begins or ends.
+        /// Public URL of the hub, which a Mercure 1.x token must have in its `aud` claim. If you list several URLs, any
+        /// of them is accepted.
+        mercure_audience: Option<AudienceUrl> = Unset("the hub URL that the request was sent to");
+        /// Name of the cookie from which the Mercure hub reads a client's token.
+        mercure_cookie: Option<String> = Unset(
+            "both `mercureAuthorization` (Mercure 0.x) and `__Secure-mercure_access_token` (1.x)"
+        );
+        /// List the hub's active subscriptions at /.well-known/mercure/subscriptions, and publish an update when a
+        /// subscription begins or ends.
         mercure_subscriptions: bool = Unset("off");
-        /// Maximum number of active subscriptions that the cluster lists. The leader's setting applies.
+        /// Maximum number of active subscriptions that --mercure-subscriptions lists for the whole cluster. If nodes
+        /// have different values, the cluster uses the leader's value.
         mercure_max_subscriptions: u64 = Value("100000"), from "1";
-        /// Maximum number of updates that the hub retains. The leader's setting applies.
+        /// Maximum number of updates that the hub retains. If nodes have different values, the cluster uses the
+        /// leader's value.
         mercure_history: u64 = Value("100000"), from "1";
-        /// Maximum total size of the updates that the hub retains. The leader's setting applies.
+        /// Maximum total size of the updates that the hub retains. If nodes have different values, the cluster uses the
+        /// leader's value.
         mercure_history_bytes: Size = Value("256MiB"), from "4MiB";
-        /// How long the hub retains updates. The leader's setting applies.
+        /// How long the hub retains updates. If nodes have different values, the cluster uses the leader's value.
         mercure_history_age: Duration = Value("1d"), from "1s";
         /// URL of keys (JWKS) that verify the tokens of publishers. Setting it enables the hub. The keys are fetched every
         /// minute.
@@ -130,29 +154,32 @@ settings! {
         mercure_subscriber_jwks_url: Option<JwksUrl> = Unset("none");
     }
     "Outbox" => {
-        /// File with the URL of a PostgreSQL database: `postgresql://USER:PASSWORD@HOST/DATABASE`. Setting it enables the
-        /// transactional outbox: the leader publishes the rows of a table in that database. Set it on every node. The file is
-        /// read again for each connection.
-        /// The variable REPL_OUTBOX_URL can hold the URL itself.
-        outbox_url_file: Option<Input> = Unset("none: no outbox");
-        /// Certificate authority that verifies the database, in PEM.
-        /// The variable can also hold the PEM itself.
-        outbox_ca: Option<Input> = Unset("`sslrootcert` of the URL, otherwise the system's CA certificates");
+        /// File with the URL of a PostgreSQL database: `postgresql://USER:PASSWORD@HOST/DATABASE`. Setting it enables
+        /// the transactional outbox: the leader publishes the rows of a table in that database. Use this setting on
+        /// every node. The file is read again each time the node connects to the database. Instead of using a file, you
+        /// can put the URL in the environment variable REPL_OUTBOX_URL.
+        outbox_url_file: Option<Input> = Unset("none (the outbox is disabled)");
+        /// CA certificate that verifies the TLS certificate of the outbox database, in PEM. The environment variable
+        /// REPL_OUTBOX_CA can hold either the file's path or the PEM text.
+        outbox_ca: Option<Input> = Unset(
+            "the `sslrootcert` parameter of the database URL, otherwise the system's CA certificates"
+        );
         /// Name of the outbox table. `repl outbox schema` prints the SQL that creates it.
         outbox_table: TableName = Value("repl_outbox");
-        /// How often the leader polls for new rows.
+        /// How often the leader polls the outbox table for new rows.
         outbox_poll: Duration = Value("50ms"), from "1ms", to "1h";
-        /// Topics that rows may be published to, as patterns. Other rows are rejected.
+        /// Patterns of the topics that outbox rows may be published to. Rows for any other topic are rejected.
         outbox_publish: Vec<Pattern> = Value("**");
     }
     "Webhook" => {
-        /// URL of your application to which the leader posts the messages of --webhook-match. Set it on every node.
-        webhook_url: Option<WebhookUrl> = Unset("none: no webhook");
-        /// Topics whose messages are posted, as patterns.
+        /// Endpoint of your application to which the leader posts the messages of the topics that --webhook-match
+        /// selects. Use this setting on every node.
+        webhook_url: Option<WebhookUrl> = Unset("none (the webhook is disabled)");
+        /// Patterns of the topics whose messages are posted to --webhook-url.
         webhook_match: Vec<Pattern> = Unset("none");
-        /// File with the secret that signs the requests, in the Standard Webhooks format: `whsec_` followed by at least 24
-        /// bytes in base64. The file is read again for each request.
-        /// The variable REPL_WEBHOOK_SECRET can hold the secret itself.
+        /// File with the secret that signs webhook requests, in the Standard Webhooks format: `whsec_` followed by at
+        /// least 24 bytes in base64. The file is read again for each request. Instead of using a file, you can put the
+        /// secret in the environment variable REPL_WEBHOOK_SECRET.
         webhook_secret_file: Option<Input> = Unset("none");
     }
     "Cluster" => {
@@ -162,45 +189,53 @@ settings! {
         /// all reach each other, and then become the voters. A node that finds an existing cluster joins it instead. This has
         /// no effect once the data directory belongs to a cluster.
         bootstrap_expect: Option<u64> = Unset("off"), from "2", to "5";
-        /// Let releases before 0.4.0 join the cluster that this node creates, at the cost of some guarantees: see "Upgrading"
-        /// in the manual. This has no effect once the data directory belongs to a cluster.
+        /// Create the cluster with an older data format, so that nodes running a release before 0.4.0 can join it. The
+        /// older format gives fewer guarantees: see "Upgrading" in the manual. This has no effect once the data
+        /// directory belongs to a cluster.
         bootstrap_compatible: bool = Unset("off");
-        /// Join the cluster of the node at this peer address (port 7376 if omitted). If the name has several addresses, all
-        /// are tried; `srv:_NAME._tcp.DOMAIN` takes hosts and ports from DNS SRV records. This has no effect once the data
-        /// directory belongs to that cluster; if it belongs to another one, the node does not start.
-        join: Vec<JoinTarget> = Unset("a stand-alone node");
+        /// Join an existing cluster, given the peer address (--peer-listen) of one of its nodes. Port 7376 is the
+        /// default. If the host name has several addresses, all are tried. The form `srv:_NAME._tcp.DOMAIN` takes
+        /// hosts and ports from DNS SRV records. This setting has no effect once the data directory belongs to that
+        /// cluster. If the directory belongs to a different cluster, the node does not start.
+        join: Vec<JoinTarget> = Unset("none (a new node runs stand-alone)");
         /// Join as a non-voting replica, for example to serve subscribers in another region. `repl cluster promote` makes the
         /// node a voter later.
         learner: bool = Unset("off");
-        /// Join as an ephemeral node, for autoscaling. It never votes, and leaves the cluster when it is stopped. If the
-        /// cluster has removed it, it deletes its data and joins again.
+        /// Join as an ephemeral node, for autoscaling. It never votes, and leaves the cluster when it is stopped. If
+        /// the node finds that the cluster has removed it (see --ephemeral-timeout), the node deletes its data and
+        /// joins again.
         ephemeral: bool = Unset("off");
-        /// How long an --ephemeral node may be unreachable before it is removed. The leader's setting applies.
+        /// How long an --ephemeral node may be unreachable before it is removed. If nodes have different values, the
+        /// cluster uses the leader's value.
         ephemeral_timeout: Duration = Value("5m"), from "1s";
-        /// File with the secret that nodes authenticate each other with: at least 16 bytes, the same on every node.
-        /// The variable REPL_CLUSTER_SECRET can hold the secret itself.
-        cluster_secret_file: Option<Input> = Unset("none: peers on loopback only");
-        /// TLS certificate to present to other nodes, in PEM, valid for the address that they connect to. Nodes then
-        /// use TLS between each other, and need no secret.
-        /// The variable can also hold the PEM itself.
-        peer_tls_cert: Option<Input> = Unset("none: no TLS between nodes");
-        /// Private key of --peer-tls-cert, in PEM.
-        /// The variable can also hold the PEM itself.
+        /// File with the secret that nodes use to authenticate each other. The secret must be at least 16 bytes long,
+        /// and the same on every node. Instead of using a file, you can put the secret in the environment variable
+        /// REPL_CLUSTER_SECRET.
+        cluster_secret_file: Option<Input> = Unset(
+            "none (other nodes can connect only over loopback, unless --peer-tls-cert is set)"
+        );
+        /// TLS certificate to present to other nodes, in PEM. It must be valid for the address at which they reach this
+        /// node. Nodes then connect to each other over TLS, and need no cluster secret. The environment variable
+        /// REPL_PEER_TLS_CERT can hold either the file's path or the PEM text.
+        peer_tls_cert: Option<Input> = Unset("none (nodes connect to each other without TLS)");
+        /// Private key of --peer-tls-cert, in PEM. The environment variable REPL_PEER_TLS_KEY can hold either the
+        /// file's path or the PEM text.
         peer_tls_key: Option<Input> = Unset("none");
-        /// Certificate authority of this cluster, in PEM. Any certificate that it signs is accepted as a node's, so it must sign
-        /// nothing else.
-        /// The variable can also hold the PEM itself.
+        /// CA certificate that verifies the certificates of other nodes, in PEM. Anyone with a certificate signed by
+        /// this CA is accepted as a node, so use the CA for this cluster only. The environment variable
+        /// REPL_PEER_TLS_CA can hold either the file's path or the PEM text.
         peer_tls_ca: Option<Input> = Unset("none");
     }
     "Data" => {
         // In the working directory, as etcd and Prometheus have it: the data is easy to find and delete, and two directories
         // are two brokers. A service file names a path anyway.
-        /// Directory for the data of this node. It is created if it doesn't exist.
+        /// Directory for the data of this node. The node creates it if necessary.
         data_dir: PathBuf = Value("./repl-data");
-        /// Write a checkpoint and truncate the Raft log when the log has grown by this size. Up to eight times this size can
-        /// be in memory until the checkpoint is complete.
+        /// Write a checkpoint whenever the Raft log has grown by this size. A checkpoint copies recent changes from the
+        /// log to the message store on disk, so that the log can be truncated. Until a checkpoint is complete, the node
+        /// can hold up to eight times this size in memory.
         checkpoint_bytes: Size = Value("16MiB"), from "1KiB";
-        /// Write a checkpoint after this time, even if the log has grown by less than --checkpoint-bytes.
+        /// Write a checkpoint at this interval, even if the Raft log has grown by less than --checkpoint-bytes.
         checkpoint_interval: Duration = Value("1m"), from "100ms";
         /// Maximum total size of the messages in all topics. Publishes that would exceed it are rejected.
         max_total_bytes: Option<Size> = Unset("limited only by disk space");
@@ -208,111 +243,131 @@ settings! {
         erase_within: Duration = Value("1d"), from "1s";
     }
     "Topics" => {
-        /// Create a topic when a message is published to it.
+        /// When a message is published to a topic that doesn't exist, create the topic.
         auto_create: bool = Unset("off");
-        /// Give every user an inbox, the topic `inbox:USER`: only that user can read it, and everyone with a token can publish
-        /// to it. It is created on first use.
+        /// Give every user an inbox, the topic `inbox:USER`: only that user can read it, and everyone with a token can
+        /// publish to it. An inbox is created on first use.
         inboxes: bool = Unset("off");
-        /// Maximum number of messages that a topic retains, unless it has its own limit. With 0, messages are only delivered
-        /// live.
+        /// Maximum number of messages that a topic retains, unless it has its own limit. With 0, messages are delivered
+        /// to connected subscribers, but not retained.
         max_messages: u64 = Value("1000");
         /// Maximum total size of the messages that a topic retains, unless it has its own limit.
         max_bytes: Size = Value("16MiB");
         /// How long a topic retains messages, unless it has its own limit.
         max_age: Duration = Value("1d"), from "1s";
-        /// Topics that track who is subscribed (presence), as patterns. This applies to new topics, unless their creator
-        /// chooses otherwise.
+        /// Patterns of the topics that track who is subscribed (presence). This is the default for new topics: the
+        /// request that creates a topic can override it.
         presence: Vec<Pattern> = Unset("none");
-        /// Grace period during which users still count as present after they disconnect. After an outage, it starts when
-        /// clients are able to reconnect.
+        /// Grace period during which users still count as present after they disconnect. After an outage, the grace
+        /// period starts only when clients are able to reconnect.
         presence_grace: Duration = Value("10s"), from "100ms";
-        /// Make the clients of presence members reconnect within this time. Use it behind a proxy that doesn't detect dead
-        /// connections. With 50s, a phone that loses its network is offline within 90 s.
-        presence_recheck: Option<Duration> = Unset("never, unless a proxy sends Repl-Presence-Recheck"), from "1s";
-        /// How long idempotency keys are remembered.
+        /// Make clients that subscribe to a topic with presence reconnect at least this often, to check that they are
+        /// still online. Use this behind a proxy that doesn't detect dead connections. With 50s, a user whose phone
+        /// loses its network is shown as offline within 90 s.
+        presence_recheck: Option<Duration> = Unset(
+            "never, unless a proxy sends the Repl-Presence-Recheck header"
+        ), from "1s";
+        /// How long idempotency keys are remembered. A publish that repeats a remembered key is not stored again.
         key_max_age: Duration = Value("10m"), from "1s";
-        /// Number of idempotency keys that are remembered per topic.
+        /// Maximum number of idempotency keys that are remembered per topic.
         key_max_count: u64 = Value("100000"), from "1";
-        /// Maximum number of idempotency keys in all topics. At this limit, the oldest keys of the topics with the most keys
-        /// are evicted. The leader's setting applies.
+        /// Maximum number of idempotency keys in all topics. At this limit, the topics that have the most keys lose
+        /// their oldest keys. If nodes have different values, the cluster uses the leader's value.
         key_max_total: u64 = Value("1000000"), from "1";
-        /// Topics whose messages name their sender, as patterns: the node adds the header `repl.sender` with the subject of
-        /// the publisher's token, and overwrites any value that the publisher sent. Use the same patterns on all nodes.
+        /// Patterns of the topics whose messages identify their sender. The node sets the message header `repl.sender`
+        /// to the subject (user id) of the publisher's token, overwriting any value that the publisher sent. Use the
+        /// same patterns on all nodes.
         sender: Vec<Pattern> = Unset("only inboxes");
-        /// Topic policies, which map each pattern to the options of `repl policy set`. The cluster applies them once all
-        /// running nodes declare the same policies. Each policy can be a table at the end of the configuration file:
+        /// Policies (default settings for new topics), as a table that maps each topic pattern to options of
+        /// `repl policy set`. The cluster applies the policies once they are configured identically on all running
+        /// nodes. You can write each policy as a TOML table at the end of the configuration file, such as
         /// `[policies."room:*"]`.
         policies: DeclaredPolicies = Unset("none");
     }
     "Limits" => {
         /// Maximum size of a message: the body of a publish, or a line of a batch.
         message_bytes_max: Size = Value("64KiB"), from "1B", to "1MiB";
-        /// How long a publish waits for a majority of the nodes. After that, the client is told that the outcome is unknown.
+        /// How long a publish waits for a majority of the voting nodes to store the message. After this time, the
+        /// client is told that the outcome is unknown: the message may or may not be stored.
         publish_timeout: Duration = Value("5s"), from "10ms";
         /// Time without messages after which a stream sends a heartbeat.
         keep_alive: Duration = Value("15s"), from "100ms";
-        /// Maximum number of client connections, including streams. A few are reserved for other requests.
+        /// Maximum number of client connections, including streams. Up to 100 of these connections are reserved for
+        /// requests other than streams.
         max_connections: u64 = Value("10000"), from "1";
         /// Maximum number of client connections per IP address (IPv6: per /64). Connections from this machine and from a
         /// --trusted-proxy are not counted, but each stream through such a proxy counts towards its client's address.
         max_connections_per_address: u64 = Value("1000"), from "1";
-        /// How long a connection is kept without a request. It must exceed the idle timeout of load balancers, or clients
-        /// occasionally get a 502.
+        /// How long the node keeps an idle client connection open. This time must exceed the idle timeout of your load
+        /// balancer, or clients occasionally get a 502.
         idle_timeout: Duration = Value("16m"), from "1s";
-        /// New connections allowed per second and IP address, with bursts of up to ten seconds' worth.
+        /// Maximum number of new connections per second from one IP address, with bursts of up to ten seconds' worth.
         max_connection_rate: u64 = Value("100"), from "1", to "1000000";
-        /// Messages allowed per second and user (the token's subject; without a token, the IP address), with bursts of up to
-        /// ten seconds' worth. A larger batch is accepted, but the user must then wait correspondingly longer before the next
-        /// publish.
+        /// Maximum number of messages that one user may publish per second, with bursts of up to ten seconds' worth. A
+        /// batch larger than such a burst is accepted, but the user must then wait correspondingly longer before the
+        /// next publish. A user is identified by the token's subject, or by IP address if there is no token.
         max_publish_rate: Option<u64> = Unset("no limit"), from "1", to "1000000";
-        /// New topics and short-lived stream tickets allowed per minute and user (the token's subject; without a token,
-        /// the IP address), with bursts of up to one minute's worth.
+        /// Maximum number of topics and stream tickets (short-lived credentials for a stream's URL) that one user may
+        /// create per minute, with bursts of up to one minute's worth. A user is identified by the token's subject, or
+        /// by IP address if there is no token.
         max_creation_rate: u64 = Value("1000"), from "1", to "1000000";
-        /// Bytes of messages that one user may store per day through this node. Backends are exempt.
+        /// Maximum total size of the messages that one user may store per day through this node. Backends and operators
+        /// are exempt: see "Quotas" in the manual.
         max_daily_bytes_per_user: Option<Size> = Unset("no limit"), from "1KiB", to "2GiB";
-        /// Topics that one user may create per day through this node. Backends are exempt.
+        /// Maximum number of topics that one user may create per day through this node. Backends and operators are
+        /// exempt: see "Quotas" in the manual.
         max_daily_topics_per_user: Option<u64> = Unset("no limit"), from "1", to "1000000";
-        /// Maximum number of topics in the cluster. The leader's setting applies.
+        /// Maximum number of topics in the cluster. If nodes have different values, the cluster uses the leader's
+        /// value.
         max_topics: u64 = Value("100000"), from "1";
-        /// Maximum number of presence members in all topics. The leader's setting applies.
+        /// Maximum number of presence members across all topics. A user counts once for each topic that they are
+        /// present in. If nodes have different values, the cluster uses the leader's value.
         max_members: u64 = Value("200000"), from "1";
-        /// Maximum number of active revocations in the cluster. The leader's setting applies.
+        /// Maximum number of active token revocations in the cluster. If nodes have different values, the cluster uses
+        /// the leader's value.
         max_revocations: u64 = Value("10000"), from "1";
-        /// Maximum number of stream tickets in the cluster. The leader's setting applies.
+        /// Maximum number of stream tickets (short-lived credentials for a stream's URL) in the cluster. If nodes have
+        /// different values, the cluster uses the leader's value.
         max_tickets: u64 = Value("50000"), from "1";
-        /// Maximum number of stream tickets (credentials for a stream's URL) per user (the token's subject).
-        /// The leader's setting applies.
+        /// Maximum number of stream tickets (credentials for a stream's URL) per user (the token's subject). If nodes
+        /// have different values, the cluster uses the leader's value.
         max_tickets_per_subject: u64 = Value("1000"), from "1";
-        /// Maximum number of streams on this node per user (the token's subject; without a token, the IP address).
+        /// Maximum number of streams that one user may have open on this node. A user is identified by the token's
+        /// subject, or by IP address if there is no token.
         max_streams_per_subject: u64 = Value("1000"), from "1";
-        /// Maximum size of the history that one stream replays. The stream then ends, and the client reconnects to get more.
+        /// Maximum total size of the stored messages that one stream replays. At this limit the stream ends, and the
+        /// client reconnects to get more.
         replay_bytes_max: Size = Value("256MiB"), from "64KiB";
     }
     "Running" => {
-        /// Unix socket through which `repl cluster` controls this node. Only its owner can open it.
+        /// Unix socket through which `repl cluster` controls this node. Only the user who owns the socket can open it.
         admin_socket: Option<PathBuf> = Unset("admin.sock in the data directory");
-        /// How long a node takes to move streams to other nodes, when it stops or balances the load. A node without streams or
-        /// without other nodes skips this window when it stops; open connections still get up to 5 s to finish.
+        /// Period over which a node moves streams to other nodes, when it stops or when the cluster is rebalanced. A
+        /// stopping node skips this period if it has no streams or is the only node, but open connections still get up
+        /// to 5 s to finish.
         drain_window: Duration = Value("10s");
-        /// Maximum drain time for a node with more than 10,000 streams. The node moves streams as fast as the other nodes
-        /// accept them, or faster if necessary to finish in time. Keep it 30 s below the timeout after which the process is
-        /// killed.
+        /// Maximum time that a stopping node with more than 10,000 streams takes to move them to other nodes. The node
+        /// moves streams as fast as the other nodes accept them, or faster if necessary to finish in time. Keep this
+        /// value 30 s below the stop timeout after which systemd or Kubernetes kills the process.
         drain_window_max: Duration = Value("25s");
-        /// File to write once the node is ready: JSON with its addresses and ids.
+        /// File to write once the node is ready. It contains JSON with the node's addresses and the ids of the node,
+        /// its cluster and its process.
         ready_file: Option<PathBuf> = Unset("none");
         /// Run for development or a test, as `repl dev` does: ignore the addresses, the data directory and the cluster
-        /// settings in the --config file. A cluster that this node creates takes the outbox over from other temporary
-        /// clusters.
+        /// settings in the --config file. If this node creates a cluster, and the outbox table belongs to another
+        /// cluster that was created with --temporary, the new cluster takes over the table.
         temporary: bool = Unset("off");
         /// Format of the log on standard error: text, json, or auto (text on a terminal, else JSON).
         log_format: LogFormat = Value("auto");
         /// Log level: error, warn, info, debug or trace; or filter directives such as `info,openraft=debug`.
         log_level: String = Value("info");
-        /// Memory for the recent events that `repl user` shows: streams, gaps and rejected requests. 0 disables this history.
+        /// Maximum memory used for the recent events that `repl user` shows: streams, gaps and rejected requests. A
+        /// value of 0 disables this history.
         user_history_bytes: Size = Value("16MiB");
         /// OpenTelemetry collector to send traces to, by OTLP over HTTP.
-        otlp_endpoint: Option<CollectorUrl> = Unset("none: nothing is recorded");
-        /// Fraction of requests to trace. It does not apply to requests whose traceparent carries a sampling decision.
+        otlp_endpoint: Option<CollectorUrl> = Unset("none (tracing is disabled)");
+        /// Fraction of requests to trace. It does not apply to requests whose `traceparent` header already carries a
+        /// sampling decision.
         trace_ratio: f64 = Value("1"), from "0", to "1";
     }
     Setting::HIDDEN => {

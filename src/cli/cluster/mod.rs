@@ -22,7 +22,8 @@ use crate::config::Config;
 use crate::domain::NodeId;
 
 const AFTER_HELP: &str = "\
-The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
+These commands connect to a node on this machine, through the admin socket in its --data-dir. You can use any node of \
+the cluster.";
 
 pub(super) fn command() -> Command {
     let node = |help: &'static str| Arg::new("node").value_name("NODE").help(help).value_parser(value_parser!(u64));
@@ -33,11 +34,16 @@ pub(super) fn command() -> Command {
         .subcommand(
             Command::new("add")
                 .about("Show how to start another node, which then joins automatically")
-                .arg(switch("learner", "Start the node as a learner, which doesn't vote"))
-                .arg(switch("ephemeral", "Start an ephemeral node, which leaves automatically when it stops")),
+                .arg(switch("learner", "Show how to start a learner (a node that doesn't vote)"))
+                .arg(switch(
+                    "ephemeral",
+                    "Show how to start an ephemeral node, which leaves the cluster when it stops",
+                )),
         )
         .subcommand(
-            Command::new("promote").about("Promote a learner to a voter").arg(node("Id of the learner").required(true)),
+            Command::new("promote")
+                .about("Promote a learner (a non-voting node) to a voter")
+                .arg(node("Id of the learner").required(true)),
         )
         .subcommand(
             Command::new("remove")
@@ -48,13 +54,13 @@ pub(super) fn command() -> Command {
         .subcommand(
             Command::new("transfer-leader")
                 .about("Make another node the leader")
-                .arg(node("Id of the new leader, a voter [default: the most up-to-date one]")),
+                .arg(node("Id of the new leader, which must be a voter [default: the most up-to-date voter]")),
         )
         .subcommand(Command::new("rebalance").about("Move streams away from nodes that have more than their share"))
         .subcommand(
             Command::new("drain")
-                .about("Move a node's clients to other nodes and stop it, as SIGTERM does")
-                .arg(node("Id of the node [default: the node of --data-dir]")),
+                .about("Stop a node after moving its clients to other nodes, as SIGTERM does")
+                .arg(node("Id of the node [default: the node that uses --data-dir]")),
         )
         .subcommand(Command::new("upgrade-format").about(
             "Upgrade to the newest data format now. Older releases can't read it, so rollback is no longer possible",

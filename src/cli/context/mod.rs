@@ -15,9 +15,9 @@ use super::output::{self, CommandOutput};
 use super::{EnvVars, columns, exit, remote};
 
 const AFTER_HELP: &str = "\
-Commands that connect to a server (pub, sub, topic, presence, check, top) use the first of these that is set: --server, \
---context, REPL_SERVER, REPL_CONTEXT, the context in use. Contexts are stored in $XDG_CONFIG_HOME/repl/contexts.toml or \
-~/.config/repl/contexts.toml, which only you can read.
+Commands that connect to a server (such as pub, sub and topic) take its URL from the first of these that is set: \
+--server, --context, REPL_SERVER, REPL_CONTEXT, the current context (chosen with `repl context use`). Contexts are \
+stored in $XDG_CONFIG_HOME/repl/contexts.toml or ~/.config/repl/contexts.toml, which only you can read.
 
 Examples:
   repl context add prod --server https://repl.example.com --token-file ~/prod.token
@@ -26,25 +26,39 @@ Examples:
 
 pub(super) fn command() -> Command {
     let name = || Arg::new("name").value_name("NAME").help("Name of the context");
-    command_group("context", "Store the servers and the token of a cluster under a name")
+    command_group("context", "Manage contexts: a cluster's server URLs and token, saved under a name")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
         .subcommand(
             Command::new("add")
-                .about("Add a context. The first one is used by default")
+                .about("Add a context. It becomes the current context if there is none yet")
                 .arg(name().required(true))
-                .arg(remote::server_argument().required(true))
-                .arg(remote::token_file_argument().help("File with the token to send. It is read each time"))
                 .arg(
-                    switch("token-stdin", "Read the token from standard input, and store it")
+                    remote::server_argument()
+                        .required(true)
+                        .help("URL of a node. If you give several and one fails, commands try the next"),
+                )
+                .arg(
+                    remote::token_file_argument()
+                        .help("File with the token to send. It is read each time the context is used"),
+                )
+                .arg(
+                    switch("token-stdin", "Read the token from standard input, and store it in the context")
                         .conflicts_with("token-file"),
                 )
                 .arg(remote::ca_file_argument())
                 .arg(switch("replace", "Replace an existing context")),
         )
-        .subcommand(Command::new("use").about("Use a context by default").arg(name().required(true)))
+        .subcommand(
+            Command::new("use")
+                .about("Set the current context, which commands use by default")
+                .arg(name().required(true)),
+        )
         .subcommand(Command::new("list").about("List all contexts").arg(output::argument()))
         .subcommand(
-            Command::new("show").about("Show a context [default: the one in use]").arg(name()).arg(output::argument()),
+            Command::new("show")
+                .about("Show a context [default: the current context]")
+                .arg(name())
+                .arg(output::argument()),
         )
         .subcommand(Command::new("remove").about("Remove a context").arg(name().required(true)))
 }

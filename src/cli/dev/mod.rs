@@ -34,18 +34,21 @@ const PORT_STEP: u16 = 10;
 
 const AFTER_HELP: &str = "\
 Keys:
-  1-9  kill the node of this number (SIGKILL), or restart it if it is down
+  1-9  kill the node with this number (SIGKILL), or restart it if it is down
   a    add a node
   q    stop all nodes, and delete their data; Ctrl-C and closing the terminal do the same
 
-If standard input is not a terminal, the same letters are read from it. Options after -- are passed to every node:
+If standard input is not a terminal, the command reads these keys from it as characters. Options after -- are passed \
+to every node:
 
   repl dev --nodes 5 -- --auto-create --cors-origin http://localhost:5173
 
-The nodes read the variables and the --config file as any node does, but ignore the file's addresses, data directory and \
-cluster settings. They take over the outbox table from an earlier `repl dev` or test.
+The nodes read environment variables and the --config file as any node does, but ignore the file's addresses, data \
+directory and cluster settings. If the outbox table belongs to an earlier `repl dev` cluster or test broker, the new \
+cluster takes over the table.
 
-Each node has its own data directory, which other commands use to find it. The first line of the output has the path:
+Each node has its own data directory. To run a command against a node, pass that directory as --data-dir. The first \
+line that `repl dev` prints shows the path:
 
   repl cluster status --data-dir /tmp/repl-dev-…/node1";
 

@@ -58,7 +58,7 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
     let request_command = |command| with_common_options(command, &codes);
     let stream_command = |command, codes: &str| {
         let help = "How long to try to connect, at the start and after a connection is lost\n\
-                    [default: one attempt per server at the start, and no limit for reconnects]";
+                    [default: try each server once at the start, but retry a lost connection indefinitely]";
         with_common_options(command, codes).mut_arg("retry-timeout", |arg| arg.help(help))
     };
     // Monitors have short timeouts of their own.
@@ -84,17 +84,17 @@ fn with_common_options(command: Command, codes: &str) -> Command {
     let after = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default() + codes;
     let command = command.after_help(after);
     let global = |argument: Arg| argument.global(true).help_heading("Server");
-    let help = "Context with the servers and the token to use (see `repl context`)\n[env: REPL_CONTEXT]";
+    let help = "Use the servers and the token saved under this name (see `repl context`)\n[env: REPL_CONTEXT]";
     let context = option("context", "NAME", help).conflicts_with("server");
     let help = "How long to retry a request while no server can process it\n\
-                [default: 30s, but one attempt per server if none responds at the start]";
+                [default: 30s; but if no server responds when the command starts, each is tried only once]";
     let retry_timeout = option("retry-timeout", "TIME", help).alias("patience").value_parser(duration);
     command.args([server_argument(), context, token_file_argument(), ca_file_argument(), retry_timeout].map(global))
 }
 
 pub(super) fn server_argument() -> Arg {
-    let help = "URL of a node. If you give several, the command fails over between them in order\n\
-                [env: REPL_SERVER] [default: the context in use, or http://127.0.0.1:7375]";
+    let help = "URL of a node. If you give several and one fails, the command tries the next\n\
+                [env: REPL_SERVER] [default: the servers of the current context, or http://127.0.0.1:7375]";
     option("server", "URL…", help).action(ArgAction::Append).value_delimiter(',')
 }
 

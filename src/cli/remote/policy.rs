@@ -13,9 +13,11 @@ use crate::cli::output;
 use crate::client::{Client, Idempotent, Method};
 
 pub(super) fn command() -> Command {
-    let pattern = || Arg::new("pattern").value_name("PATTERN").required(true).help("Topics, such as `orders:*`");
-    let auto_create =
-        option("auto-create", "BOOL", "Whether a publish creates a topic").value_parser(value_parser!(bool));
+    let pattern = || {
+        Arg::new("pattern").value_name("PATTERN").required(true).help("Topic pattern of the policy, such as `orders:*`")
+    };
+    let auto_create = option("auto-create", "BOOL", "Whether publishing to a topic that doesn't exist creates it")
+        .value_parser(value_parser!(bool));
     command_group("policy", "Manage policies: default settings for new topics, by pattern")
         .subcommand(Command::new("list").about("List all policies").arg(output::argument()))
         .subcommand(settings::add(

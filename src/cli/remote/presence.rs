@@ -15,17 +15,19 @@ use crate::cli::output::{self, is_json};
 use crate::client::{Client, Event, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-This needs topics with presence: create them with `repl topic create NAME --presence true`, or set --presence on the nodes.
+This command works only for topics that have presence enabled: create them with `repl topic create NAME --presence \
+true`, or set --presence on the nodes.
 
 Examples:
   repl presence room:1             # who is subscribed now
   repl presence room:1 --follow    # and who joins and leaves
   repl presence --user ada         # whether Ada is online, and in which topics
 
-A user who reads only other topics, or only patterns, has no presence. `repl user` shows all their streams.
+A user is shown only if they subscribe by name, not through a pattern, to a topic that has presence enabled. To see \
+all of a user's streams, run `repl user`.
 
-This command doesn't accept patterns. To follow many topics or all users, give the topics a --presence-log, and read that \
-topic with `repl sub`.";
+This command doesn't accept patterns. To follow many topics or all users, record their joins and leaves in a log topic \
+(`repl topic set --presence-log`), and read the log topic with `repl sub`.";
 
 pub(super) fn command() -> Command {
     Command::new("presence")

@@ -37,24 +37,29 @@ Examples:
   echo 'a line of text' | repl pub hello --text
   tail -f access.log | repl pub logs --lines --text --skip-invalid
   curl -N https://provider.example/… | repl pub answers:1 --sse
-  repl pub orders --jsonl <orders.jsonl     # a line: {\"value\": …, \"type\"?, \"headers\"?, \"key\"?}
+  repl pub orders --jsonl <orders.jsonl     # each line is an object such as {\"value\": …}
   repl pub --jsonl <event.jsonl             # to many topics: each line also has its \"topic\"
   repl sub orders --from earliest --exit-at-ready --output json |  # exits once it has caught up
     repl pub orders --jsonl --context other # copy a topic to another cluster
 
-Each message is sent with an idempotency key (--key, or a random one), so that it is stored only once even if it has to be \
-sent again. With --lines and --jsonl, lines that are available at the same time go in one batch, which is stored \
+Each message is sent with an idempotency key (--key, or a random one), so that it is stored only once even if it has \
+to be sent again. With --lines and --jsonl, lines that are available at the same time go in one batch, which is stored \
 atomically. A batch has up to 1,000 lines, or fewer after a network or proxy error.
 
-With --jsonl and no TOPIC, the whole input is one batch: it is sent when the input ends, and nothing is sent if it has more \
-than 1,000 lines or 4 MiB. For a longer input, or a pipe that stays open, add --batches. Then a failure leaves the earlier \
-batches stored.";
+With --jsonl and no TOPIC, the whole input is one batch: it is sent when the input ends. Nothing is sent if the input \
+has more than 1,000 lines or 4 MiB. For a longer input, or a pipe that stays open, add --batches. The input is then no \
+longer atomic: if one batch fails, the earlier batches remain stored.";
 
 pub(super) fn command() -> Command {
     Command::new("pub")
         .about("Publish messages to one or more topics")
         .after_help(AFTER_HELP)
-        .arg(Arg::new("topic").value_name("TOPIC").required_unless_present_any(["jsonl", "batches"]).help("Topic to publish to. Without one, each line of --jsonl names its topic"))
+        .arg(
+            Arg::new("topic")
+                .value_name("TOPIC")
+                .required_unless_present_any(["jsonl", "batches"])
+                .help("Topic to publish to. With --jsonl, you can omit it and give each line a `topic` field"),
+        )
         .arg(
             Arg::new("value")
                 .value_name("VALUE")
@@ -67,38 +72,65 @@ pub(super) fn command() -> Command {
         .arg(
             switch(
                 "jsonl",
-                "Publish each line as a message, given as an object with its value, type, headers, key and end (closes the topic)",
+                "Publish each line as a message. A line is a JSON object with the field `value`, and optionally \
+                 `type`, `headers`, `key` (idempotency key) and `end` (closes the topic)",
             )
             .conflicts_with_all(["lines", "text", "key", "type", "header"]),
         )
         .arg(
-            switch("batches", "Without a TOPIC: publish lines as they arrive, instead of as one atomic batch")
-                .requires("jsonl")
-                .conflicts_with("topic"),
+            switch(
+                "batches",
+                "With --jsonl and no TOPIC: publish lines as they arrive, instead of as one atomic batch",
+            )
+            .requires("jsonl")
+            .conflicts_with("topic"),
         )
         .group(ArgGroup::new("line-input").args(["lines", "jsonl"]).multiple(true))
         .arg(
-            switch("skip-invalid", "With --lines or --jsonl: report and skip a line that is malformed, too large or not UTF-8, instead of exiting")
-                .requires("line-input"),
+            switch(
+                "skip-invalid",
+                "With --lines or --jsonl: report and skip a line that is malformed, too large or not UTF-8, \
+                 instead of exiting",
+            )
+            .requires("line-input"),
         )
         .arg(
-            switch("sse", "Publish each Server-Sent Event as a message, and then end the topic. If the input is truncated or reports an error, the topic ends with an error")
-                .conflicts_with_all(["value", "lines", "jsonl", "text", "key", "type", "header"]),
+            switch(
+                "sse",
+                "Read the input as Server-Sent Events, such as a streamed LLM response. Publish each event as a \
+                 message, and then end (close) the topic. If the input is truncated or reports an error, the \
+                 topic ends with an error",
+            )
+            .conflicts_with_all(["value", "lines", "jsonl", "text", "key", "type", "header"]),
         )
         .arg(
-            switch("append", "With --sse: append to the topic's messages instead of writing the response from the start. Use this for a job that resumes from a checkpoint")
-                .requires("sse"),
+            switch(
+                "append",
+                "With --sse: treat the input as the continuation of the LLM response in the topic, not as a \
+                 whole response. Use this for a job that resumes from a checkpoint",
+            )
+            .requires("sse"),
         )
         .arg(
-            option("key", "KEY", "Idempotency key: the message is stored only once, even if it is published again")
-                .conflicts_with("lines"),
+            option(
+                "key",
+                "KEY",
+                "Idempotency key: the message is stored only once, even if it is published again with the same \
+                 key",
+            )
+            .conflicts_with("lines"),
         )
         .arg(option("type", "NAME", "Event type of the message"))
         .arg(option("header", "NAME=TEXT…", "Header to add to the message").action(ArgAction::Append))
         .arg(
-            option("output", "FORMAT", "Print ids (nothing with --lines or --jsonl), or whole messages as JSON")
-                .default_value("text")
-                .value_parser(["text", "json"]),
+            option(
+                "output",
+                "FORMAT",
+                "`text` prints the message's id, or nothing with --lines or --jsonl. `json` prints each \
+                 published message in full",
+            )
+            .default_value("text")
+            .value_parser(["text", "json"]),
         )
 }
 

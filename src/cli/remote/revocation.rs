@@ -14,12 +14,13 @@ const ROUTE: &str = "/revocations";
 pub(super) fn command() -> Command {
     let with_target = |command: Command| {
         command
-            .arg(option("subject", "TEXT", "User whose tokens the revocation covers (sub)"))
-            .arg(option("id", "TEXT", "Id of the token that the revocation covers (jti)"))
+            .arg(option("subject", "TEXT", "User whose tokens the revocation covers (`sub` claim)"))
+            .arg(option("id", "TEXT", "Id of the token that the revocation covers (`jti` claim)"))
             .group(ArgGroup::new("target").args(["subject", "id"]).required(true))
     };
-    let lift = "Make revoked tokens valid again. This needs a token with --admin and --lift";
-    command_group("revocation", "Revoke tokens, and list and lift revocations")
+    let lift = "Make revoked tokens valid again. Your own token needs the admin and lift permissions \
+                (`repl token create --admin --lift`)";
+    command_group("revocation", "Revoke tokens, and list or lift (undo) revocations")
         .subcommand(Command::new("list").about("List the active revocations, newest first").arg(output::argument()))
         .subcommand(with_target(Command::new("add").about("Revoke a token, or all tokens issued to a user so far")))
         .subcommand(with_target(Command::new("lift").about(lift)))

@@ -18,23 +18,41 @@ use crate::domain::Expiry;
 pub(super) fn add(command: Command) -> Command {
     command
         .arg(
-            option("max-messages", "NUMBER", "Maximum number of messages to retain. With 0, messages are only delivered live")
-                .value_parser(value_parser!(u64)),
+            option(
+                "max-messages",
+                "NUMBER",
+                "Maximum number of messages to retain. With 0, messages are delivered to connected subscribers, \
+                 but not retained",
+            )
+            .value_parser(value_parser!(u64)),
         )
         .arg(option("max-bytes", "SIZE", "Maximum total size of the messages to retain").value_parser(size))
         .arg(option("max-age", "TIME", "How long to retain messages").value_parser(super::duration))
         .arg(
             option("presence", "BOOL", "Whether to track which users are subscribed").value_parser(value_parser!(bool)),
         )
-        .arg(option("presence-log", "TOPIC", "Topic to which joins and leaves of users are published"))
-        .arg(switch("no-presence-log", "Don't publish joins and leaves").conflicts_with("presence-log"))
+        .arg(option("presence-log", "TOPIC", "Name of another topic that records when users join or leave"))
+        .arg(switch("no-presence-log", "Turn off --presence-log").conflicts_with("presence-log"))
         .arg(
-            option("expire-after", "TIME", "Delete a topic after this long without a publish, but not before its idempotency keys expire. `never` disables this")
-                .value_parser(expiry),
+            option(
+                "expire-after",
+                "TIME",
+                "Delete a topic after this long without a publish, but not before its idempotency keys expire. \
+                 `never` disables this",
+            )
+            .value_parser(expiry),
         )
-        .arg(option("end-after", "TIME", "End a topic after this long without a publish, for example because its writer crashed. `never` disables this").value_parser(expiry))
         .arg(
-            option("end-permission", "PERMISSION", "Permission that a publisher needs to end a topic")
+            option(
+                "end-after",
+                "TIME",
+                "End (close) a topic after this long without a publish, so that subscribers stop waiting if the \
+                 publisher has crashed. `never` disables this",
+            )
+            .value_parser(expiry),
+        )
+        .arg(
+            option("end-permission", "PERMISSION", "Permission that a publisher needs to end (close) a topic")
                 .value_parser(["publish", "manage"]),
         )
         .arg(output::argument())

@@ -13,8 +13,9 @@ use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-This command needs the admin permission. BEHIND is how far a stream lags behind its node, counted in messages of all \
-topics. BLOCKED is how long its client has not read any data.";
+This command needs the admin permission. The BEHIND column shows how many messages a stream lags behind its node. It \
+counts the messages of all topics, including topics that the stream doesn't read. The BLOCKED column shows how long \
+the stream's client has gone without reading data.";
 
 pub(super) fn command() -> Command {
     Command::new("streams")

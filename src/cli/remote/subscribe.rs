@@ -30,13 +30,14 @@ Examples:
   repl sub hello --from earliest --exit-at-ready --output json >hello.jsonl
   repl sub jobs --cursor-file jobs.cursor --exit-at-gap >>jobs.log
 
---format can contain {id}, {topic}, {seq}, {time}, {type}, {headers}, {value}, \\n and \\t. Each message ends with a line \
-break, whether the format ends with \\n or not. --output json prints each message on a line, as the server sends it. Missing \
-messages and lost connections are reported on standard error. With a single topic, the command exits when a \
-publisher closes that topic.
+--format can contain {id}, {topic}, {seq}, {time}, {type}, {headers}, {value}, \\n and \\t. Each message ends with a \
+line break, whether the format ends with \\n or not. --output json prints each message on a line, as the server sends \
+it. Missing messages and lost connections are reported on standard error. With a single topic, the command exits when \
+a publisher closes that topic.
 
---cursor-file is updated after a message has been printed, which may be before a program at the other end of a pipe has \
-handled it. After an exit, Ctrl-C or SIGTERM, the next run starts with the next message. After a crash it may repeat the last messages. With --exit-at-gap, the cursor stays before the gap.";
+--cursor-file is updated after a message has been printed, which may be before a program at the other end of a pipe \
+has handled it. After a normal exit, Ctrl-C or SIGTERM, the next run starts with the next message. After a crash, the \
+next run may repeat the last messages. With --exit-at-gap, the saved cursor does not advance past the gap.";
 
 pub(super) fn command() -> Command {
     Command::new("sub")
@@ -52,7 +53,8 @@ pub(super) fn command() -> Command {
             option(
                 "match",
                 "PATTERN…",
-                "Read all matching topics: * matches one level, and a final ** all remaining levels",
+                "Read all topics that match this pattern. Colons divide a topic name into levels: * matches one \
+                 level, and a final ** matches all remaining levels",
             )
             .action(ArgAction::Append),
         )
@@ -61,7 +63,8 @@ pub(super) fn command() -> Command {
             option(
                 "from",
                 "START",
-                "Start at: earliest, now, 10m (ten minutes ago), a time (RFC 3339), or after an id",
+                "Where to start: `earliest`, `now`, a duration such as 10m (ten minutes ago), a time (RFC 3339), \
+                 or a message id (starts after that message)",
             )
             .default_value("now"),
         )
@@ -70,19 +73,31 @@ pub(super) fn command() -> Command {
                 .conflicts_with("from")
                 .value_parser(value_parser!(u64).range(1..=1_000)),
         )
-        .arg(file("cursor-file", "Save the cursor in this file. A saved cursor overrides --from and --tail"))
+        .arg(file(
+            "cursor-file",
+            "Save the cursor (the position reached) in this file, so that the next run resumes there. A \
+             saved cursor overrides --from and --tail",
+        ))
         .arg(
             option("count", "NUMBER", "Exit after this number of messages")
                 .short('n')
                 .value_parser(value_parser!(u64).range(1..)),
         )
         .arg(switch("exit-at-ready", "Exit after all stored messages have arrived"))
-        .arg(switch("exit-at-gap", "Exit with code 8 if messages are missing, instead of continuing"))
+        .arg(switch(
+            "exit-at-gap",
+            "Exit with code 8 at a gap (messages that are no longer available), instead of continuing",
+        ))
         .arg(
-            option("timeout", "TIME", "Exit after this time, with code 7 if --count or --exit-at-ready is not reached")
-                .value_parser(super::duration),
+            option(
+                "timeout",
+                "TIME",
+                "Exit after this time. The exit code is 7 if the command was still waiting for --count or \
+                 --exit-at-ready",
+            )
+            .value_parser(super::duration),
         )
-        .arg(option("format", "TEXT", "Format of a message (see below)"))
+        .arg(option("format", "TEXT", "Template for printing each message (see the placeholders below)"))
         .arg(
             option("output", "FORMAT", "Print text (see --format), or JSON")
                 .default_value("text")

@@ -26,7 +26,7 @@ pub(super) fn command() -> Command {
         )
         .subcommand(settings::add(
             Command::new("create")
-                .about("Create a topic. This also succeeds if it exists with the same settings")
+                .about("Create a topic. Also succeeds if the topic already exists with the same settings")
                 .arg(name()),
         ))
         .subcommand(Command::new("show").about("Show a topic").arg(name()).arg(output::argument()))

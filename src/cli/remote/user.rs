@@ -13,9 +13,9 @@ use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
 const AFTER_HELP: &str = "\
-This command queries all nodes, and needs the admin permission. With --message or --topic, the output ends with a verdict: \
-whether a node wrote the message to one of the user's streams, the fix, and the evidence. Nodes can't see what the client \
-did with the message.
+This command queries all nodes, and needs the admin permission. With --message or --topic, the output ends with a \
+verdict: whether a node wrote the message to one of the user's streams, how to fix any problem, and the evidence for \
+the verdict. Nodes can't see what the client did with the message.
 
 Examples:
   repl user ada                            # her streams and recent events
@@ -26,12 +26,18 @@ pub(super) fn command() -> Command {
     Command::new("user")
         .about("Show a user's recent events, and why a message didn't reach them")
         .after_help(AFTER_HELP)
-        .arg(Arg::new("name").value_name("USER").required(true).help("Subject of the user's tokens"))
+        .arg(
+            Arg::new("name")
+                .value_name("USER")
+                .required(true)
+                .help("User id: the subject (`sub` claim) of the user's tokens"),
+        )
         .arg(option("message", "ID", "Check whether the message with this id was sent to the user"))
         .arg(option(
             "topic",
             "TOPIC",
-            "Check the newest message of this topic. With --message: the topic of an expired message",
+            "Check whether the newest message of this topic was sent to the user. With --message, this \
+             option instead gives that message's topic, which is needed if the message is no longer stored",
         ))
         .arg(output::argument())
 }

@@ -40,11 +40,14 @@ fn wrapped(text: &str, indent: &str) -> String {
 fn the_settings_page_is_up_to_date() {
     let mut text = page(
         "Settings",
-        "Each setting is a flag (`--data-dir`), an environment variable (`REPL_DATA_DIR`) and a key of the TOML file that\n\
-         `--config` names (`data-dir = \"…\"`). Flags take precedence over variables, variables over the file, and the file over\n\
-         defaults. Settings with several values are repeated flags, lists in the file, and separated by commas in variables.\n\
-         Unknown names are rejected.\n\n\
-         SIZE is 65536, 64KiB, 16MiB or 1GB; TIME is 500ms, 15s, 10m, 24h, 7d or 1h30m.",
+        "You can give each setting as a flag (`--data-dir`), as an environment variable (`REPL_DATA_DIR`), or as a\n\
+         key in the TOML file that you pass to `--config` (`data-dir = \"…\"`). Flags take precedence over\n\
+         variables, variables over the file, and the file over defaults. To give a setting several values, repeat\n\
+         the flag, use an array in the file, or separate the values with commas in the variable. Unknown setting\n\
+         names are rejected.\n\n\
+         Sizes are written like `65536` (bytes), `64KiB`, `16MiB` or `1GB`. Durations are written like `500ms`,\n\
+         `15s`, `10m`, `24h`, `7d` or `1h30m`. [Concepts](../concepts.md) explains terms such as stream, pattern,\n\
+         leader and voter.",
     );
     let mut group = "";
     for setting in SETTINGS.iter().chain([&CONFIG]).filter(|setting| setting.group != Setting::HIDDEN) {
@@ -67,8 +70,8 @@ fn the_settings_page_is_up_to_date() {
 fn bounds(setting: &Setting) -> Option<String> {
     match (setting.min, setting.max) {
         (None, None) => None,
-        (Some(min), None) => Some(format!("from {min}")),
-        (None, Some(max)) => Some(format!("to {max}")),
+        (Some(min), None) => Some(format!("{min} or more")),
+        (None, Some(max)) => Some(format!("up to {max}")),
         (Some(min), Some(max)) => Some(format!("{min} to {max}")),
     }
 }
@@ -172,7 +175,8 @@ fn the_commands_page_is_up_to_date() {
     for (code, meaning) in EXIT_CODES {
         let _ = writeln!(text, "| {code} | {meaning} |");
     }
-    text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect. [`repl sub --exit-at-gap`](#repl-sub) exits with 8.\n";
+    text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect.\n\
+             [`repl sub --exit-at-gap`](#repl-sub) exits with code 8 if messages are missing.\n";
     for command in commands {
         let help = if command.is_empty() { without_settings(&help(command)) } else { help(command) };
         let _ = write!(text, "\n## {}\n\n```text\n{}\n```\n", format!("repl {command}").trim(), help.trim_end());

@@ -82,9 +82,11 @@ async fn the_json_output_page_is_up_to_date() {
     ];
     let mut text = page(
         "JSON output",
-        "What commands print with `--output json`: one document, or one per line for `sub` and for `pub` with several lines.\n\
-         Fields keep their names and meaning, and new ones may be added. Here `…` stands for any text and `0` for any number,\n\
-         and lists are cut after the first item. Errors go to standard error, with an [exit code](commands.md#exit-codes).",
+        "This page shows what each command prints with `--output json`. Most commands print one JSON document.\n\
+         `repl sub`, `repl presence --follow`, and `repl pub` with several messages print one document per line.\n\
+         Errors go to standard error, and the [exit code](commands.md#exit-codes) gives the kind of failure.\n\n\
+         Later releases may add fields, but existing fields keep their names and meaning. In the examples, `…`\n\
+         stands for any string and `0` for any number, and arrays show only their first item.",
     );
     for (command, extra, code) in commands {
         let args: Vec<&str> = command.split(' ').chain(extra.iter().copied()).chain(["--output", "json"]).collect();

@@ -26,17 +26,21 @@ Exit codes, as in Nagios and similar monitors:
   0  ok
   1  warning: writes work, but something needs attention, such as a node that is
      down, a full disk, or a certificate that expires soon
-  2  critical: writes fail, no server is ready, a certificate has expired, or a
-     --…-critical limit is reached
+  2  critical: writes fail, no server is ready, a certificate has expired, or
+     --lag-critical or --down-critical is reached
   3  unknown: the command line is invalid, or the token gives no access to the
      state of the cluster";
 
 const AFTER_HELP: &str = "\
-This command asks each server whether it is ready (/readyz: it has caught up, has a leader that can commit, and has free \
-disk space), and one of them for the health of the cluster (/cluster). Without --lag-warning, a node that is five seconds \
-behind also causes a warning. The command checks the certificate of each server and, with an `admin` token, its peer \
-certificate (/metrics). It prints one line, with performance data after a pipe (|). The state is always critical if most \
-voters are down.
+This command asks each server whether it is ready (/readyz). A server is ready if it has caught up with the cluster, \
+has a leader that can commit writes, and has free disk space. The command also asks one server for the health of the \
+cluster (/cluster). Unless you pass --lag-warning, a node that is five seconds behind also causes a warning.
+
+The command checks when each server's TLS certificate expires. With an `admin` token, it also checks the certificate \
+that the server presents to other nodes, by reading /metrics.
+
+The output is one line, with performance data after a pipe (|). The state is always critical if a majority of the \
+voting nodes is down.
 
 Examples:
   repl check --server https://node1:7375,https://node2:7375,https://node3:7375
@@ -54,7 +58,7 @@ pub(super) fn command() -> Command {
         )
         .arg(number("down-warning", "Warn if this many nodes don't respond").default_value("1"))
         .arg(number("down-critical", "Report a critical state if this many nodes don't respond"))
-        .arg(number("nodes", "Warn if the cluster has fewer nodes"))
+        .arg(number("nodes", "Warn if the cluster has fewer than this many nodes"))
         .arg(
             number("certificate-warning", "Warn if a certificate expires within this many days")
                 .default_value(CERTIFICATE_WARNING_DAYS.to_string()),

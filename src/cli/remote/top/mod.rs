@@ -27,11 +27,11 @@ const NOTICE_SAMPLES: usize = 5;
 
 const AFTER_HELP: &str = "\
 Keys: q quits; the up and down arrows scroll the topics; left and right (or s) sort them by rate, messages, bytes, \
-subscribers or name. If the server fails, another one is used: the next one of --server or, without a token, any node of the \
-cluster.
+subscribers or name. If the server fails, the command switches to the next URL in --server. If you use no token, it \
+can also switch to any other node of the cluster.
 
-If nodes require tokens, this command needs one with `admin`. If standard output is not a terminal, it prints the current \
-state and exits.";
+If nodes require tokens, this command needs a token with the admin permission. If standard output is not a terminal, \
+the command prints the current state and exits.";
 
 pub(super) fn command() -> Command {
     Command::new("top")
