@@ -101,6 +101,8 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
 
   await page.reload()
   await shop.waitUntilShown(page)
+  // A page whose subscription starts late loads the orders again. The route must not publish while the nodes are stopped.
+  await page.unrouteAll({behavior: 'wait'})
 })
 
 test('the dashboard says when it is offline, loads without a broker, and catches up', {skip}, async (t) => {
