@@ -182,11 +182,13 @@ impl Run<'_> {
             messages: usize,
         }
         let (mut connection, began) = (self.connect().await?, Instant::now());
-        for topic in (first..self.options.topics).step_by(3) {
-            let path = format!("/topics/bench:{topic}");
+        let paths = (first..self.options.topics).step_by(3).map(|topic| format!("/topics/bench:{topic}"));
+        for path in paths.clone() {
             let status = connection.send(method, &path, "content-type: application/json\r\n", body).await?.status;
             ensure!(matches!(status, 200 | 204), "{method} {path}: {status}");
-            // After a short run, messages may still be too young to expire.
+        }
+        // Messages expire in the background, so the wait starts once all topics are changed.
+        for path in paths {
             while let Some(left) = left
                 && connection.get(&path).await?.json::<Topic>(&[200])?.messages > left
             {
