@@ -44,8 +44,8 @@ pub(super) fn command() -> Command {
                 .arg(switch("force", "Replace an existing file, once the backup is complete"))
                 .arg(switch(
                     "force-stale",
-                    "Like --force, but replace the file even if it holds newer data than this backup. --force \
-                     refuses to do that when the node has no leader",
+                    "Like --force, but also replace a file that holds newer data than this backup. With --force \
+                     alone, such a file is kept if the node has no leader",
                 )),
         )
         .subcommand(

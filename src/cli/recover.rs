@@ -18,7 +18,7 @@ use crate::server::{Loss, RecoveredCluster, RecoveryPlan, RecoveryPoint};
 const AFTER_HELP: &str = "\
 Use this command in any of these cases:
   - You have restored a data directory from a disk snapshot or a copy.
-  - Damaged files keep a stand-alone node from starting.
+  - Damaged files keep your only node from starting.
   - A majority of the voting nodes is permanently lost.
 
 The node that uses --data-dir must not be running. It becomes the only node of a new cluster, with all data that can \

@@ -80,8 +80,8 @@ pub(super) fn command() -> Command {
                     option(
                         "expires-in",
                         "TIME",
-                        "Lifetime of the token. If the environment variable REPL_TOKEN_LIFE_MAX is less than 1h, its \
-                         value is the default",
+                        "Lifetime of the token. The default is capped at the value of the environment variable \
+                         REPL_TOKEN_LIFE_MAX",
                     )
                     .default_value("1h")
                     .value_parser(ttl),

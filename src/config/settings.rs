@@ -36,8 +36,8 @@ settings! {
         /// Address that other nodes connect to. Any address other than loopback requires a cluster secret
         /// (--cluster-secret-file) or --peer-tls-cert.
         peer_listen: Option<SocketAddr> = Unset(
-            "the --listen address with its port plus 1, but on loopback if the node has neither a cluster secret nor \
-             --peer-tls-cert"
+            "the host of --listen and the next higher port. Without a cluster secret or --peer-tls-cert, the host is \
+             loopback"
         );
         /// URL or host at which clients reach this node, if it differs from --listen (behind a proxy or NAT).
         advertise: Option<Advertised> = Unset("the address of --listen");
@@ -53,9 +53,9 @@ settings! {
         /// Origin of web pages and apps that may use the API from a browser. `https://*.app.example` allows all
         /// subdomains, and `*` allows all origins.
         cors_origin: Vec<CorsOrigin> = Unset("pages served from localhost");
-        /// Allow the node to run without authentication in cases where it otherwise refuses to: when other machines can
-        /// reach it, when it is behind a proxy, or when it has a setting such as --token-issuer but no key to verify
-        /// tokens.
+        /// Allow the node to run without authentication. By default, such a node refuses to start if --listen is not a
+        /// loopback address, or if it has a token setting such as --token-issuer. Behind a proxy, it starts but reports
+        /// a warning. --insecure turns off these checks.
         insecure: bool = Unset("off");
         /// Address or network of a reverse proxy. Per-address limits don't apply to the proxy's own IP address.
         /// Instead, limits and logs use the client address that the proxy sends in the X-Forwarded-For or Forwarded
@@ -63,7 +63,7 @@ settings! {
         trusted_proxy: Vec<IpNet> = Unset("none (both headers are ignored)");
         /// Header in which a --trusted-proxy sends the client's IP address, such as X-Forwarded-For, Forwarded or
         /// X-Real-IP. The node then reads the address from this header only. The proxy that clients connect to must set
-        /// the header or append to it, or clients can spoof their address.
+        /// the header or append to it. Otherwise, clients can spoof their address.
         trusted_proxy_header: Option<HeaderName> = Unset(
             "X-Forwarded-For and Forwarded, which must agree if a request has both"
         );
@@ -89,7 +89,7 @@ settings! {
         /// The endpoint receives the request's Cookie and Authorization headers, and responds with the claims that the
         /// user's token would contain.
         auth_url: Option<AuthUrl> = Unset("none");
-        /// Name of a header of the client's request to forward to --auth-url, in addition to Cookie and Authorization.
+        /// Name of a request header to forward to --auth-url, in addition to Cookie and Authorization.
         auth_header: Vec<HeaderName> = Unset("none");
         /// Audience that a token must have in its `aud` claim.
         token_audience: Option<String> = Unset("not checked");
@@ -136,19 +136,17 @@ settings! {
         /// List the hub's active subscriptions at /.well-known/mercure/subscriptions, and publish an update when a
         /// subscription begins or ends.
         mercure_subscriptions: bool = Unset("off");
-        /// Maximum number of active subscriptions that --mercure-subscriptions lists for the whole cluster. If nodes
-        /// have different values, the cluster uses the leader's value.
+        /// Maximum number of active subscriptions that --mercure-subscriptions lists for the whole cluster. The cluster
+        /// uses the value set on the leader.
         mercure_max_subscriptions: u64 = Value("100000"), from "1";
-        /// Maximum number of updates that the hub retains. If nodes have different values, the cluster uses the
-        /// leader's value.
+        /// Maximum number of updates that the hub retains. The cluster uses the value set on the leader.
         mercure_history: u64 = Value("100000"), from "1";
-        /// Maximum total size of the updates that the hub retains. If nodes have different values, the cluster uses the
-        /// leader's value.
+        /// Maximum total size of the updates that the hub retains. The cluster uses the value set on the leader.
         mercure_history_bytes: Size = Value("256MiB"), from "4MiB";
-        /// How long the hub retains updates. If nodes have different values, the cluster uses the leader's value.
+        /// How long the hub retains updates. The cluster uses the value set on the leader.
         mercure_history_age: Duration = Value("1d"), from "1s";
-        /// URL of keys (JWKS) that verify the tokens of publishers. Setting it enables the hub. The keys are fetched every
-        /// minute.
+        /// URL of keys (JWKS) that verify the tokens of publishers. Setting it enables the Mercure hub. The keys are
+        /// fetched every minute.
         mercure_publisher_jwks_url: Option<JwksUrl> = Unset("none");
         /// URL of keys (JWKS) that verify the tokens of subscribers. It can be the same as the publishers' URL.
         mercure_subscriber_jwks_url: Option<JwksUrl> = Unset("none");
@@ -172,8 +170,8 @@ settings! {
         outbox_publish: Vec<Pattern> = Value("**");
     }
     "Webhook" => {
-        /// Endpoint of your application to which the leader posts the messages of the topics that --webhook-match
-        /// selects. Use this setting on every node.
+        /// Endpoint of your application to which the leader posts messages. --webhook-match selects the topics. Use
+        /// this setting on every node.
         webhook_url: Option<WebhookUrl> = Unset("none (the webhook is disabled)");
         /// Patterns of the topics whose messages are posted to --webhook-url.
         webhook_match: Vec<Pattern> = Unset("none");
@@ -193,20 +191,19 @@ settings! {
         /// older format gives fewer guarantees: see "Upgrading" in the manual. This has no effect once the data
         /// directory belongs to a cluster.
         bootstrap_compatible: bool = Unset("off");
-        /// Join an existing cluster, given the peer address (--peer-listen) of one of its nodes. Port 7376 is the
-        /// default. If the host name has several addresses, all are tried. The form `srv:_NAME._tcp.DOMAIN` takes
-        /// hosts and ports from DNS SRV records. This setting has no effect once the data directory belongs to that
-        /// cluster. If the directory belongs to a different cluster, the node does not start.
+        /// Join an existing cluster, given the peer address (--peer-listen) of one of its nodes. The port defaults to
+        /// 7376. If the host name has several addresses, all are tried. The form `srv:_NAME._tcp.DOMAIN` takes hosts
+        /// and ports from DNS SRV records. This setting has no effect once the data directory belongs to that cluster.
+        /// If the directory belongs to a different cluster, the node does not start.
         join: Vec<JoinTarget> = Unset("none (a new node runs stand-alone)");
         /// Join as a non-voting replica, for example to serve subscribers in another region. `repl cluster promote` makes the
         /// node a voter later.
         learner: bool = Unset("off");
         /// Join as an ephemeral node, for autoscaling. It never votes, and leaves the cluster when it is stopped. If
-        /// the node finds that the cluster has removed it (see --ephemeral-timeout), the node deletes its data and
-        /// joins again.
+        /// the node finds that it has been removed (see --ephemeral-timeout), it deletes its data and joins again.
         ephemeral: bool = Unset("off");
-        /// How long an --ephemeral node may be unreachable before it is removed. If nodes have different values, the
-        /// cluster uses the leader's value.
+        /// How long an --ephemeral node may be unreachable before it is removed. The cluster uses the value set on the
+        /// leader.
         ephemeral_timeout: Duration = Value("5m"), from "1s";
         /// File with the secret that nodes use to authenticate each other. The secret must be at least 16 bytes long,
         /// and the same on every node. Instead of using a file, you can put the secret in the environment variable
@@ -222,8 +219,8 @@ settings! {
         /// file's path or the PEM text.
         peer_tls_key: Option<Input> = Unset("none");
         /// CA certificate that verifies the certificates of other nodes, in PEM. Anyone with a certificate signed by
-        /// this CA is accepted as a node, so use the CA for this cluster only. The environment variable
-        /// REPL_PEER_TLS_CA can hold either the file's path or the PEM text.
+        /// this CA is accepted as a node, so the CA must sign only the certificates of this cluster's nodes. The
+        /// environment variable REPL_PEER_TLS_CA can hold either the file's path or the PEM text.
         peer_tls_ca: Option<Input> = Unset("none");
     }
     "Data" => {
@@ -231,9 +228,9 @@ settings! {
         // are two brokers. A service file names a path anyway.
         /// Directory for the data of this node. The node creates it if necessary.
         data_dir: PathBuf = Value("./repl-data");
-        /// Write a checkpoint whenever the Raft log has grown by this size. A checkpoint copies recent changes from the
-        /// log to the message store on disk, so that the log can be truncated. Until a checkpoint is complete, the node
-        /// can hold up to eight times this size in memory.
+        /// Write a checkpoint whenever the Raft log has grown by this size. A checkpoint saves recent changes to the
+        /// message store on disk, so that the log can be truncated. Until a checkpoint is complete, the node can hold
+        /// up to eight times this size in memory.
         checkpoint_bytes: Size = Value("16MiB"), from "1KiB";
         /// Write a checkpoint at this interval, even if the Raft log has grown by less than --checkpoint-bytes.
         checkpoint_interval: Duration = Value("1m"), from "100ms";
@@ -255,15 +252,15 @@ settings! {
         max_bytes: Size = Value("16MiB");
         /// How long a topic retains messages, unless it has its own limit.
         max_age: Duration = Value("1d"), from "1s";
-        /// Patterns of the topics that track who is subscribed (presence). This is the default for new topics: the
-        /// request that creates a topic can override it.
+        /// Patterns of the topics that track who is subscribed (presence). This setting applies only to new topics, and
+        /// the request that creates a topic can override it.
         presence: Vec<Pattern> = Unset("none");
         /// Grace period during which users still count as present after they disconnect. After an outage, the grace
         /// period starts only when clients are able to reconnect.
         presence_grace: Duration = Value("10s"), from "100ms";
-        /// Make clients that subscribe to a topic with presence reconnect at least this often, to check that they are
-        /// still online. Use this behind a proxy that doesn't detect dead connections. With 50s, a user whose phone
-        /// loses its network is shown as offline within 90 s.
+        /// Maximum time before the subscribers of a presence-enabled topic must reconnect, to prove that they are still
+        /// online. Use this behind a proxy that doesn't detect dead connections. With 50s, a user whose phone loses its
+        /// network is shown as offline within 90 s.
         presence_recheck: Option<Duration> = Unset(
             "never, unless a proxy sends the Repl-Presence-Recheck header"
         ), from "1s";
@@ -272,16 +269,16 @@ settings! {
         /// Maximum number of idempotency keys that are remembered per topic.
         key_max_count: u64 = Value("100000"), from "1";
         /// Maximum number of idempotency keys in all topics. At this limit, the topics that have the most keys lose
-        /// their oldest keys. If nodes have different values, the cluster uses the leader's value.
+        /// their oldest keys. The cluster uses the value set on the leader.
         key_max_total: u64 = Value("1000000"), from "1";
         /// Patterns of the topics whose messages identify their sender. The node sets the message header `repl.sender`
         /// to the subject (user id) of the publisher's token, overwriting any value that the publisher sent. Use the
         /// same patterns on all nodes.
         sender: Vec<Pattern> = Unset("only inboxes");
-        /// Policies (default settings for new topics), as a table that maps each topic pattern to options of
+        /// Policies: default settings for new topics, by topic pattern. Write each policy as a TOML table, such as
+        /// `[policies."room:*"]`, at the end of the configuration file. The table's keys are the options of
         /// `repl policy set`. The cluster applies the policies once they are configured identically on all running
-        /// nodes. You can write each policy as a TOML table at the end of the configuration file, such as
-        /// `[policies."room:*"]`.
+        /// nodes.
         policies: DeclaredPolicies = Unset("none");
     }
     "Limits" => {
@@ -292,8 +289,8 @@ settings! {
         publish_timeout: Duration = Value("5s"), from "10ms";
         /// Time without messages after which a stream sends a heartbeat.
         keep_alive: Duration = Value("15s"), from "100ms";
-        /// Maximum number of client connections, including streams. Up to 100 of these connections are reserved for
-        /// requests other than streams.
+        /// Maximum number of client connections, including streams. A quarter of the connections, but at most 100, are
+        /// reserved for requests other than streams.
         max_connections: u64 = Value("10000"), from "1";
         /// Maximum number of client connections per IP address (IPv6: per /64). Connections from this machine and from a
         /// --trusted-proxy are not counted, but each stream through such a proxy counts towards its client's address.
@@ -317,20 +314,18 @@ settings! {
         /// Maximum number of topics that one user may create per day through this node. Backends and operators are
         /// exempt: see "Quotas" in the manual.
         max_daily_topics_per_user: Option<u64> = Unset("no limit"), from "1", to "1000000";
-        /// Maximum number of topics in the cluster. If nodes have different values, the cluster uses the leader's
-        /// value.
+        /// Maximum number of topics in the cluster. The cluster uses the value set on the leader.
         max_topics: u64 = Value("100000"), from "1";
         /// Maximum number of presence members across all topics. A user counts once for each topic that they are
-        /// present in. If nodes have different values, the cluster uses the leader's value.
+        /// present in. The cluster uses the value set on the leader.
         max_members: u64 = Value("200000"), from "1";
-        /// Maximum number of active token revocations in the cluster. If nodes have different values, the cluster uses
-        /// the leader's value.
+        /// Maximum number of active token revocations in the cluster. The cluster uses the value set on the leader.
         max_revocations: u64 = Value("10000"), from "1";
-        /// Maximum number of stream tickets (short-lived credentials for a stream's URL) in the cluster. If nodes have
-        /// different values, the cluster uses the leader's value.
+        /// Maximum number of stream tickets (short-lived credentials for a stream's URL) in the cluster. The cluster
+        /// uses the value set on the leader.
         max_tickets: u64 = Value("50000"), from "1";
-        /// Maximum number of stream tickets (credentials for a stream's URL) per user (the token's subject). If nodes
-        /// have different values, the cluster uses the leader's value.
+        /// Maximum number of stream tickets (credentials for a stream's URL) per user (the token's subject). The
+        /// cluster uses the value set on the leader.
         max_tickets_per_subject: u64 = Value("1000"), from "1";
         /// Maximum number of streams that one user may have open on this node. A user is identified by the token's
         /// subject, or by IP address if there is no token.
@@ -354,8 +349,8 @@ settings! {
         /// its cluster and its process.
         ready_file: Option<PathBuf> = Unset("none");
         /// Run for development or a test, as `repl dev` does: ignore the addresses, the data directory and the cluster
-        /// settings in the --config file. If this node creates a cluster, and the outbox table belongs to another
-        /// cluster that was created with --temporary, the new cluster takes over the table.
+        /// settings in the --config file. A cluster created with --temporary takes over the outbox table from an
+        /// earlier temporary cluster.
         temporary: bool = Unset("off");
         /// Format of the log on standard error: text, json, or auto (text on a terminal, else JSON).
         log_format: LogFormat = Value("auto");

@@ -38,8 +38,9 @@ Keys:
   a    add a node
   q    stop all nodes, and delete their data; Ctrl-C and closing the terminal do the same
 
-If standard input is not a terminal, the command reads these keys from it as characters. Options after -- are passed \
-to every node:
+If standard input is not a terminal, write these characters to it instead of pressing keys.
+
+Options after -- are passed to every node:
 
   repl dev --nodes 5 -- --auto-create --cors-origin http://localhost:5173
 

@@ -106,8 +106,8 @@ pub(super) fn command() -> Command {
         .arg(
             switch(
                 "append",
-                "With --sse: treat the input as the continuation of the LLM response in the topic, not as a \
-                 whole response. Use this for a job that resumes from a checkpoint",
+                "With --sse: append the input to a partial response that is already in the topic, instead of \
+                 writing the response from the start. Use this for a job that resumes from a checkpoint",
             )
             .requires("sse"),
         )

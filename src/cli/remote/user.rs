@@ -30,14 +30,14 @@ pub(super) fn command() -> Command {
             Arg::new("name")
                 .value_name("USER")
                 .required(true)
-                .help("User id: the subject (`sub` claim) of the user's tokens"),
+                .help("User id: the subject of the user's tokens (by default, the `sub` claim)"),
         )
         .arg(option("message", "ID", "Check whether the message with this id was sent to the user"))
         .arg(option(
             "topic",
             "TOPIC",
-            "Check whether the newest message of this topic was sent to the user. With --message, this \
-             option instead gives that message's topic, which is needed if the message is no longer stored",
+            "Check whether the newest message of this topic was sent to the user. With --message, use this \
+             option to name that message's topic, in case the message is no longer stored",
         ))
         .arg(output::argument())
 }

@@ -82,7 +82,7 @@ async fn the_json_output_page_is_up_to_date() {
     ];
     let mut text = page(
         "JSON output",
-        "This page shows what each command prints with `--output json`. Most commands print one JSON document.\n\
+        "This page shows examples of what commands print with `--output json`. Most print one JSON document.\n\
          `repl sub`, `repl presence --follow`, and `repl pub` with several messages print one document per line.\n\
          Errors go to standard error, and the [exit code](commands.md#exit-codes) gives the kind of failure.\n\n\
          Later releases may add fields, but existing fields keep their names and meaning. In the examples, `…`\n\
