@@ -88,8 +88,8 @@ pub(crate) struct NodeBody {
     pub(crate) connections: u64,
     /// The version of `repl` that the node runs.
     pub(crate) version: String,
-    /// By how many milliseconds the node's clock is ahead of the time that the leader stamps on log entries; negative
-    /// if behind. Absent if unknown.
+    /// How far the node's clock is ahead of cluster time (the leader's timestamps on log entries), in milliseconds.
+    /// Negative if the clock is behind. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) clock_offset_ms: Option<i64>,
     /// Free bytes on the disk of the node's data directory. Only for admins; absent if unknown.
@@ -100,7 +100,7 @@ pub(crate) struct NodeBody {
     pub(crate) disk_bytes: Option<u64>,
 }
 
-/// Leaders and followers vote, learners don't.
+/// A node's role. The leader and its followers vote in leader elections, and learners don't.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Role)]

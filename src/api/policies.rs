@@ -8,8 +8,8 @@ use super::topics::TopicNameSchema;
 use super::{Object, Open};
 use crate::domain::{Expiry, TopicName};
 
-/// Default settings for new topics. For omitted settings, a topic gets the defaults of the node that receives the
-/// request to create it.
+/// Default settings for new topics. Omitted settings come from the defaults of the node through which a topic is
+/// created.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, bound(deserialize = "Name: From<TopicName>"))]
 #[schema(bound = "")]
@@ -35,8 +35,8 @@ pub(crate) struct NewPolicy<Name = TopicName> {
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which the broker publishes a message when members join or leave. Only operators and backends that
-    /// may publish to that topic can set this. `null` or left out: none.
+    /// The topic to which the broker publishes a message when members join or leave. Setting it requires permission to
+    /// publish to that topic. `null` or left out: none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -71,8 +71,8 @@ pub(crate) struct PolicyBody {
     /// The topic to which the broker publishes a message when members join or leave. Absent: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence_log: Option<String>,
-    /// `true` if the policy is declared in the responding node's configuration (`--policies`), so that the API can't
-    /// change it. Otherwise absent.
+    /// `true` if the policy is declared in the responding node's configuration (`--policies`). Otherwise absent. The
+    /// API can't change a declared policy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) declared: bool,
     /// A warning that the settings may not work as intended. Usually absent.

@@ -17,6 +17,7 @@ pub(crate) struct NewRevocation {
     #[schema(min_length = 1, max_length = 255)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) subject: Option<String>,
+    /// A stream ticket, as returned by `POST /tickets`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ticket: Option<String>,
 }

@@ -21,7 +21,7 @@ pub(crate) struct OpenStream {
     pub(crate) user: Option<String>,
     /// The stream's topics.
     pub(crate) topics: Vec<String>,
-    /// The stream's patterns. At most 10 topics and patterns are listed.
+    /// The stream's patterns. `topics` and `match` together list at most 10 entries.
     #[serde(rename = "match")]
     pub(crate) patterns: Vec<String>,
     /// How many of the stream's topics and patterns are omitted from `topics` and `match`.
@@ -38,9 +38,11 @@ pub(crate) struct OpenStream {
     pub(crate) slow: bool,
     /// Bytes of events sent.
     pub(crate) bytes: u64,
-    /// How many messages the stream lags behind the cluster, counted across all topics. 0 if it is caught up.
+    /// How many messages the stream lags behind the newest message on its node. The count includes topics that the
+    /// stream doesn't subscribe to, but is 0 if the stream is up to date with its own topics.
     pub(crate) behind: u64,
-    /// For how many milliseconds the client hasn't read what was sent. After 25,000 ms, the stream is closed.
+    /// How long the node has been waiting for the client to read pending data, in milliseconds. After 25,000 ms, the
+    /// stream is closed.
     pub(crate) blocked_ms: u64,
 }
 

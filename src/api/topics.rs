@@ -35,8 +35,8 @@ pub(crate) struct NewTopic<Name = TopicName> {
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which the broker publishes a message when members join or leave. Only operators and backends that
-    /// may publish to that topic can set this. `null`: none. Default: from the topic policy, or else none.
+    /// The topic to which the broker publishes a message when members join or leave. Setting it requires an admin or
+    /// backend token that may publish to that topic. `null`: none. Default: from the topic policy, or else none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -65,8 +65,8 @@ pub(crate) struct SettingsPatch<Name = TopicName> {
     #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     pub(crate) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which the broker publishes a message when members join or leave. Only operators and backends that
-    /// may publish to that topic can set this. `null`: none.
+    /// The topic to which the broker publishes a message when members join or leave. Setting it requires an admin or
+    /// backend token that may publish to that topic. `null`: none.
     #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<TopicNameSchema>)]
     pub(crate) presence_log: Option<Option<Name>>,
@@ -128,7 +128,7 @@ pub(crate) struct TopicPage<T = TopicBody> {
     /// Send this as `after` for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<String>,
-    /// `true` if the node requires tokens and the request had none, in which case the list may be incomplete. Otherwise
+    /// `true` if the list may be incomplete because the node requires tokens and the request had none. Otherwise
     /// absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) anonymous: Option<bool>,

@@ -37,7 +37,8 @@ pub(crate) struct UserRecord {
     #[schema(format = DateTime)]
     pub(crate) time: String,
     pub(crate) node: u64,
-    /// What happened: a stream was `opened`, reported a `gap` or `ended`, or a request was `refused`.
+    /// What happened: `opened` (a stream opened), `gap` (a stream reported missing messages), `ended` (a stream closed)
+    /// or `refused` (a request was rejected).
     pub(crate) kind: String,
     /// The id of the stream on its node. Absent for a rejected request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,8 +68,8 @@ pub(crate) struct AskedNode {
 pub(crate) struct VerdictBody {
     /// `sent`, `not-sent` or `unknown`.
     pub(crate) outcome: String,
-    /// The cause of the outcome, such as `narrowed` or `token-expired`. The manual lists the causes under "A message
-    /// didn't arrive". Later releases may add causes.
+    /// The cause of the outcome, such as `narrowed` or `token-expired`. The operations guide lists the causes under "A
+    /// message didn't arrive". Later releases may add causes.
     pub(crate) cause: String,
     /// The outcome and the evidence, as human-readable text. Its wording may change.
     pub(crate) text: String,

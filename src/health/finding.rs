@@ -12,8 +12,8 @@ use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 /// Certificates that are renewed automatically never get this close to their expiry.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 
-/// The kind of a health warning. Later releases may add codes. `other` stands for a code from a newer node that this
-/// release doesn't know.
+/// The kind of a health warning. Later releases may add codes. `other` stands for an unknown code that a newer node has
+/// reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FindingCode {

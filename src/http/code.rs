@@ -99,7 +99,7 @@ catalogue! {
     /// Send `Authorization: Bearer …`. The TypeScript client gets the token from its `token` option.
     Unauthenticated: UNAUTHORIZED, "unauthenticated", "A token is required";
     /// The token is forged, expired, not valid yet, for another audience, or revoked.
-    /// Get a new token and try once more. `detail` says what is wrong, and so does `repl token verify`.
+    /// Get a new token and try once more. To find out what is wrong with the token, read `detail` or run `repl token verify`.
     InvalidToken: UNAUTHORIZED, "invalid-token", "Invalid token";
     /// The token is valid, but lacks the permission for this request.
     /// Get a token with this permission from your token issuer.
@@ -146,7 +146,7 @@ catalogue! {
     /// You tried to promote a node to voter, but the cluster already has the maximum number of voters.
     /// Keep the node as a learner (a non-voting node), or remove a voter first.
     VotersFull: CONFLICT, "voters-full", "There are too many voters";
-    /// The node that is to become a voter or the leader lags behind the current leader, or is unreachable.
+    /// You tried to promote a node or transfer leadership to it, but the node is unreachable or lags behind the leader.
     /// Wait until that node's `lag` in `/cluster` is 0, and try again.
     NotCaughtUp: CONFLICT, "not-caught-up", "The node has not caught up";
     /// You tried to transfer leadership to a learner (a non-voting node), or to promote an `--ephemeral` node.
@@ -156,7 +156,7 @@ catalogue! {
     /// Discard the cursor, and read the history without it.
     ForeignCursor: GONE, "foreign-cursor", "The cursor is from another cluster, or from before a recovery";
     /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.
-    /// Check whether the topic has the message before you resend it with a new key. See `--key-max-age` and `--key-max-count`.
+    /// Check whether the topic has the message before you resend it with a new key. `--key-max-age`, `--key-max-count` and `--key-max-total` determine how long keys are remembered.
     KeyForgotten: GONE, "key-forgotten", "The idempotency key may have expired";
     /// The body, or a message in it, is too large.
     /// Stay within the limit in the response's `maxBytes` or `maxLines` field. A message is limited by `--message-bytes-max` and by its topic's retention limit in bytes.
@@ -164,7 +164,7 @@ catalogue! {
     /// The URL is too long: URL and headers together are limited to 64 KiB.
     /// To subscribe to many topics, use a pattern (`match=room:*`), or split the topics over several streams.
     UrlTooLong: URI_TOO_LONG, "url-too-long", "The URL is too long";
-    /// The headers are too large: URL and headers together are limited to 64 KiB, and to 100 headers.
+    /// The headers are too large: a request may have at most 100 headers, and its URL and headers together are limited to 64 KiB.
     /// Send fewer or smaller headers. The cause is often cookies of other applications on the same host.
     HeadTooLarge: REQUEST_HEADER_FIELDS_TOO_LARGE, "head-too-large", "The headers are too large";
     /// The route doesn't accept this media type or encoding.
@@ -264,7 +264,7 @@ impl ProblemType {
         code: "writer-seq-reused",
         status: StatusCode::CONFLICT,
         title: "Another writer has come this far",
-        condition: "A sequence number conflict, which usually means that another publisher is writing to the same topic. The topic has already accepted a message with this `writerSeq` or a higher one. The request isn't treated as a retry, because it has no idempotency key that the topic remembers.",
+        condition: "The topic has already accepted this `writerSeq` or a higher one, usually from a competing publisher. A retry doesn't get this error as long as the topic remembers its idempotency key.",
         advice: "Stop publishing, so that the messages of two publishers don't get mixed. If you do want to append to the topic's existing messages, publish without `writerSeq`.",
         nearest: Code::TopicEnded,
     };

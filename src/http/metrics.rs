@@ -141,7 +141,7 @@ impl Metrics {
         registry.register("streams_opened", "Stream requests, by outcome", metrics.streams_opened.clone());
         registry.register("connections", "Open connections", metrics.connections.clone());
         registry.register("connections_closed", "Connections closed, by reason", metrics.connections_closed.clone());
-        registry.register("polls", "Long polls served, in place of streams", metrics.polls.clone());
+        registry.register("polls", "Long-polling requests served", metrics.polls.clone());
         let help = "Streams closed because they had replayed the maximum amount of history (--replay-bytes-max)";
         registry.register("replays_cut", help, metrics.replays_truncated.clone());
         registry.register("problems", "Error responses, by problem code", metrics.problems.clone());

@@ -203,8 +203,8 @@ pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Pro
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
         return Err(Problem::new(
             Code::HostNotAllowed,
-            "This node listens only on loopback. Use localhost, 127.0.0.1 or [::1] as its host name, or the one that \
-             --advertise names. A proxy has to send such a `Host`, too.",
+            "This node listens only on loopback. Use localhost, 127.0.0.1, [::1] or the host in --advertise. A proxy \
+             must also send one of these names in the `Host` header.",
         ));
     }
     Ok(())

@@ -124,12 +124,12 @@ impl Problem {
     pub(super) fn revocation_not_found() -> Self {
         Self::of(
             ProblemType::REVOCATION_NOT_FOUND,
-            "Nothing of this name is revoked. `/revocations` lists what is.".to_owned(),
+            "This token or subject is not revoked. `GET /revocations` lists the active revocations.".to_owned(),
         )
     }
 
     pub(super) fn policy_declared() -> Self {
-        let detail = "The settings of this node declare the policy. Change it there, or remove it there first.";
+        let detail = "This policy is declared in the node's configuration (`--policies`). Change or remove it there.";
         Self::of(ProblemType::POLICY_DECLARED, detail.to_owned())
     }
 
@@ -339,16 +339,15 @@ impl From<AdminCommandRefused> for Problem {
             AdminCommandRefused::UnknownNode { node } => {
                 Self::new(Code::NodeNotFound, format!("No node has the id {node}. See /cluster for the nodes."))
             }
-            AdminCommandRefused::LastVoter { node } => Self::new(
-                Code::LastVoter,
-                format!("Node {node} is the only voter. Add another node first."),
-            ),
+            AdminCommandRefused::LastVoter { node } => {
+                Self::new(Code::LastVoter, format!("Node {node} is the only voter. Add another node first."))
+            }
             AdminCommandRefused::QuorumAtRisk { node, voters, answering: reachable } => Self::new(
                 Code::QuorumAtRisk,
                 format!(
-                    "Without node {node} there would be {voters} voters, only {reachable} of them reachable: nothing could be \
-                     written. Start the others again, or first remove those that are gone for good. If they are about to \
-                     come back, use `force`."
+                    "Without node {node} there would be {voters} voters, only {reachable} of them reachable: nothing \
+                     could be written. Restart the unreachable voters, or remove them first if they are permanently \
+                     lost. If they are about to come back, use `force`."
                 ),
             )
             .with("voters", voters)
@@ -368,10 +367,9 @@ impl From<AdminCommandRefused> for Problem {
                 Code::NotCaughtUp,
                 "No other voter is reachable, so none could become leader. Start one, or add a node.",
             ),
-            AdminCommandRefused::Busy => Self::new(
-                Code::Busy,
-                "The membership is already being changed. Check /cluster, and try again.",
-            ),
+            AdminCommandRefused::Busy => {
+                Self::new(Code::Busy, "The membership is already being changed. Check /cluster, and try again.")
+            }
         }
     }
 }
@@ -383,7 +381,7 @@ impl From<Refusal> for Problem {
             Refusal::TopicExists { existing } => Self::topic_exists(existing),
             Refusal::TicketsFull => Self::new(
                 Code::TicketsFull,
-                "The cluster has reached its limit of tickets (`--max-tickets`). Try again later: they expire.",
+                "The cluster has reached its limit of tickets (`--max-tickets`). Retry after some have expired.",
             ),
             Refusal::RevocationsFull => Self::new(
                 Code::RevocationsFull,
@@ -397,8 +395,8 @@ impl From<Refusal> for Problem {
             ),
             Refusal::SubjectTicketsFull => Self::new(
                 Code::SubjectTicketsFull,
-                "This subject has reached its limit of tickets (`--max-tickets-per-subject`). Use the ones it has: each can open any number of streams until \
-                 it expires.",
+                "This subject has reached its limit of tickets (`--max-tickets-per-subject`). Reuse existing tickets: \
+                 each can open any number of streams until it expires.",
             ),
             Refusal::TopicEnded => Self::new(
                 Code::TopicEnded,

@@ -65,7 +65,7 @@ impl Problem {
         };
         let Some(wait) = wait else { return problem("It is more than a whole day allows, so send less.") };
         let at = now.plus(wait + Duration::from_millis(1)).to_string();
-        problem(&format!("There is room for it again at {at}.")).with("retryAt", at)
+        problem(&format!("Try again at {at}.")).with("retryAt", at)
     }
 }
 

@@ -139,8 +139,8 @@ impl App {
         self.metrics.refused(Limit::CreationRate, requester);
         Err(Problem::new(
             Code::CreationRate,
-            "Nothing was created. Create topics and tickets more slowly: this exceeds the limit for one user \
-             (`--max-creation-rate`). A backend needs a token with `repl.service`.",
+            "Nothing was created. Create topics and tickets more slowly: the request exceeds the limit for one user \
+             (`--max-creation-rate`). To exempt a backend, give it a token with `repl.service`.",
         )
         .retry_after(self.options.creation_rates.wait(requester.limit_key(), 1)))
     }

@@ -61,7 +61,7 @@ impl Collector for CertificateCollector {
         ];
         for (name, expires) in certificates {
             // Without a certificate, the metric is described but has no value.
-            let help = "Unix time at which the TLS certificate expires (http: client port, peer: peer port)";
+            let help = "Unix time at which the TLS certificate of the port (HTTP or peer) expires";
             let encoder = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             if let Some(expires) = expires {
                 ConstGauge::new(expires.as_second()).encode(encoder)?;
@@ -105,7 +105,7 @@ impl Collector for WebhookCollector {
         out.counter("webhook_failures", "Failed webhook delivery attempts", None, status.failures)?;
         let help = "Gaps (messages deleted before delivery) reported to the webhook's receiver";
         out.counter("webhook_gaps", help, None, status.gaps)?;
-        let help = "On the leader: age of the oldest message that the webhook has yet to deliver";
+        let help = "Age of the oldest message that the webhook has yet to deliver; measured on the leader";
         out.gauge("webhook_lag_seconds", help, status.lag().as_secs())
     }
 }
@@ -117,7 +117,7 @@ pub(super) struct TokenCollector(pub(super) Option<Arc<TokenVerifier>>);
 impl Collector for TokenCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let count = self.0.as_ref().map_or(0, |auth| auth.unchecked_audiences());
-        let help = "Tokens accepted without checking their audience (aud), because --token-audience is not set";
+        let help = "Accepted tokens with an aud claim that was not checked because --token-audience is not set";
         Scrape(&mut encoder).counter("http_tokens_with_unchecked_audience", help, None, count)
     }
 }
@@ -240,7 +240,7 @@ fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 fn streams(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let streams = &metrics.streams;
     let results = [("gap", streams.resumed_with_gap), ("whole", streams.resumed_whole)];
-    let help = "Streams that resumed from a cursor and caught up, by result: gap if messages were lost, else whole";
+    let help = "Streams that resumed from a cursor and caught up, by result: gap (lost messages) or whole (lost none)";
     out.counters("stream_resumes", help, "result", &results)?;
     out.gauge("slow_subscribers", "Streams that are catching up because their clients read too slowly", streams.slow)?;
     let help = "Time from a message's arrival at the leader until it is written to a subscriber's connection";

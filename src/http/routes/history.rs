@@ -145,7 +145,7 @@ impl App {
         match cursor {
             Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(
                 Code::ForeignCursor,
-                "The cluster was restored or recovered after this cursor. Read without a cursor.",
+                "The cursor is not part of this cluster's current history. Read without a cursor.",
             )),
             cursor => Ok(cursor.map(|cursor| cursor.position)),
         }

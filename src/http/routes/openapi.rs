@@ -230,7 +230,7 @@ fn problem_schema() -> Object {
     let text = || ObjectBuilder::new().schema_type(Type::String);
     let number = || ObjectBuilder::new().schema_type(Type::Integer);
     ObjectBuilder::new()
-        .description(Some("Why a request failed (RFC 9457). Branch on `code`."))
+        .description(Some("Why a request failed (RFC 9457). Use `code` to tell errors apart."))
         .property("type", text())
         .property("title", text())
         .property("status", number())
@@ -249,10 +249,7 @@ fn problem_schema() -> Object {
         .property("voters", number().description(Some("The number of voters")))
         .property("nodes", Array::new(Object::with_type(Type::Integer)))
         .property("answering", number().description(Some("How many of the voters are reachable")))
-        .property(
-            "count",
-            number().description(Some("Always 0: the member count of a presence topic that doesn't exist yet")),
-        )
+        .property("count", number().description(Some("The member count, always 0, of a topic that doesn't exist yet")))
         .property("existing", ObjectBuilder::new().property("retention", Ref::from_schema_name("Retention")))
         .required("type")
         .required("title")

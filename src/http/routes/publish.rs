@@ -423,9 +423,9 @@ impl App {
             Problem::new(
                 Code::KeyForgotten,
                 format!(
-                    "This was first sent {} ms ago, but the topic remembers idempotency keys for {} ms only (`--key-max-age`, \
-                     `--key-max-count`, `--key-max-total`), or was deleted since. It may have been \
-                     stored: look at the topic before you send it with a new key.",
+                    "The message was first sent {} ms ago. Either the topic remembers idempotency keys for only {} ms \
+                     (`--key-max-age`, `--key-max-count`, `--key-max-total`), or the topic was deleted in the \
+                     meantime. The message may have been stored: check the topic before you resend it with a new key.",
                     age.as_millis(),
                     dedup_window.as_millis()
                 ),

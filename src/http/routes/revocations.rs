@@ -39,9 +39,9 @@ impl FromParameters for LiftQuery {
 /// Revoke
 ///
 /// Once the request returns, this node rejects the revoked tokens or ticket, and has stopped sending to the streams
-/// that use them. Those streams end with a `repl.auth` event. The other nodes do the same as soon as the revocation has
-/// been replicated to them and applied. The revocation is kept for `--token-life-max` plus one minute, even if the
-/// tokens expire sooner. The request is safe to retry.
+/// that use them. Those streams end with a `repl.auth` event. The other nodes do the same as soon as they have applied
+/// the revocation. The revocation is kept for `--token-life-max` plus one minute, even if the tokens expire sooner. The
+/// request is safe to retry.
 ///
 /// When a subject (a user) is revoked, the response is delayed until the next whole second. A token that you sign after
 /// the response therefore has a later `iat` (issue time) than the revocation, and is accepted.

@@ -50,8 +50,8 @@ pub(crate) struct StreamQuery {
     /// minutes ago), or an RFC 3339 time. The `Last-Event-ID` header takes precedence.
     #[param(value_type = String, required = false, default = "now")]
     after: After,
-    /// The `id` of the last event received. For `EventSource` polyfills that can't send `Last-Event-ID`. That header
-    /// takes precedence.
+    /// The `id` of the last event received, for `EventSource` polyfills that can't send the `Last-Event-ID` header. If
+    /// both are sent, the header takes precedence.
     #[param(value_type = Option<String>, rename = "lastEventId")]
     last_event_id: Option<Cursor>,
     /// Start with the most recent messages of each topic, up to this number. Ignored if the stream resumes from a
@@ -85,10 +85,10 @@ pub(crate) struct SelectionQuery {
     /// `**` matches all remaining levels. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "match", style = Form, explode)]
     patterns: Vec<Pattern>,
-    /// A topic whose presence to report: its members, and who joins and leaves. May be repeated.
+    /// Report this topic's members, and who joins and leaves. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "presence", style = Form, explode)]
     presence: Vec<TopicName>,
-    /// A user whose presence to report: online or offline. May be repeated.
+    /// Report whether this user is online or offline. May be repeated.
     #[param(value_type = Option<Vec<String>>, rename = "user", style = Form, explode)]
     users: Vec<UserId>,
     /// The `version` of each member list that the client already has, in the order of the `presence` parameters and
@@ -172,7 +172,8 @@ impl SelectionQuery {
     params(TopicPath, StreamQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),
     responses((status = 200, description = "An event stream that stays open. If the node is temporarily unable to \
-        serve it, the response ends without any events, and the client should reconnect",
+        serve it, the response ends without any events, and the client should reconnect. With `format=raw`, the node \
+        returns 503 instead",
         body = String, content_type = "text/event-stream",
         headers(("Repl-Time" = String, description = "The cluster time at which the stream opened, in RFC 3339"))),
         (status = 204, description = "The topic has ended, and the client has already received its final message")))]

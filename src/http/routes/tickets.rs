@@ -54,8 +54,8 @@ pub(crate) struct TicketBody {
 /// Create a ticket
 ///
 /// A ticket is a short-lived random string that you put in the URL of a stream instead of a token. It is valid on every
-/// node, and grants read access to a subset of the token's topics. If the URL shows up in a log, a ticket therefore
-/// does less harm than a token.
+/// node, and grants read access to a subset of the token's topics. A ticket that leaks through a logged URL therefore
+/// does less harm than a leaked token.
 #[utoipa::path(post, path = "/tickets", operation_id = "createTicket", tag = "access", request_body = NewTicket,
     responses((status = 201, description = "The ticket was created", body = TicketBody)))]
 pub(crate) async fn create(

@@ -153,8 +153,8 @@ pub(crate) async fn change(
 
 /// Delete a topic
 ///
-/// Subscribers get a `repl.topic` event. After a 504 the topic may already be deleted. Check whether it still exists
-/// before you retry, because a retry could delete a new topic of the same name.
+/// Subscribers get a `repl.topic` event. After a 504 the topic may already be deleted. Before you retry, check the
+/// topic's `createdAt`: if the topic has been recreated in the meantime, a retry deletes the new topic.
 #[utoipa::path(delete, path = "/topics/{topic}", operation_id = "deleteTopic", tag = "topics",
     params(TopicPath),
     responses((status = 204, description = "The topic and its messages were deleted")))]

@@ -26,7 +26,8 @@ pub(crate) struct UserQuery {
     /// The `id` of a message. The response's `verdict` says whether that message was sent to the user.
     message: Option<String>,
     /// A topic. The response's `verdict` says whether the topic's newest message was sent to the user. If you also send
-    /// `message`, this parameter instead names that message's topic, in case the message is no longer retained.
+    /// `message`, the verdict is about that message, and `topic` identifies its topic in case the message is no longer
+    /// retained.
     #[param(value_type = Option<String>)]
     topic: Option<TopicName>,
 }

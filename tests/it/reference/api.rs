@@ -16,13 +16,15 @@ mod code;
 pub(super) fn problems(api: &Value, old: &str) -> String {
     let mut text = page(
         "Problems",
-        "Errors are returned as `application/problem+json` (RFC 9457). Branch on `code`, whose meaning never changes. `detail`\n\
-         explains the specific error. On any node, `GET /problems/{code}` redirects to that code's section below.\n\n\
+        "Errors are returned as `application/problem+json` (RFC 9457). Use the `code` field to tell errors apart: the\n\
+         meaning of a code never changes. `detail` explains the specific error. On any node, `GET /problems/{code}`\n\
+         redirects to that code's section below.\n\n\
          If the response has a `Retry-After` header, the same request may succeed later. Without that header, the request\n\
          will fail again, unless the section for its error code says otherwise.\n\
-         503 means that nothing was done. 504 `outcome-unknown` means that the write may have been done: retry it with\n\
-         the same `Idempotency-Key`. A stream request never gets an error status for a temporary failure. Instead, the\n\
-         response is a 200 that ends immediately, and the client reconnects: see [the protocol](../protocol.md).",
+         A 503 means that the request had no effect. A 504 (`outcome-unknown`) means that the write may have been\n\
+         applied: retry it with the same `Idempotency-Key`.\n\n\
+         If a node is temporarily unable to serve a stream, it returns a 200 that ends immediately, so that the\n\
+         client reconnects (see [the protocol](../protocol.md)). With `format=raw`, it returns a 503 instead.",
     );
     let operations = parse_operations(api);
     for ProblemType { code: name, status, title, condition, advice, nearest } in ProblemType::all() {
