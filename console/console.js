@@ -113,7 +113,7 @@ function signInView() {
   const token = input({type: 'password', required: true})
   const content = [
     heading('Sign in'),
-    h('p', {class: 'summary'}, ...withInlineCode("This node requires a token with the `admin` permission. To read topics too, create one with `repl token create --admin --subscribe '**' --secret-file …`. With `--publish` and `--manage` you can also change them.")),
+    h('p', {class: 'summary'}, ...withInlineCode("This node requires a token with the `admin` permission. To read topics too, create the token with `repl token create --admin --subscribe '**' --secret-file …`. Add `--publish` and `--manage` to also publish to topics and change them.")),
     h('p', {class: 'feedback critical', role: 'alert'}, ...withInlineCode(session.token || authError.isAuthServiceDown ? authError.message : '')),
     field('Token', token, 'The token stays in this tab, and is only sent to this node.'),
   ]

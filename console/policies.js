@@ -10,7 +10,7 @@ import {table} from './table.js'
 /** @typedef {import('./settings.js').Settings & {pattern: string, declared?: boolean}} Policy */
 
 /** The API refuses to change a declared policy, so this stands in place of its buttons. */
-const DECLARED_HINT = "Change it in the nodes' settings."
+const DECLARED_HINT = "Change this policy in the nodes' configuration."
 
 /** All policies. */
 export function policiesPanel() {

@@ -65,7 +65,7 @@ export function revocationsView() {
       h('a', {class: 'back', href: '#/streams'}, 'All streams'),
       heading('Revocations', summary, revokeButton(undefined, load)),
       h('div', {class: 'panel'}, h('header', {}, filter), rows.element, note, h('div', {class: 'pages'}, feedback)),
-      h('small', {}, "Revoking a user invalidates the tokens that were issued until then. The revocation is kept until those tokens have expired."),
+      h('small', {}, "Revoking a user invalidates all tokens issued to them so far. The revocation is kept until those tokens have expired."),
     ],
     update(sample) {
       now = /** @type {{now: number}} */ (sample).now

@@ -14,7 +14,7 @@ function revoke(user, onSuccess) {
   dialog({
     title: "Revoke a user's tokens",
     // Tickets are short-lived read credentials, for clients that can't send a token.
-    text: 'All nodes close the streams of this user, and reject their current tokens and tickets. Tokens issued later are valid, so stop issuing them first.',
+    text: 'All nodes close the streams of this user, and reject their current tokens and tickets. Tokens issued later are valid, so first make your backend stop issuing tokens to this user.',
     fields: [field('User', subject, 'The subject of their tokens.')],
     submitLabel: 'Revoke',
     isDanger: true,

@@ -25,7 +25,7 @@ const SETTINGS = [
   {key: 'endAfterSeconds', label: 'Ended when idle for', example: '2 min, or never', units: TIME, unset: 'never'},
   {key: 'endPermission', label: 'Permission to end', choices: {publish: 'publish', manage: 'manage'}, unset: 'publish'},
   {key: 'presence', label: 'Presence', choices: ON_OFF},
-  {key: 'presenceLog', label: 'Presence log', example: 'visits: a topic for joins and leaves', isName: true},
+  {key: 'presenceLog', label: 'Presence log', example: 'visits (the topic that records joins and leaves)', isName: true},
   {key: 'autoCreate', label: 'Auto-create', choices: ON_OFF},
 ]
 

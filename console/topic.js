@@ -114,7 +114,7 @@ function editTopic(topic, onSuccess) {
   const settings = settingsFields('topic', topic)
   dialog({
     title: 'Edit settings',
-    text: 'The topic keeps its newest messages within all of these limits. Lower limits delete messages permanently.',
+    text: 'The topic keeps its newest messages within all of these limits. Lowering a limit permanently deletes the messages that no longer fit.',
     fields: [settings.element],
     submitLabel: 'Save',
     action: () => request('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(onSuccess),
