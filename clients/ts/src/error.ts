@@ -4,7 +4,7 @@ export type UnavailableCode =
   | 'unreachable'
   /** The node did not respond in time. */
   | 'timeout'
-  /** The stream fell silent: the connection is half open. */
+  /** The stream stopped receiving data, although its connection was not closed. */
   | 'stalled'
   /** A proxy buffers the stream, while it passes on other responses, and the client can't fall back to polling. */
   | 'buffered'
@@ -21,8 +21,8 @@ export type UnavailableCode =
 export class ReplError extends Error {
   override readonly name: string = 'ReplError'
   /**
-   * An {@link UnavailableCode}, the broker's error code, or `closed`, `queue-full`, `invalid-value`, `user-changed`,
-   * `source-failed`, `topic-deleted` or `piece-incomplete`.
+   * An {@link UnavailableCode}, the broker's error code, a code such as `status-403` for a proxy's rejection, or
+   * `closed`, `queue-full`, `invalid-value`, `user-changed`, `source-failed`, `topic-deleted` or `piece-incomplete`.
    */
   readonly code: string
 

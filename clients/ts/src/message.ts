@@ -65,7 +65,9 @@ export interface Topic {
   readonly retention: Required<Retention>
   /** Whether the cluster tracks who is subscribed. */
   readonly presence: boolean
-  /** The topic to which joins and leaves are appended. Absent if they are not logged. */
+  /**
+   * The name of the topic in which the broker records who joins and leaves this topic. Absent if there is no such log.
+   */
   readonly presenceLog?: string
   /** The topic is deleted after this long without a publish. Absent if the topic never expires. */
   readonly expireAfterSeconds?: number
@@ -96,7 +98,7 @@ export interface ClusterNode {
   /** Milliseconds since the node was last heard from. Absent while the node responds. */
   readonly silentMs?: number
   readonly applied: number
-  /** The number of messages by which the node lags behind the leader. Absent if the node hasn't responded recently. */
+  /** How many messages the node lags behind the most advanced node. Absent if the node hasn't responded recently. */
   readonly lag?: number
   /** CPU usage, from 0 (idle) to 1 (all cores are busy). */
   readonly cpu?: number

@@ -29,9 +29,9 @@ export interface ClientOptions {
   /** Called when a subscription without its own `onGap` has permanently missed messages. Default: a console warning. */
   readonly onGap?: (gap: Gap) => void
   /**
-   * Asks for streams and pages of history in gzip, which `fetch` decodes. Don't use compression if somebody may publish
-   * to a topic but must not read it, because compressed sizes can reveal the content. Inboxes (the per-user topics of
-   * `--inboxes`) are safe from this attack. Default `false`.
+   * Asks the broker to compress streams and history with gzip, which `fetch` decodes. Don't use compression if somebody
+   * may publish to a topic but must not read it, because compressed sizes can reveal the content. Inboxes (the per-user
+   * topics of `--inboxes`) are safe from this attack. Default `false`.
    */
   readonly compress?: boolean | undefined
   /**
@@ -42,7 +42,10 @@ export interface ClientOptions {
   readonly streamPerSubscription?: boolean | undefined
   /** Forces streams or long polling. By default, the client polls only while a proxy buffers its streams. */
   readonly transport?: 'stream' | 'polling' | undefined
-  /** The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected. Default 15,000. */
+  /**
+   * The broker's heartbeat interval (`--keep-alive`). A stream that is silent for twice as long is reconnected. Default
+   * 15,000.
+   */
   readonly keepAliveMs?: number
   /**
    * The request timeout: how long a node may be silent during a request, and how long your `token` and `url` functions

@@ -17,7 +17,7 @@ export interface PipeOptions {
   readonly signal?: AbortSignal | undefined
   /**
    * Appends to the topic's existing chunks, for example when a job resumes from a checkpoint. By default, `pipe`
-   * assumes that its source starts at the first chunk of the response: it skips chunks that are already stored, and
+   * assumes that its source starts at the first chunk of the LLM response: it skips chunks that are already stored, and
    * stops if the topic holds different chunks. `append` turns off both checks.
    */
   readonly append?: boolean | undefined

@@ -26,8 +26,8 @@ export interface Presence<Data = unknown> extends Subscription, AsyncIterable<Re
 }
 
 /**
- * The value of a message in a presence log: a topic that records who joins and leaves other topics (the topics that
- * name it in their `presenceLog` setting). The message's type is `presence`.
+ * The value of a message in a presence log. If a topic's `presenceLog` setting names a log topic, the broker publishes
+ * messages of the type `presence` to that log when users join or leave.
  */
 export interface PresenceLogValue {
   readonly changes: readonly PresenceLogChange[]

@@ -14,8 +14,8 @@ export const BATCH_BYTES_MAX = 4_194_304
 /** The options of a single message, which are published along with its value. */
 export interface MessageOptions {
   /**
-   * The idempotency key: a message is stored once under a key, however often it is sent. Default: random. If you
-   * provide your own key, you can safely repeat the publish within ten minutes, even after a reload or restart.
+   * The idempotency key: a message that is sent repeatedly with the same key is stored only once. Default: random. If
+   * you provide your own key, you can safely repeat the publish within ten minutes, even after a reload or restart.
    */
   readonly key?: string
   /** Headers that subscribers get with the message. */

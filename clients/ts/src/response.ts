@@ -45,9 +45,10 @@ interface Output {
 }
 
 /**
- * Reads a topic from its start as one `Response` in the broker's raw format: Server-Sent Events for readers that don't
- * know the broker's protocol. Return the response from the function that you pass as an LLM SDK's `fetch` option, or
- * from a route handler. The response has its own connection, which fails over to other nodes and renews its token.
+ * Reads a topic from its start as one `Response` in the broker's raw format: Server-Sent Events whose data is just the
+ * message value, as an LLM provider sends them. Return the response from the function that you pass as an LLM SDK's
+ * `fetch` option, or from a route handler. The response has its own connection, which fails over to other nodes and
+ * renews its token.
  *
  * The body ends without an error only after the topic's final message. Otherwise its last event is an `error`. If the
  * stream can't be opened at all, the body is a JSON problem document (RFC 9457). The HTTP status is then that of the

@@ -43,9 +43,9 @@ export interface WatchRowsOptions<Row> extends RowSource<Row> {
 
 /**
  * Keeps a list in sync with rows of your database. Your backend must publish the changes of each row to the topic in
- * the order of their commits. Each message contains the whole row, and has the type `deleted` if the row was removed
- * from the list. The value `null` reloads the list. Any other value that is not a row also reloads the list, and logs a
- * warning.
+ * the order of their commits. Each message contains the whole row. A message of the type `deleted` removes the row from
+ * the list, and needs only the fields of the row's key. The value `null` reloads the list. Any other value that is not
+ * a row also reloads the list, and logs a warning.
  *
  * The function subscribes before it loads the rows, so each change is in the loaded rows, or arrives as a message, or
  * both.

@@ -16,8 +16,8 @@ export interface TopicSettings {
   /** Whether the cluster tracks who is subscribed. */
   readonly presence?: boolean
   /**
-   * The topic to which joins and leaves are appended. Only operators and backends that may publish to that topic can
-   * set this. `null` turns the log off.
+   * The name of a topic in which the broker records who joins and leaves this topic. Only operators and backends that
+   * may publish to the log topic can set this option. `null` turns the log off.
    */
   readonly presenceLog?: string | null
   /** The topic is deleted after this long without a publish. With `null`, the topic never expires. */

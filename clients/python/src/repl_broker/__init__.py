@@ -1,4 +1,4 @@
-"""Client of the repl message broker: publishes that are stored once, and subscriptions that resume on any node."""
+"""Client of the repl message broker. It publishes exactly once, and resumes subscriptions on any node."""
 
 from ._client import AsyncClient, Client
 from ._errors import RefusedError, ReplError, UnavailableError

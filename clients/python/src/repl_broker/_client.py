@@ -23,15 +23,21 @@ from ._topic_name import Id
 class Client:
     """A blocking client. Threads may share it. All times are in seconds.
 
+    Most methods take `patience`, the retry timeout: how long the call retries temporary failures before it raises
+    `UnavailableError`. With `patience=0`, the call makes one attempt.
+
     Args:
-        url: The address of a node, of several, or of a proxy in front of them.
-        token: A bearer token, or a function that returns one. It is called again when the broker refuses the last one.
-        timeout: How long a node may be silent, before the next one is tried.
-        keep_alive: The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected.
-        http: For settings such as certificates. It is closed with this client. A function that makes one is called
-            again after a fork or gevent's patch, or for each event loop.
-        encoder: Is asked first for each object that JSON lacks: a function such as `default` of `json.dumps`, or a
-            `JSONEncoder` class.
+        url: The URL of a node or a proxy, or a list of URLs.
+        token: A bearer token, or a function that returns one. The function is called again when the token is rejected
+            or expires.
+        timeout: How long to wait for a node that sends nothing, before trying the next node.
+        keep_alive: The broker's heartbeat interval (`--keep-alive`). A stream that is silent for twice as long is
+            reconnected.
+        http: Your own httpx client, for settings such as certificates. Closing this client closes it too. You can also
+            pass a function that creates the httpx client. The function is called again after a fork, after gevent's
+            monkey-patching, and (with `AsyncClient`) for each event loop.
+        encoder: Converts values that JSON doesn't support, and takes precedence over the built-in conversions. Pass a
+            function like the `default` argument of `json.dumps`, or a `JSONEncoder` class.
     """
 
     def __init__(
@@ -59,13 +65,25 @@ class Client:
         end: bool = False,
         patience: float = PATIENCE,
     ) -> Acknowledgement:
-        """Stores a message once, trying one node after another. `NewMessage` explains the arguments.
+        """Publishes a message exactly once, and returns when a majority of nodes has it on disk.
 
-        Publishes to one topic are stored in the order of the calls. If one fails, so does an `end` behind it.
+        If a node fails, the client tries the next one. Publishes to one topic are stored in the order of the calls. If
+        a publish fails, a final message (`end=True`) that is queued behind it fails too.
+
+        Args:
+            topic: The name of the topic.
+            value: The message's value. `NewMessage` lists the supported types.
+            key: The idempotency key. If you pass your own key, you can repeat the publish within ten minutes without
+                creating a duplicate. Default: random.
+            type: The message's type: the event name that an `EventSource` sees.
+            headers: Headers that subscribers get with the message.
+            end: Whether this is the topic's final message. The broker rejects later messages (`topic-ended`).
+            patience: The retry timeout, in seconds.
 
         Raises:
-            RefusedError: Retrying can't help.
-            UnavailableError: No node confirmed it within `patience`. It may be stored: repeat it with the same `key`.
+            RefusedError: The message was rejected, and retrying can't help.
+            UnavailableError: The retry timeout expired. The message may have been stored. To avoid a duplicate, repeat
+                the publish with the same `key`.
         """
         message = NewMessage(value, key=key, type=type, headers=headers, end=end)
         return self.publish_batch(topic, [message], patience=patience)[0]
@@ -73,48 +91,72 @@ class Client:
     def publish_batch(
         self, topic: str, messages: Iterable[NewMessage | object], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
-        """As `publish`, for up to 1,000 messages or bare values. All are stored, next to each other, or none is."""
+        """Publishes up to 1,000 messages and 4 MiB to one topic. All are stored, consecutively, or none is.
+
+        Each item is a `NewMessage` or a plain value. See `publish` for ordering, retries and errors.
+        """
         return run(self._queues.publish(topic, messages, patience))
 
     def publish_all(
         self, messages: Iterable[tuple[str, NewMessage | object]], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
-        """As `publish_batch`, for pairs of a topic and a message or bare value.
+        """Publishes messages to several topics. All are stored, consecutively, or none is.
+
+        Each item is a pair `(topic, message)`, where `message` is a `NewMessage` or a plain value. See `publish` for
+        ordering, retries and further errors.
 
         Raises:
-            RefusedError: If one message is the reason, `problem` has its `topic`, and its `line`, counted from 1.
-            ValueError: There are more than 1,000 messages or 4 MiB. They are never split: a part could fail alone.
+            RefusedError: If one message caused the rejection, `problem["topic"]` is that message's topic, and
+                `problem["line"]` is its position in `messages`, counted from 1.
+            ValueError: There are more than 1,000 messages or 4 MiB. The client never splits them into several requests,
+                because the publish would no longer be atomic.
         """
         return run(self._queues.publish_all(messages, patience))
 
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
     ) -> Generator[Event, None, None]:
-        """Yields the events of these topics, and of those that `match` a pattern, through any failure of nodes.
+        """Yields the events of the given topics. If a node fails, the subscription resumes automatically.
 
-        It starts when the first event is asked for, however long it takes to connect. Or it starts `after` a cursor,
-        `"earliest"` or a time, or with the last `tail` messages of each topic. A subscription to one topic alone ends
-        with that topic.
+        By default, the subscription gets the messages that are published after your loop begins, however long it takes
+        to connect. A subscription to a single topic finishes when that topic ends.
+
+        Args:
+            topics: The names of the topics.
+            match: A pattern such as `orders:*`, or a list of patterns, that selects further topics.
+            after: Starts after a cursor (the `id` of any event), at `"earliest"` (the oldest retained message), or at a
+                time such as `"2026-11-21T23:00:00Z"` or `"10m"` (ten minutes ago).
+            tail: Starts with the last `tail` messages of each topic.
 
         Raises:
-            RefusedError: Retrying can't help.
+            RefusedError: The subscription was rejected, and retrying can't help.
         """
         return as_blocking(Subscription(self._session, listed(*topics), listed(match), after, tail).events())
 
     def pipe(self, topic: str, source: object, *, append: bool = False, patience: float = PIPE_PATIENCE) -> PipeResult:
-        """Publishes a source in order and exactly once, closes it, and ends the topic with the value `None`.
+        """Publishes a stream of chunks, such as an LLM response, to a topic, in order and exactly once.
 
-        The source is an iterable of values, a response of httpx with Server-Sent Events, or what a streaming call of
-        the SDKs of OpenAI, Anthropic and Google returns. An event's `event` becomes a message's `type`, and its `data`
-        the value. If somebody else ends the topic or writes another answer to it, the source is closed at its next
-        piece. With `append`, the pieces continue what an earlier pipe has left, and none is taken for a repeat.
+        Afterwards, `pipe` closes the source, and ends the topic with a final message whose value is `None`. After a
+        failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
 
-        After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
+        If somebody else ends the topic or writes a different response to it, `pipe` closes the source at the next
+        chunk, and returns a result with `stopped=True`.
+
+        Args:
+            topic: The name of the topic.
+            source: An iterable of values, the result of a streaming call to the OpenAI, Anthropic or Google SDK, or an
+                httpx response with Server-Sent Events. Each event's `event` field becomes the message's `type`, and its
+                `data` field becomes the value.
+            append: Appends to the topic's existing chunks, for example when a job resumes from a checkpoint. By
+                default, `pipe` assumes that the source starts at the first chunk of the response: it skips chunks that
+                are already stored, and stops if the topic holds different chunks.
+            patience: The retry timeout for each batch of chunks, in seconds.
 
         Raises:
-            ReplError: `source-failed`, `topic-deleted`, or why a piece was not stored.
-            TypeError: This is no source. The message says what to pass.
-            Exception: What the source raises.
+            ReplError: The source is truncated or reports an error (`source-failed`), the topic was deleted while `pipe`
+                was running (`topic-deleted`), or a chunk could not be stored.
+            TypeError: `pipe` doesn't support this kind of source. The error message says what to pass instead.
+            Exception: Any exception that the source raises.
         """
         return run(pipe(self._session, topic, source, patience, append))
 
@@ -126,38 +168,55 @@ class Client:
         ticket: str | None = None,
         patience: float = PATIENCE,
     ) -> None:
-        """Revokes a user's tokens, one token or a ticket, and ends their streams. Needs `admin`.
+        """Revokes tokens or a ticket, and ends the streams that use them. Requires the `admin` permission.
 
-        For a subject it takes up to a second. Tokens that are signed afterwards are valid.
+        Pass exactly one of `subject` (all tokens of that user), `token_id` (the token with that `jti` claim) and
+        `ticket` (a short-lived credential for URLs). With `subject`, the call takes up to a second, and tokens that are
+        signed after it has returned are valid.
         """
         run(revoke(self._session, patience, subject=subject, token=token_id, ticket=ticket))
 
     def lift(self, *, subject: Id | None = None, token_id: str | None = None, patience: float = PATIENCE) -> None:
-        """Lifts a revocation, if there is one: its tokens are valid again. Needs `admin` and `lift`."""
+        """Lifts (undoes) a revocation, if it exists, so that the revoked tokens are valid again.
+
+        Requires the `admin` and `lift` permissions.
+        """
         run(lift(self._session, patience, subject=subject, token=token_id))
 
     def set_policy(self, pattern: str, *, patience: float = PATIENCE, **settings: Unpack[PolicySettings]) -> Policy:
-        """Sets or replaces the policy of a pattern. Existing topics stay as they are. Needs `admin`."""
+        """Sets or replaces a policy: the settings that new topics get if their names match `pattern`.
+
+        `PolicySettings` lists the settings. Existing topics stay as they are. Requires the `admin` permission.
+        """
         return run(set_policy(self._session, pattern, settings, patience))
 
     def list_policies(self, *, patience: float = PATIENCE) -> list[Policy]:
-        """Returns all policies, sorted by their patterns. Needs `admin`."""
+        """Returns all policies, sorted by their patterns. Requires the `admin` permission."""
         return run(list_policies(self._session, patience))
 
     def delete_policy(self, pattern: str, *, patience: float = PATIENCE) -> None:
-        """Deletes the policy of a pattern, if it has one. Needs `admin`."""
+        """Deletes the policy of a pattern, if it has one. Requires the `admin` permission."""
         run(delete_policy(self._session, pattern, patience))
 
     def get_members(self, topic: str, *, patience: float = PATIENCE) -> list[Member]:
-        """Returns who is present in a topic that has presence, sorted by their ids. Needs `subscribe` for the topic."""
+        """Returns the users who are subscribed to a topic, sorted by their ids.
+
+        The topic must have presence turned on. Requires the `subscribe` permission for the topic.
+        """
         return run(get_members(self._session, topic, patience))
 
     def is_online(self, user: Id, *, patience: float = PATIENCE) -> bool:
-        """Whether a user is a member of any topic. Needs `presence` for the user; `**` matches every id."""
+        """Returns whether a user is a member of any topic that has presence.
+
+        Requires the `presence` permission for that user. In the permission, `**` matches every user id.
+        """
         return run(is_online(self._session, user, patience))
 
     def close(self) -> None:
-        """Closes all connections. A subscription that waits in another thread raises the error `closed` at once."""
+        """Closes all connections.
+
+        A subscription that is waiting in another thread immediately raises a `ReplError` with the code `closed`.
+        """
         self._io.closing.close()
         self._io.pools.close()
 
@@ -169,7 +228,10 @@ class Client:
 
 
 class AsyncClient:
-    """As `Client`, for asyncio. Event loops may share it. `token` may also be a coroutine function."""
+    """The asyncio version of `Client`, with the same options.
+
+    Several event loops may share one client. `token` may also be a coroutine function.
+    """
 
     def __init__(
         self,
@@ -196,32 +258,35 @@ class AsyncClient:
         end: bool = False,
         patience: float = PATIENCE,
     ) -> Acknowledgement:
-        """As `Client.publish`. If it is cancelled, the message may be stored anyway."""
+        """The async version of `Client.publish`. If the call is cancelled, the message may be stored anyway."""
         message = NewMessage(value, key=key, type=type, headers=headers, end=end)
         return (await self.publish_batch(topic, [message], patience=patience))[0]
 
     async def publish_batch(
         self, topic: str, messages: Iterable[NewMessage | object], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
-        """As `Client.publish_batch`."""
+        """The async version of `Client.publish_batch`."""
         return await self._queues.publish(topic, messages, patience)
 
     async def publish_all(
         self, messages: Iterable[tuple[str, NewMessage | object]], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
-        """As `Client.publish_all`."""
+        """The async version of `Client.publish_all`."""
         return await self._queues.publish_all(messages, patience)
 
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
     ) -> AsyncGenerator[Event, None]:
-        """As `Client.subscribe`."""
+        """The async version of `Client.subscribe`."""
         return Subscription(self._session, listed(*topics), listed(match), after, tail).events()
 
     async def pipe(
         self, topic: str, source: object, *, append: bool = False, patience: float = PIPE_PATIENCE
     ) -> PipeResult:
-        """As `Client.pipe`, also for async sources. If it is cancelled, it ends the topic first."""
+        """The async version of `Client.pipe`, which also accepts async sources.
+
+        If the call is cancelled, it ends the topic before the cancellation propagates.
+        """
         return await pipe(self._session, topic, source, patience, append)
 
     async def revoke(
@@ -232,37 +297,37 @@ class AsyncClient:
         ticket: str | None = None,
         patience: float = PATIENCE,
     ) -> None:
-        """As `Client.revoke`."""
+        """The async version of `Client.revoke`."""
         await revoke(self._session, patience, subject=subject, token=token_id, ticket=ticket)
 
     async def lift(self, *, subject: Id | None = None, token_id: str | None = None, patience: float = PATIENCE) -> None:
-        """As `Client.lift`."""
+        """The async version of `Client.lift`."""
         await lift(self._session, patience, subject=subject, token=token_id)
 
     async def set_policy(
         self, pattern: str, *, patience: float = PATIENCE, **settings: Unpack[PolicySettings]
     ) -> Policy:
-        """As `Client.set_policy`."""
+        """The async version of `Client.set_policy`."""
         return await set_policy(self._session, pattern, settings, patience)
 
     async def list_policies(self, *, patience: float = PATIENCE) -> list[Policy]:
-        """As `Client.list_policies`."""
+        """The async version of `Client.list_policies`."""
         return await list_policies(self._session, patience)
 
     async def delete_policy(self, pattern: str, *, patience: float = PATIENCE) -> None:
-        """As `Client.delete_policy`."""
+        """The async version of `Client.delete_policy`."""
         await delete_policy(self._session, pattern, patience)
 
     async def get_members(self, topic: str, *, patience: float = PATIENCE) -> list[Member]:
-        """As `Client.get_members`."""
+        """The async version of `Client.get_members`."""
         return await get_members(self._session, topic, patience)
 
     async def is_online(self, user: Id, *, patience: float = PATIENCE) -> bool:
-        """As `Client.is_online`."""
+        """The async version of `Client.is_online`."""
         return await is_online(self._session, user, patience)
 
     async def aclose(self) -> None:
-        """As `Client.close`."""
+        """The async version of `Client.close`."""
         self._io.closing.close()
         await self._io.finish(self._io.pools.close)
 

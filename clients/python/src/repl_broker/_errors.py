@@ -35,10 +35,10 @@ PROBLEM_CODES = re.findall(
 
 @dataclass(eq=False)
 class ReplError(Exception):
-    """The base class of this package's errors."""
+    """The base class of this package's errors. Use `code` to tell errors apart."""
 
     code: str
-    """Stable: the broker's problem code if it sent one, else one of the client's."""
+    """The broker's error code if it sent one, otherwise a code of the client. Codes are stable across versions."""
     detail: str
     status: int | None = None
     """The status of the response, if there was one."""
@@ -50,15 +50,15 @@ class ReplError(Exception):
 
 
 class RefusedError(ReplError):
-    """The broker or a gateway refused the request, and would refuse it again unchanged."""
+    """The broker, or a proxy in front of it, rejected the request. Retrying the same request won't help."""
 
 
 @dataclass(eq=False)
 class UnavailableError(ReplError):
-    """A temporary failure. A publish that ends with it may be stored."""
+    """A temporary failure. If a publish raises this error, the message may still have been stored."""
 
     retry_after: float = 0
-    """How many seconds the node wants to be left alone."""
+    """How many seconds the node asked the client to wait before retrying, or 0 if it asked for no delay."""
 
 
 def failure_of(response: httpx.Response, body: str) -> UnavailableError:

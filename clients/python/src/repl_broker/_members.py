@@ -21,7 +21,7 @@ class Member:
     id: str
     since: datetime
     data: Any
-    """From the user's token, or `None`."""
+    """The `repl.data` claim of the user's token, or `None` if the token has no such claim."""
 
 
 async def get_members(session: Session, topic: str, patience: float) -> list[Member]:

@@ -8,18 +8,22 @@ from typing import Any, Literal, TypeAlias
 
 @dataclass(frozen=True, slots=True)
 class NewMessage:
-    """A value, with what is sent along with it."""
+    """A message to publish: a value, with the options that `Client.publish` describes.
+
+    The value may contain JSON types, UUIDs, dates, times, durations, decimals, enums, dataclasses, pydantic models, and
+    any type that the client's `encoder` converts.
+    """
 
     value: object
-    """JSON's own types, a UUID, date, time, `Decimal`, enum, dataclass or pydantic model, or what `encoder` takes."""
+    """Any value that the client can convert to JSON."""
     _: KW_ONLY
     key: str | None = None
-    """The idempotency key: a message is stored once under a key, however often it is sent. Default: random."""
+    """The idempotency key: a message that is sent repeatedly with the same key is stored once. Default: random."""
     type: str | None = None
     """The event name that an `EventSource` sees."""
     headers: Mapping[str, str] | None = None
     end: bool = False
-    """Whether this is the last message of the topic. The broker refuses later ones (`topic-ended`)."""
+    """Whether this is the topic's final message. The broker rejects later messages (`topic-ended`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +33,7 @@ class Acknowledgement:
     id: str
     seq: int
     repeated: bool
-    """Whether an earlier attempt with the same idempotency key had already stored it."""
+    """Whether an earlier attempt with the same idempotency key had already stored the message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,26 +43,26 @@ class Message:
     id: str
     topic: str
     seq: int
-    """Its number within the topic, from 1."""
+    """The message's sequence number within the topic, starting at 1."""
     value: Any
     type: str | None
     headers: Mapping[str, str]
     created_at: datetime
-    """By the leader's clock."""
+    """When the message was created, according to the leader's clock."""
     end: bool
-    """Whether it is the last message of its topic."""
+    """Whether this is the final message, which ends its topic."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:
-    """Messages after the cursor `requested` are gone."""
+    """Reports that the subscription missed messages after the cursor `requested`, which are no longer available."""
 
     id: str
     requested: str
     first_available: str
     reason: Literal["retention", "overrun", "recreated", "epoch"]
     topics: tuple[str, ...]
-    """The topics affected; empty if it could be any."""
+    """The topics affected, at most 100. The tuple is empty if any topic may be affected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,7 +75,7 @@ class Deleted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ended:
-    """A topic has had its last message."""
+    """A topic has ended: its final message has been published."""
 
     id: str
     topic: str
@@ -79,7 +83,7 @@ class Ended:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ready:
-    """All kept messages have arrived, and what follows is live. Comes once on each connection."""
+    """The subscription has caught up, and later messages are live. This event is repeated after each reconnection."""
 
     id: str
 

@@ -36,13 +36,21 @@ MESSAGE_BYTES_MIN = 1_024
 
 @dataclass(frozen=True, slots=True)
 class PipeResult:
-    """How a pipe has ended."""
+    """The result of `Client.pipe`: whether it stopped early, and why."""
 
     stopped: bool
-    """Whether somebody else has ended the topic first, such as a stop button or `endAfterSeconds`, or writes it."""
+    """Whether `pipe` stopped early.
+
+    Either the topic was ended (for example by a stop button or `end_after_seconds`), or another writer is publishing to
+    it.
+    """
     # Programs of version 0.2.0 compare with `PipeResult(stopped=True)`.
     reason: Literal["lost", "already-ended"] | None = field(default=None, compare=False)
-    """`lost`: another writer's answer is in the topic. `already-ended`: it ended before this pipe stored a piece."""
+    """Why `pipe` stopped.
+
+    `lost`: the topic holds another writer's response. `already-ended`: the topic had ended before this call stored its
+    first chunk. In all other cases, the reason is `None`.
+    """
 
 
 Outcome: TypeAlias = PipeResult | Exception

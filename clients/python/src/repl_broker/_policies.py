@@ -18,14 +18,14 @@ class Retention(TypedDict, total=False):
 
 
 class PolicySettings(TypedDict, total=False):
-    """Omitted ones are the nodes' defaults."""
+    """The settings that new topics get. Omitted settings use the nodes' defaults."""
 
     retention: Retention
     auto_create: bool
-    """Whether a publish creates its topic."""
+    """Whether publishing to a topic that doesn't exist creates the topic."""
     presence: bool
     presence_log: str | None
-    """The topic to which joins and leaves are appended."""
+    """The name of a topic in which the broker records who joins and leaves the policy's topics."""
     expire_after_seconds: int | None
     """A topic is deleted after this long without a publish."""
     end_after_seconds: int | None
@@ -34,12 +34,14 @@ class PolicySettings(TypedDict, total=False):
 
 
 class Policy(PolicySettings, total=False):
+    """The settings that new topics get if their names match `pattern`."""
+
     pattern: Required[str]
     """If several patterns match a topic, the most specific one applies."""
     declared: Literal[True]
-    """It stands in the nodes' settings, so requests can't change it."""
+    """Present if the policy is declared in the nodes' settings, so that requests can't change it."""
     warning: str
-    """Why the settings may not do what was meant. Usually absent."""
+    """A warning that the settings may not work as intended. Usually absent."""
 
 
 async def set_policy(session: Session, pattern: str, settings: PolicySettings, patience: float) -> Policy:

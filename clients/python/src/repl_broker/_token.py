@@ -38,14 +38,29 @@ def sign_token(
     key_id: str | None = None,
     algorithm: Literal["HS256", "EdDSA", "ES256", "RS256"] = "HS256",
 ) -> str:
-    """Returns a token with these rights, which is valid for `expires_in` seconds.
+    """Returns a signed token with the given permissions, as `repl token create` does.
 
-    `key` is the nodes' `REPL_TOKEN_SECRET`, or the bytes of their `--token-secret-file`. With another `algorithm` it is
-    a private key in PEM, which needs the extra `crypto`. `service` marks a backend, to which the limits for one user
-    don't apply.
+    Args:
+        key: The value of the nodes' `REPL_TOKEN_SECRET`, or the bytes of their `--token-secret-file`. If `algorithm` is
+            not `HS256`, pass a private key in PEM format, and install this package with its `crypto` extra.
+        subject: The user's id, which becomes the `sub` claim.
+        publish: The topics or patterns that the token may publish to.
+        subscribe: The topics or patterns that the token may read.
+        manage: The topics or patterns that the token may create, change and delete.
+        presence: The users whose online status the token may read.
+        data: Data about the user that other users see in member lists: up to 1 KiB of JSON.
+        service: Marks a backend, to which per-user limits don't apply. Never give such a token to a browser.
+        admin: Grants access to revocations, policies, metrics and the console, but not to any topic.
+        lift: Together with `admin`, allows lifting (undoing) revocations.
+        expires_in: How long the token is valid, in seconds.
+        token_id: The `jti` claim, which lets you revoke this single token. Default: random.
+        audience: The `aud` claim. Set it if the nodes run with `--token-audience`.
+        issuer: The `iss` claim. Set it if the nodes run with `--token-issuer`.
+        key_id: The `kid` header, which selects a key of the nodes' JSON Web Key Set (JWKS).
+        algorithm: The signing algorithm.
 
     Raises:
-        ValueError: A node would refuse the secret.
+        ValueError: The nodes would not accept the secret, for example because it is shorter than 32 bytes.
     """
     now = int(time.time())
     patterns = {"publish": publish, "subscribe": subscribe, "manage": manage, "presence": presence}

@@ -18,12 +18,13 @@ RESERVED = re.compile(r"^(?=\$|repl\.|\.\.?$).")
 
 
 def topic_name(first: Id, /, *levels: Id) -> str:
-    """Joins levels to the name of a topic: `topic_name("user", "a:*")` is `user:a%3A%2A`.
+    """Builds a topic name from its levels, the parts between colons: `topic_name("user", "a:*")` is `user:a%3A%2A`.
 
-    Whatever an id contains, it stays one level, differs from every other id, and is no wildcard in a token's rights.
+    Special characters are escaped, so you can pass any id as a level. Each id stays a single level, different ids give
+    different names, and an id never acts as a wildcard in a token's permissions.
 
     Raises:
-        TypeError: A level is no id.
+        TypeError: A level is not a non-empty string, an integer or a UUID.
         ValueError: The name has more than 255 bytes.
     """
     escaped = [SPECIAL.sub(_percent_encoded, id_text(level)) for level in (first, *levels)]

@@ -4,7 +4,7 @@ from typing import Any, Literal, NotRequired, TypedDict
 
 
 class WebhookMessage(TypedDict):
-    """As `Message`."""
+    """A message in a webhook's request. It has the fields of `Message`, under their JSON names."""
 
     id: str
     topic: str
@@ -17,19 +17,21 @@ class WebhookMessage(TypedDict):
 
 
 class WebhookGap(TypedDict):
-    """As `Gap`."""
+    """Reports that a webhook missed messages, as `Gap` does for a subscription."""
 
     requested: str
     firstAvailable: str
     reason: Literal["retention", "overrun", "epoch", "recreated", "skipped"]
-    """`skipped`: an operator has passed over a message."""
+    """One of the reasons that a `Gap` can have, or `skipped` if an operator has skipped a message."""
     topics: list[str]
     truncated: NotRequired[Literal[True]]
-    """Topics that aren't listed may be affected too."""
+    """If present, topics that aren't listed in `topics` may be affected too."""
 
 
 class WebhookBody(TypedDict):
+    """The body of a webhook's request, once a Standard Webhooks library has verified its signature."""
+
     messages: list[WebhookMessage]
-    """Up to 100, in order. They may come again, with the same `id`."""
+    """Up to 100 messages, in order. A message may be delivered again, with the same `id`."""
     gap: NotRequired[WebhookGap]
-    """Only if messages before these are lost."""
+    """Present only if earlier messages were lost."""

@@ -35,7 +35,10 @@ exit $status"""
 
 
 class Broker:
-    """A running node, with its `url`, and the `secret` for `sign_token`. `with` stops it at the end of the block."""
+    """A running node. Connect to its `url`, and pass its `secret` to `sign_token`.
+
+    In a `with` statement, the node stops at the end of the block.
+    """
 
     def __init__(self, url: str, secret: str, supervisor: subprocess.Popen[bytes]) -> None:
         self.url = url
@@ -43,7 +46,7 @@ class Broker:
         self._supervisor = supervisor
 
     def stop(self) -> None:
-        """Ends the node, and deletes its data."""
+        """Stops the node, and deletes its data."""
         if self._supervisor.returncode is None:
             _stop(self._supervisor)
 
@@ -61,16 +64,19 @@ def start_broker(
     args: Sequence[str | os.PathLike[str]] = (),
     program: str | os.PathLike[str] = "repl",
 ) -> Broker:
-    """Starts an empty node on free ports, and waits until it serves. It ends with this process at the latest.
+    """Starts an empty node on free ports, and waits until it accepts requests.
+
+    The node stops when this process exits, unless you stop it earlier.
 
     Args:
         config: The path of a settings file.
-        env: Variables for the node. Of this process's own, it gets none that start with `REPL_`.
+        env: Environment variables for the node. It doesn't inherit this process's variables that start with `REPL_`.
         args: Flags for the node, such as `--auto-create`.
-        program: The path of the program, if it is neither in the package `repl-broker-cli` nor in the `PATH`.
+        program: The path of the binary. Default: the binary in the package `repl-broker-cli`, or else `repl` from the
+            `PATH`.
 
     Raises:
-        RuntimeError: The program is not installed, or doesn't start. The message says why.
+        RuntimeError: The binary is not installed, or doesn't start. The error message says why.
     """
     directory = Path(tempfile.mkdtemp(prefix="repl-"))
     ready_file = directory / "ready"

@@ -16,7 +16,7 @@ interface Page<Data> {
  * Returns the users who are present in a topic, sorted by the bytes of their ids. Requires the `subscribe` permission
  * for the topic.
  *
- * @throws {RefusedError} The topic has no presence, or the token may not read it.
+ * @throws {RefusedError} Presence is turned off for the topic, or the token may not read the topic.
  */
 export async function getMembers<Data = unknown>(
   client: AnyClient,
@@ -38,7 +38,8 @@ export async function getMembers<Data = unknown>(
  * Whether a user is a member of any topic that has presence. Requires the `presence` permission for that user. In the
  * permission, `**` matches every user id.
  *
- * @throws {RangeError} The id is `.` or `..`, which `fetch` removes from a path, however it is encoded.
+ * @throws {RangeError} The id is `.` or `..`. `fetch` removes these segments from a URL's path, even if they are
+ * percent-encoded.
  */
 export async function isOnline(client: AnyClient, user: Id, options?: RequestOptions): Promise<boolean> {
   if (user === '.' || user === '..') throw new RangeError(`the id "${user}" can't be part of a URL`)
