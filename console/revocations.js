@@ -79,7 +79,7 @@ export function revocationsView() {
 function lift(revocation, onSuccess) {
   dialog({
     title: ['Lift the revocation of ', userText(describe(revocation)), '?'],
-    text: 'The revoked tokens and tickets become valid again on all nodes, until they expire. That includes any that were stolen.',
+    text: 'The revoked tokens become valid again on all nodes until they expire, including any that were stolen. Revoked tickets stay invalid.',
     submitLabel: 'Lift',
     isDanger: true,
     action: () => request('DELETE', `/revocations?${queryOf(revocation)}`).then(onSuccess),
