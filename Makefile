@@ -166,7 +166,7 @@ bench-idle: ## Measure the memory of idle subscribers
 bench-storage: ## Measure memory, disk and time with 0.5 and 5 GB of messages (over 10 minutes, 16 GB of disk)
 	$(BENCH) storage $(ARGS)
 
-bench-costs: ## Measure what requests cost beside unrelated topics and streams, and beside ten times as many (minutes)
+bench-costs: ## Measure what requests cost beside unrelated topics and streams, and beside ten times as many (20 minutes)
 	$(BENCH) costs $(ARGS)
 
 bench-outbox: ## Measure how soon and how fast the rows of a PostgreSQL outbox reach a subscriber
