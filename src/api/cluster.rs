@@ -150,7 +150,7 @@ impl fmt::Display for FormatBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { version, oldest_release, held_until } = self;
         write!(f, "data format {version}, which repl {oldest_release} and later can read")?;
-        held_until.iter().try_for_each(|until| write!(f, "; no automatic format upgrade before {until}"))
+        held_until.iter().try_for_each(|until| write!(f, "; no newer one begins by itself before {until}"))
     }
 }
 

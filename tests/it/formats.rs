@@ -113,9 +113,9 @@ async fn after_an_upgrade_a_format_waits_for_the_operator() {
     let _reader = Subscriber::live(client, url, "/sse?topic=room&as=ada").await;
     node.wait_for_log("have no members before data format 10").await;
     let status = node.admin(&["status"]).await;
-    let held = "data format 8, which repl 0.1.0 (64f7c26) and later can read; no automatic format upgrade before ";
+    let held = "data format 8, which repl 0.1.0 (64f7c26) and later can read; no newer one begins by itself before ";
     assert!(status.contains(held), "{status}");
-    node.wait_for_log("; no automatic format upgrade before ").await;
+    node.wait_for_log("; no newer one begins by itself before ").await;
 
     assert_eq!(node.admin(&["upgrade-format"]).await, "data format 11, which repl 0.4.0 and later can read\n");
     node.wait_for_log("Data format 11 has begun. Only repl 0.4.0 and later can read it.").await;

@@ -106,7 +106,7 @@ impl Formats {
     pub(in crate::node) async fn log_changes(self: Arc<Self>, serving: CancellationToken, history: Arc<HealthHistory>) {
         serving.cancelled().await;
         let mut logged = self.current();
-        let held = self.next_held_until().map(|until| format!("; no automatic format upgrade before {until}"));
+        let held = self.next_held_until().map(|until| format!("; no newer one begins by itself before {until}"));
         let (number, release) = (logged.get(), logged.oldest_release());
         if logged < FormatVersion::NEWEST {
             info!("data format {number}, which repl {release} and later can read{}", held.unwrap_or_default());
