@@ -17,6 +17,7 @@ use crate::server::{Loss, RecoveredCluster, RecoveryPlan, RecoveryPoint};
 
 const AFTER_HELP: &str = "\
 Use this command in any of these cases:
+
   - You have restored a data directory from a disk snapshot or a copy.
   - Damaged files keep your only node from starting.
   - A majority of the voting nodes is permanently lost.
