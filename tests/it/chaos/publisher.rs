@@ -114,6 +114,8 @@ impl Publisher {
         let recorder = self.client.context.recorder.clone();
         // The attempts whose outcome is unknown, each with whether its connection broke.
         let mut unknown = Vec::new();
+        // An acknowledged request that is sent again gets 200, whether or not an interrupted attempt was executed.
+        let is_new = publish.first_sent.is_none();
         loop {
             let sent = Instant::now();
             let (attempt, response) = self.attempt(publish).await;
@@ -123,7 +125,7 @@ impl Publisher {
                 Outcome::Acknowledged(message) => {
                     let was_stored = status == Ok(200) && !unknown.is_empty();
                     recorder.cover_if(was_stored, CoveragePoint::RetryOfStored);
-                    if let (true, [(cut, true)]) = (was_stored, &unknown[..]) {
+                    if let (true, [(cut, true)]) = (is_new && was_stored, &unknown[..]) {
                         self.history.unanswered.push(Attempt::clone(cut));
                     }
                     return Some((attempt.node, message.clone()));
