@@ -12,11 +12,14 @@ const CHECK_MS = 2_000
 /** A live message that takes this much longer to arrive than the fastest one may have been held back. */
 const LATE_MS = 1_000
 
+/** A longer pause between timers shows a blocked event loop. In a background tab, timers fire once a second. */
+const BLOCKED_MS = 1_300
+
 /** What a client knows about buffering on its network. */
 export interface Buffering {
   /** Whether new connections poll. */
   isPolling: boolean
-  /** No other check begins before this time. */
+  /** No other check begins before this time. It is infinite while a check is running. */
   dueAt: number
 }
 
@@ -119,12 +122,20 @@ async function checkBuffering(
 ): Promise<boolean> {
   const {clock, buffering} = context
   const timeoutMs = context.timeoutMs + 2 * CHECK_MS
-  const startedAt = clock.now()
   const arrivals: number[] = []
-  const {ended, close} = connect({...context, timeoutMs, keepAliveMs: timeoutMs}, url, '/sse?check=buffering', token, {
+  // The events also arrive together after the event loop was blocked, so only the wait since then counts.
+  let waitingSince = clock.now()
+  let tickedAt = clock.now()
+  const watchEventLoop = (): void => {
+    if (clock.now() - tickedAt > BLOCKED_MS) waitingSince = clock.now()
+    tickedAt = clock.now()
+    if (buffering.dueAt === Infinity) clock.after(100, watchEventLoop)
+  }
+  watchEventLoop()
+  const connection = connect({...context, timeoutMs, keepAliveMs: timeoutMs}, url, '/sse?check=buffering', token, {
     event: () => arrivals.push(clock.now()),
   })
-  await ended.catch(() => {}).finally(onAbort(signal, close))
+  await connection.ended.catch(() => {}).finally(onAbort(signal, connection.close))
   const [first = 0, last] = arrivals
   if (!last) return false
   if (last - first > CHECK_MS / 4) {
@@ -133,6 +144,6 @@ async function checkBuffering(
   }
   // The events also arrive together if every response is slow to start. Then a short one is no faster.
   if (await send(context, url, token, {path: '/livez', signal}).catch((error?: UnavailableError) => error?.status))
-    buffering.isPolling = clock.now() - last < first - startedAt - CHECK_MS / 2
+    buffering.isPolling = clock.now() - last < first - waitingSince - CHECK_MS / 2
   return buffering.isPolling
 }

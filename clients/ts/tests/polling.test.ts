@@ -1,3 +1,5 @@
+import {execFileSync} from 'node:child_process'
+
 import {expect, onTestFinished, test} from 'vitest'
 
 import {skipWithout} from '../../../tests/browser/support/proxy.js'
@@ -17,6 +19,10 @@ function start(options: SchemalessOptions): Client {
 }
 
 const transportOf = ({state}: Client): string | false => state.kind === 'live' && (state.transport ?? 'stream')
+
+const block = (ms: number): unknown => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
+
+const PUBLISH = `fetch(process.argv[1], {method: 'POST', headers: {'Content-Type': 'application/json'}, body: '{"value": 1}'})`
 
 test('a client polls for as long as a proxy holds any part of its stream back', async () => {
   const node = await startNode('--auto-create', '--keep-alive', '2s')
@@ -49,6 +55,30 @@ test('a client stops polling on a link that is slow to start each response', asy
   await untilEqual('the transport', () => transportOf(client), 'polling')
   Object.assign(scanner, {held: undefined, delayMs: 3_000})
   await untilEqual('the transport', () => transportOf(client), 'stream')
+})
+
+test('a blocked event loop is not mistaken for a proxy that buffers', async () => {
+  const node = await startNode('--auto-create')
+  let hasChecked = false
+  const client = start({
+    url: node.url,
+    async fetch(input, init) {
+      const response = await fetch(input, init)
+      const {pathname, search} = new URL(response.url)
+      if (search === '?check=buffering') block(3_000)
+      hasChecked ||= pathname === '/livez'
+      return response
+    },
+  })
+  const seen: unknown[] = []
+  await client.subscribe('jobs', ({value}) => seen.push(value)).ready
+  // A late message starts a check. The event loop is blocked before the client can read the message.
+  execFileSync(process.execPath, ['--eval', PUBLISH, `${node.url}/topics/jobs`])
+  block(1_500)
+  await until('the end of the check', () => hasChecked)
+  await node.publish('jobs', {value: 2})
+  await untilEqual('the messages', () => seen, [1, 2])
+  expect(transportOf(client)).toBe('stream')
 })
 
 test('polls keep their connection, and report members and deletions once', async () => {
