@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::lookup::RESPONSE_TIMEOUT;
+
 const CALLS_MIN: usize = 4;
 
 /// The limit at the start of a burst, which all nodes send before any of them has a response.
 const CALLS_INITIAL: usize = 16;
 
-const CALLS_MAX: usize = 64;
+pub(super) const CALLS_MAX: usize = 64;
 
 /// A longer queueing delay is a sign of congestion.
 const DELAY_MAX: Duration = Duration::from_millis(500);
@@ -45,6 +47,7 @@ pub(super) struct AdaptiveLimit {
     timely: usize,
     signs: u32,
     decreased_at: Instant,
+    last_latency: Duration,
     /// The latency of the fastest call in the previous period and in the current one.
     fastest: [Duration; 2],
     period_ends: Instant,
@@ -57,6 +60,7 @@ impl AdaptiveLimit {
             timely: 0,
             signs: 0,
             decreased_at: now,
+            last_latency: Duration::ZERO,
             fastest: [Duration::MAX; 2],
             period_ends: now,
         }
@@ -66,14 +70,15 @@ impl AdaptiveLimit {
         self.calls
     }
 
-    /// The limit for calls that should not queue: the maximum, unless congestion has lowered the limit.
-    pub(super) fn burst(&self) -> usize {
-        if self.calls < CALLS_INITIAL { self.calls } else { CALLS_MAX }
+    /// Whether congestion has lowered the limit, and the last call took longer than a request waits for it.
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.calls < CALLS_INITIAL && self.last_latency >= RESPONSE_TIMEOUT
     }
 
     /// Adjusts the limit at the end of a call. `demand` is the number of running and queued calls.
     pub(super) fn record(&mut self, started: Instant, now: Instant, outcome: Outcome, demand: usize) {
         let latency = now - started;
+        self.last_latency = latency;
         if outcome == Outcome::Identified {
             self.update_baseline(latency, now);
         }

@@ -15,8 +15,8 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
     First,
-    /// A *hedged* call, in case the first one is stuck.
-    Second,
+    /// A *hedged* call, in case the earlier ones are stuck. The time at which it was allowed identifies it.
+    Hedged(Instant),
 }
 
 /// Clones share their progress.
@@ -27,7 +27,7 @@ pub(super) struct Lookup(watch::Sender<Progress>);
 struct Progress {
     /// When the first call got its permit.
     started: Option<Instant>,
-    is_hedged: bool,
+    last_hedged: Option<Instant>,
     answer: Option<Answer>,
 }
 
@@ -49,9 +49,17 @@ impl Lookup {
         self.0.borrow().started.is_some_and(|started| started.elapsed() >= RESPONSE_TIMEOUT)
     }
 
-    /// Allows the second call once, if the first is overdue.
-    pub(super) fn try_hedge(&self) -> bool {
-        self.is_overdue() && self.0.send_if_modified(|progress| !std::mem::replace(&mut progress.is_hedged, true))
+    /// Allows another call if all earlier ones are overdue.
+    pub(super) fn try_hedge(&self) -> Option<Attempt> {
+        let now = Instant::now();
+        let is_allowed = self.0.send_if_modified(|progress| {
+            let is_due = progress.last_hedged.or(progress.started).is_some_and(|last| now - last >= RESPONSE_TIMEOUT);
+            if is_due {
+                progress.last_hedged = Some(now);
+            }
+            is_due
+        });
+        is_allowed.then_some(Attempt::Hedged(now))
     }
 
     pub(super) fn is_finished(&self) -> bool {

@@ -12,6 +12,7 @@
 mod concurrency;
 mod lookup;
 mod permits;
+mod pool;
 mod response;
 mod site;
 
@@ -163,12 +164,12 @@ impl ForwardAuth {
     }
 
     /// The user with these [credentials](Self::credentials), and the cookies to set in their browser. The application is asked
-    /// again if its last response was revoked.
+    /// again if its last response was revoked. `will_retry`: the client retries automatically if the application isn't asked now.
     pub(crate) async fn identify(
         self: &Arc<Self>,
         mut headers: HeaderMap,
         arrival: Arrival<'_>,
-        is_for_stream: bool,
+        will_retry: bool,
         is_revoked: impl Fn(&Principal) -> bool,
     ) -> (AuthResult, Vec<HeaderValue>) {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
@@ -186,16 +187,15 @@ impl ForwardAuth {
                 return (Ok(Some(Arc::clone(&cached.user))), Vec::new());
             }
             match state.pending.get(&key) {
-                Some(lookup) => {
-                    (lookup.clone(), (self.permits.has_spare() && lookup.try_hedge()).then_some(Attempt::Second))
-                }
+                Some(lookup) if self.permits.has_spare() => (lookup.clone(), lookup.try_hedge()),
+                Some(lookup) => (lookup.clone(), None),
                 None if state.pending.len() >= PENDING_MAX => return (Err(Unavailable::Overloaded), Vec::new()),
                 None => (state.pending.entry(key).or_default().clone(), Some(Attempt::First)),
             }
         };
         if let Some(attempt) = own_attempt {
             // In its own task, since the request may be dropped.
-            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt, is_for_stream));
+            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt, will_retry));
         }
         let Some(Answer { attempt, user, cookies }) = lookup.answer().await else {
             self.lock().outage = Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
@@ -212,17 +212,17 @@ impl ForwardAuth {
         Errors { outage: recent(&state.outage), invalid: recent(&state.invalid) }
     }
 
-    /// Makes one call, and ends the lookup with its result unless the other call was faster.
+    /// Makes one call, and ends the lookup with its result unless another call was faster.
     async fn look_up(
         self: Arc<Self>,
         key: Fingerprint,
         headers: HeaderMap,
         lookup: Lookup,
         attempt: Attempt,
-        is_for_stream: bool,
+        will_retry: bool,
     ) {
         let mut cookies = Vec::new();
-        let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire(is_for_stream)).await {
+        let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire(will_retry)).await {
             Ok(permit) => {
                 lookup.start();
                 let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
@@ -234,8 +234,8 @@ impl ForwardAuth {
             Err(_) => Err(CallError::Overloaded),
         };
         let mut state = self.lock();
-        // If the application is too busy for a second call, the first may still succeed.
-        if lookup.is_finished() || attempt == Attempt::Second && outcome(&result) == Outcome::Failed {
+        // If the application is too busy for a hedged call, the first may still succeed.
+        if lookup.is_finished() || attempt != Attempt::First && outcome(&result) == Outcome::Failed {
             return;
         }
         state.pending.remove(&key);

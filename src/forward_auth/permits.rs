@@ -1,4 +1,4 @@
-//! A semaphore for calls to the application, whose size follows an [`AdaptiveLimit`].
+//! Permits for calls to the application. All calls share a fixed limit, and the calls for streams also share an [`AdaptiveLimit`].
 //!
 //! Overdue calls are either in the application's queue or lost, for example with one of its servers. A later call shows which: if
 //! that is answered in time, the calls that it has overtaken give up their permits. So one *probe* may start when all calls are overdue.
@@ -6,66 +6,50 @@
 use std::pin::pin;
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::concurrency::{AdaptiveLimit, Outcome};
+use super::concurrency::{AdaptiveLimit, CALLS_MAX, Outcome};
 use super::lookup::RESPONSE_TIMEOUT;
+use super::pool::{Pool, Slot};
 
 #[derive(Debug)]
 pub(super) struct Permits {
-    free: Semaphore,
-    state: Mutex<State>,
+    all: Pool,
+    /// Its size follows `limit`.
+    adaptive: Pool,
+    limit: Mutex<AdaptiveLimit>,
     /// The start of the last call that has identified a user in time.
     timely_call: watch::Sender<Instant>,
-}
-
-#[derive(Debug)]
-struct State {
-    limit: AdaptiveLimit,
-    /// The permits that are free or in use. After a decrease or a burst, they exceed the limit until enough calls have ended.
-    permits: usize,
-    last_acquired: Instant,
 }
 
 #[derive(Debug)]
 pub(super) struct Permit<'a> {
     permits: &'a Permits,
     acquired: Instant,
+    _slots: (Option<Slot<'a>>, Slot<'a>),
 }
 
 impl Permits {
     pub(super) fn new() -> Self {
         let now = Instant::now();
         let limit = AdaptiveLimit::new(now);
-        let permits = limit.get();
-        let state = State { limit, permits, last_acquired: now };
-        Self { free: Semaphore::new(permits), state: state.into(), timely_call: watch::Sender::new(now) }
+        let (all, adaptive) = (Pool::new(CALLS_MAX), Pool::new(limit.get()));
+        Self { all, adaptive, limit: limit.into(), timely_call: watch::Sender::new(now) }
     }
 
-    /// Whether at most half of the permits are in use.
+    /// Whether at most half of each limit is in use.
     pub(super) fn has_spare(&self) -> bool {
-        2 * self.free.available_permits() >= self.state.lock().permits
+        self.all.has_spare() && self.adaptive.has_spare()
     }
 
-    /// Streams retry by themselves. Other requests would fail, so they may exceed the limit in a [burst](AdaptiveLimit::burst).
-    pub(super) async fn acquire(&self, is_for_stream: bool) -> Permit<'_> {
-        if !self.try_exceed_limit(is_for_stream) {
-            self.free.acquire().await.expect("the semaphore is never closed").forget();
-            self.state.lock().last_acquired = Instant::now();
-        }
-        Permit { permits: self, acquired: Instant::now() }
-    }
-
-    fn try_exceed_limit(&self, is_for_stream: bool) -> bool {
-        let mut state = self.state.lock();
-        let is_probe = state.last_acquired.elapsed() >= RESPONSE_TIMEOUT;
-        let is_burst = !is_for_stream && state.permits < state.limit.burst();
-        let exceeds = self.free.available_permits() == 0 && (is_probe || is_burst);
-        if exceeds {
-            (state.permits, state.last_acquired) = (state.permits + 1, Instant::now());
-        }
-        exceeds
+    /// `will_retry`: the client retries automatically. Any other request would fail at the adaptive limit, so that limit applies to
+    /// it only while the application is too slow for the request anyway.
+    pub(super) async fn acquire(&self, will_retry: bool) -> Permit<'_> {
+        let is_adaptive = will_retry || self.limit.lock().is_overloaded();
+        let adaptive = if is_adaptive { Some(self.adaptive.acquire().await) } else { None };
+        let slots = (adaptive, self.all.acquire().await);
+        Permit { permits: self, acquired: Instant::now(), _slots: slots }
     }
 }
 
@@ -84,50 +68,64 @@ impl Permit<'_> {
 
     /// Adjusts the limit. `demand` is the number of running and queued calls.
     pub(super) fn record(self, outcome: Outcome, demand: usize) {
-        self.permits.state.lock().limit.record(self.acquired, Instant::now(), outcome, demand);
+        let mut limit = self.permits.limit.lock();
+        limit.record(self.acquired, Instant::now(), outcome, demand);
+        self.permits.adaptive.resize(limit.get());
         if outcome == Outcome::Identified && self.acquired.elapsed() < RESPONSE_TIMEOUT {
             self.permits.timely_call.send_replace(self.acquired);
         }
     }
 }
 
-impl Drop for Permit<'_> {
-    fn drop(&mut self) {
-        let (free, mut state) = (&self.permits.free, self.permits.state.lock());
-        let (left, limit) = (state.permits - 1, state.limit.get());
-        state.permits = if left < limit {
-            free.add_permits(limit - left);
-            limit
-        } else {
-            left - free.forget_permits(left - limit)
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::time::Duration;
 
     use futures_util::FutureExt;
     use tokio::task::unconstrained;
 
     use super::*;
 
-    fn acquire_all(permits: &Permits, is_for_stream: bool) -> Vec<Permit<'_>> {
-        std::iter::from_fn(|| unconstrained(permits.acquire(is_for_stream)).now_or_never()).collect()
+    fn acquire_all(permits: &Permits, will_retry: bool) -> Vec<Permit<'_>> {
+        std::iter::from_fn(|| unconstrained(permits.acquire(will_retry)).now_or_never()).collect()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_decrease_there_is_no_burst_and_no_call_starts_above_the_limit() {
+    async fn after_a_decrease_no_call_for_a_stream_starts_above_the_limit() {
         let permits = Permits::new();
-        assert_eq!(acquire_all(&permits, false).len(), 64);
         let free_after = |permit: Permit<'_>| {
             permit.record(Outcome::Failed, 100);
             acquire_all(&permits, true).len()
         };
-        let free: Vec<_> = acquire_all(&permits, true).into_iter().take(5).map(free_after).collect();
+        let mut running = acquire_all(&permits, true);
+        let free: Vec<_> = running.drain(..5).map(free_after).collect();
         assert_eq!(free, [1, 2, 0, 0, 0]);
-        assert_eq!(acquire_all(&permits, false).len(), 8);
+        drop(running);
+        assert_eq!(acquire_all(&permits, true).len(), 8);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_requests_keep_the_full_limit_while_the_application_responds_in_time() {
+        let permits = Permits::new();
+        for (latency, free) in [(Duration::ZERO, CALLS_MAX), (RESPONSE_TIMEOUT, 4), (RESPONSE_TIMEOUT / 2, CALLS_MAX)] {
+            for _ in 0..3 {
+                let permit = permits.acquire(true).await;
+                tokio::time::advance(latency).await;
+                permit.record(Outcome::Failed, 1);
+            }
+            assert_eq!(acquire_all(&permits, false).len(), free, "{latency:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_requests_leave_the_adaptive_limit_to_streams() {
+        let permits = Permits::new();
+        let mut others = acquire_all(&permits, false);
+        others.truncate(CALLS_MAX - 10);
+        assert_eq!(acquire_all(&permits, true).len(), 10);
+        others.truncate(20);
+        assert_eq!(acquire_all(&permits, true).len(), 16);
     }
 
     #[tokio::test(start_paused = true)]

@@ -59,8 +59,7 @@ pub(super) fn refused_by(limit: Limit) -> Response {
 /// Makes such a response a 503 if the request is for a raw stream, and shortens its delay for a poll. It keeps its CORS headers.
 pub(super) fn adapt_to_reader(uri: &Uri, response: &mut Response) {
     let Some(RetryLater { limit, wait }) = response.extensions().get().copied() else { return };
-    let query = || form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-    if uri.path().ends_with("/sse") && query().any(|(name, value)| name == "format" && value == "raw") {
+    if is_raw_stream(uri) {
         let cause = limit.map(|limit| format!(" (`--{}`)", limit.setting())).unwrap_or_default();
         let detail =
             format!("This node can't serve the stream now{cause}. Try again in a moment, or use another node.");
@@ -70,11 +69,15 @@ pub(super) fn adapt_to_reader(uri: &Uri, response: &mut Response) {
         headers.extend(std::mem::take(refusal.headers_mut()));
         *refusal.headers_mut() = headers;
         *response = refusal;
-    } else if limit.is_none() && wait.is_zero() && uri.path() == "/sse" && query().any(|(name, _)| name == "wait") {
+    } else if limit.is_none() && wait.is_zero() && uri.path() == "/sse" && query(uri).any(|(name, _)| name == "wait") {
         // Behind a balancer, every client that polls soon meets a node that is starting or stopping.
         response.headers_mut().remove(CONTENT_LENGTH);
         *response.body_mut() = poll_preamble().into();
     }
+}
+
+pub(super) fn is_raw_stream(uri: &Uri) -> bool {
+    uri.path().ends_with("/sse") && query(uri).any(|(name, value)| name == "format" && value == "raw")
 }
 
 /// The first bytes of a stream: a comment, so that proxies forward the headers, and when to reconnect after the end. No
@@ -88,6 +91,10 @@ pub(super) fn poll_preamble() -> String {
     let mut preamble = frame::COMMENT.to_owned();
     frame::retry(Duration::from_millis(fastrand::u64(POLL_RETRY_MS)), &mut preamble);
     preamble
+}
+
+fn query(uri: &Uri) -> form_urlencoded::Parse<'_> {
+    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
 }
 
 fn with_retry(mut comment: String, wait: Duration) -> String {

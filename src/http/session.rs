@@ -11,6 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::limits::Remote;
 use super::metrics::StreamResult;
+use super::retry_later::is_raw_stream;
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin};
 use crate::auth::{Credential, Principal};
@@ -47,8 +48,9 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let overload = credentials::is_for_stream(parts).then(|| app.node.overload());
     let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
+    let will_retry = overload.is_some() && !is_raw_stream(&parts.uri);
     // Boxed, so that it doesn't make the future of every request larger.
-    let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, overload.is_some(), is_revoked)).await;
+    let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, will_retry, is_revoked)).await;
     if let Some(NewCookies(slot)) = parts.extensions.get() {
         slot.get_or_init(|| cookies);
     }

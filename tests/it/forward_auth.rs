@@ -330,6 +330,38 @@ async fn a_late_response_serves_the_retry_and_is_cached_only_if_it_allows_that()
 }
 
 #[tokio::test]
+async fn a_session_is_checked_again_after_each_lost_call() {
+    let site = Site::start().await;
+    site.force_response(Some((408, "")));
+    assert_eq!([site.publish("session=ada").await, site.publish("session=ada").await], [503, 503]);
+    site.force_response(None);
+    assert_eq!(site.publish("session=ada").await, 201);
+}
+
+#[tokio::test]
+async fn failures_of_one_session_leave_the_full_concurrency_to_requests_that_are_not_retried() {
+    let site = Site::start().await;
+    site.force_response(Some((500, "")));
+    for _ in 0..6 {
+        assert_eq!(site.publish("session=broken").await, 503);
+    }
+    site.force_response(Some((401, "")));
+    let held = site.hold_responses().await;
+    let send = async |number| {
+        let cookie = format!("session={number}");
+        match number % 2 {
+            0 => site.publish(&cookie).await,
+            _ => site.send(Method::GET, "/topics/user:ada/sse?format=raw", &[("cookie", &cookie)]).await.status,
+        }
+    };
+    let release = async {
+        wait_until("all calls run at once", async || (site.calls() == 6 + 20).then_some(())).await;
+        drop(held);
+    };
+    tokio::join!(join_all((0..20).map(send)), release);
+}
+
+#[tokio::test]
 async fn calls_keep_their_permits_after_their_requests_have_given_up() {
     let site = Site::start().await;
     let _held = site.hold_responses().await;
