@@ -5,7 +5,7 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use utoipa::ToSchema;
 
-/// A user who subscribes to a topic.
+/// A user who is present in a topic: they have an open stream that subscribes to it by name.
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
 #[schema(as = Member)]
 pub(crate) struct MemberBody {
