@@ -19,7 +19,7 @@ const BLOCKED_MS = 1_300
 export interface Buffering {
   /** Whether new connections poll. */
   isPolling: boolean
-  /** No other check begins before this time. It is infinite while a check is running. */
+  /** No other check begins before this time. */
   dueAt: number
 }
 
@@ -120,22 +120,27 @@ async function checkBuffering(
   token: string | undefined,
   signal: AbortSignal,
 ): Promise<boolean> {
-  const {clock, buffering} = context
-  const timeoutMs = context.timeoutMs + 2 * CHECK_MS
+  const {clock, buffering, timeoutMs: usualTimeoutMs} = context
+  const timeoutMs = usualTimeoutMs + 2 * CHECK_MS
   const arrivals: number[] = []
+  let cancelTimer: (() => void) | undefined
   // The events also arrive together after the event loop was blocked, so only the wait since then counts.
   let waitingSince = clock.now()
-  let tickedAt = clock.now()
-  const watchEventLoop = (): void => {
+  let tickedAt = waitingSince
+  /** Notices a blocked event loop, and returns the time. */
+  const tick = (): number => {
     if (clock.now() - tickedAt > BLOCKED_MS) waitingSince = clock.now()
     tickedAt = clock.now()
-    if (buffering.dueAt === Infinity) clock.after(100, watchEventLoop)
+    cancelTimer?.()
+    cancelTimer = clock.after(100, tick)
+    return tickedAt
   }
-  watchEventLoop()
   const connection = connect({...context, timeoutMs, keepAliveMs: timeoutMs}, url, '/sse?check=buffering', token, {
-    event: () => arrivals.push(clock.now()),
+    event: () => arrivals.push(tick()),
   })
+  tick()
   await connection.ended.catch(() => {}).finally(onAbort(signal, connection.close))
+  cancelTimer?.()
   const [first = 0, last] = arrivals
   if (!last) return false
   if (last - first > CHECK_MS / 4) {
