@@ -7,7 +7,7 @@ ARGS ?=
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The revision that the test of an upgrade starts from: the last release.
-FROM ?= b8a3ba02
+FROM ?= eeb29e85
 
 # Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
 export PROPTEST_RNG_SEED ?= 1
