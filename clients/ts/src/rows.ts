@@ -1,12 +1,16 @@
 import type {Client} from './client.js'
+import {stopwatch} from './clock.js'
 import {InvalidValueError, RefusedError, type ReplError} from './error.js'
 import {internals} from './internals.js'
 import type {Message} from './message.js'
-import {abortable, sleep} from './signal.js'
+import {abortable, onAbort} from './signal.js'
 import {report, runCallback} from './subscriber.js'
 
-/** How long the first load waits for the subscription. A load that begins without it has to be repeated. */
+/** How long the first load waits for the subscription, which may be rejected. */
 const BROKER_WAIT_MS = 200
+
+/** A broker that stays silent for this long counts as an outage, since a backend may have stopped waiting for it. */
+const SILENCE_MS_MAX = 3_000
 
 /** A load that takes longer has failed. */
 const LOAD_MS_MAX = 60_000
@@ -14,8 +18,9 @@ const LOAD_MS_MAX = 60_000
 /** Where the rows of a list come from. */
 export interface RowSource<Row> {
   /**
-   * Reads all rows from your database. It must not read from a cache or a lagging replica. The function is called at
-   * the start, and whenever changes may have been missed. If it fails, it is retried.
+   * Reads all rows that the list shows from your database. It must not read from a cache or a lagging replica. The
+   * function is called at the start, after `reload`, and whenever changes may have been missed. If it fails, it is
+   * retried. The signal aborts when the result is no longer needed.
    */
   readonly load: (signal: AbortSignal) => Iterable<Row> | PromiseLike<Iterable<Row>>
   /**
@@ -41,6 +46,16 @@ export interface WatchRowsOptions<Row> extends RowSource<Row> {
   readonly onError?: (error: ReplError) => void
 }
 
+/** What {@link watchRows} returns. */
+export interface LiveList {
+  /**
+   * Calls `load` again, for example to show another page or to apply a new filter. A load in progress is aborted, and
+   * the current rows stay until the new ones arrive. The function is always present, but a test double may omit it.
+   */
+  reload?(): void
+  unsubscribe(): void
+}
+
 /**
  * Keeps a list in sync with rows of your database. Your backend must publish the changes of each row to the topic in
  * the order of their commits. Each message contains the whole row. A message of the type `deleted` removes the row from
@@ -54,17 +69,24 @@ export function watchRows<Row>(
   client: Pick<Client, keyof Client>,
   topic: string,
   {load, key = idOf, onChange, onLoadError = warn, onError = report}: WatchRowsOptions<Row>,
-): {unsubscribe(): void} {
+): LiveList {
   const [context] = internals.get(client.onState) ?? []
   if (!context) throw new TypeError('watchRows needs a client of createClient or createSharedClient')
-  const {clock, backoffMs, states} = context
+  const {clock, backoffMs, states, closing} = context
   const watch = new AbortController()
   const {signal} = watch
+
   let rows: Map<string, Row> | undefined
-  /** The current load, and each row's last change since it began. */
-  let loading: {abort: AbortController; changes: Map<string, Message>} | undefined
+  /** The only load whose result counts. It stays set during the backoff that follows it. */
+  let loading: AbortController | undefined
+  /** Each row's last change since that load began. */
+  const changes = new Map<string, Message>()
   /** Whether changes may have been missed since the last load began. */
   let isStale = false
+  /** The value of `states.retries` when the last load began. */
+  let retriesAtLoad: number | undefined
+  /** Whether a restored broker is replaying its history, which may be older than the database. */
+  let isReplaying = false
 
   // Drivers load a `bigint` as a string, where a trigger publishes a number.
   const keyOf = (row: Row): string => String(exactKey(row, key))
@@ -74,56 +96,69 @@ export function watchRows<Row>(
       if (type === 'deleted') list.delete(keyOf(value))
       else list.set(keyOf(value), value)
     }
-    if (!signal.aborted) runCallback(() => onChange(list))
+    runCallback(() => onChange(list))
   }
 
   const receive = (message: Message): void => {
-    if (!hasKey(message.value as Row, key)) return message.value === null ? reload() : reloadWithWarning()
-    loading?.changes.set(keyOf(message.value as Row), message)
+    if (isReplaying) return
+    if (!hasKey(message.value as Row, key)) return message.value === null ? invalidate() : invalidateWithWarning()
+    if (loading) changes.set(keyOf(message.value as Row), message)
     if (rows) apply(rows, [message])
   }
 
-  const loadOnce = async (): Promise<void> => {
-    loading = {abort: new AbortController(), changes: new Map()}
-    const {abort, changes} = loading
-    const result = abortable(abort.signal, Promise.resolve(load(abort.signal)))
-    const cancelTimeout = clock.after(LOAD_MS_MAX, () => abort.abort(new Error(`no rows within ${LOAD_MS_MAX} ms`)))
-    const loaded = await result.finally(cancelTimeout)
-    rows = new Map([...loaded].map((row) => [keyOf(row), row]))
-    apply(rows, changes.values())
-  }
-
-  const loadWhileStale = async (): Promise<void> => {
-    for (let failures = 0; isStale && !signal.aborted && states.state.kind !== 'closed';) {
-      isStale = false
-      try {
-        await loadOnce()
-        failures = 0
-      } catch (error) {
-        isStale = true
-        failures++
-        if (!signal.aborted) runCallback(() => onLoadError(error))
-      }
-      if (isStale) await sleep(clock, backoffMs(failures), signal).catch(() => {})
-    }
+  const cancelLoad = (): void => {
+    cancelTimer()
+    loading?.abort()
     loading = undefined
   }
 
-  const reload = (): void => {
-    cancelWait()
-    isStale = true
-    if (!loading) void loadWhileStale()
+  const startLoad = async (failures = 0): Promise<void> => {
+    cancelLoad()
+    const attempt = new AbortController()
+    loading = attempt
+    // Of several calls in one tick, only the last one loads.
+    await Promise.resolve()
+    if (loading !== attempt || signal.aborted) return
+
+    isStale = false
+    retriesAtLoad = states.retries
+    changes.clear()
+    cancelTimer = clock.after(LOAD_MS_MAX, () => attempt.abort(new Error(`no rows within ${LOAD_MS_MAX} ms`)))
+    try {
+      const loaded = await abortable(attempt.signal, Promise.resolve(load(attempt.signal)))
+      if (loading !== attempt) return
+      rows = new Map([...loaded].map((row) => [keyOf(row), row]))
+      finishLoad(0)
+      apply(rows, changes.values())
+    } catch (error) {
+      if (loading !== attempt) return
+      finishLoad(failures + 1)
+      runCallback(() => onLoadError(error))
+    }
   }
 
-  const reloadWithWarning = (): void => {
+  /** Runs before the application's callbacks, which may reload or unsubscribe. */
+  const finishLoad = (failures: number): void => {
+    cancelTimer()
+    if (failures || isStale) cancelTimer = clock.after(backoffMs(failures), () => void startLoad(failures))
+    else loading = undefined
+  }
+
+  /** Lets a load in progress finish first. Otherwise a list that keeps being invalidated would never show a result. */
+  const invalidate = (): void => {
+    isStale = true
+    if (!loading) void startLoad()
+  }
+
+  const invalidateWithWarning = (): void => {
     states.warn(`a message in ${topic} is not a row, so the whole list loads again: use another topic for it`)
-    reload()
+    invalidate()
   }
 
   const unsubscribe = (): void => {
-    cancelWait()
+    stopListening()
     watch.abort()
-    loading?.abort.abort()
+    cancelLoad()
   }
 
   const fail = (error: ReplError): void => {
@@ -134,13 +169,28 @@ export function watchRows<Row>(
   // An expired topic says nothing about the rows. If it had changes that were not read, there is a gap.
   const subscription = client.subscribe(topic, receive, {
     signal,
-    onGap: reload,
+    onGap({reason}) {
+      if (reason === 'epoch') isReplaying = true
+      else invalidate()
+    },
+    onReady() {
+      if (isReplaying) invalidate()
+      isReplaying = false
+    },
     onEnd: () => fail(new RefusedError(409, {code: 'topic-ended', detail: `${topic} has ended, and takes no changes`})),
-    onError: (error) => (error instanceof InvalidValueError ? reloadWithWarning() : fail(error)),
+    onError: (error) => (error instanceof InvalidValueError ? invalidateWithWarning() : fail(error)),
   })
-  const cancelWait = clock.after(BROKER_WAIT_MS, reload)
-  subscription.ready.then(reload, unsubscribe)
-  return {unsubscribe}
+  const stopListening = onAbort(closing.signal, unsubscribe)
+  /** Cancels the list's only timer: the wait for the first load, a load's timeout, or the backoff. */
+  let cancelTimer = clock.after(BROKER_WAIT_MS, invalidate)
+
+  // The subscription starts at this call, so a load that began before it was ready has missed no message. But if there
+  // was an outage since, the backend may have failed to publish its changes.
+  const waitedMs = stopwatch(clock)
+  subscription.ready.then(() => {
+    if (retriesAtLoad !== states.retries || waitedMs() > SILENCE_MS_MAX) invalidate()
+  }, unsubscribe)
+  return {reload: () => void startLoad(), unsubscribe}
 }
 
 function hasKey<Row>(value: Row, key: (row: Row) => unknown): boolean {

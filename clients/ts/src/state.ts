@@ -38,6 +38,8 @@ export interface StateStore {
   aheadMs: number
   /** Whether a broker has ever answered, so that its address is right. */
   hasMetBroker: boolean
+  /** How often the client has tried again after it was offline or denied. */
+  retries: number
   /** The error of a gateway's last denial, until the client is connected again. */
   denial?: ReplError | undefined
   set(next: ConnectionState): void
@@ -63,8 +65,10 @@ export function createStateStore(clock: Clock): StateStore {
     },
     aheadMs: 0,
     hasMetBroker: false,
+    retries: 0,
     set(next) {
       if (next === current || current.kind === 'closed' || (next.kind === 'idle' && current.kind === 'idle')) return
+      if ('error' in current) states.retries++
       current = next
       states.hasMetBroker ||= 'url' in next
       if ('url' in next) states.denial = undefined

@@ -45,6 +45,8 @@ export interface SubscribeOptions {
    */
   readonly onError?: (error: ReplError) => void
   readonly signal?: AbortSignal
+  /** @internal Called when `ready` resolves, and again when the replay that follows an `epoch` gap is over. */
+  readonly onReady?: () => void
 }
 
 export interface Subscription {
@@ -154,7 +156,10 @@ export function subscribe(
       resolve()
       close(true)
     },
-    ready: resolve,
+    ready() {
+      resolve()
+      options.onReady?.()
+    },
     end(error) {
       if (endReason) return
       close(error ?? true)

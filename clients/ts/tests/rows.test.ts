@@ -42,15 +42,12 @@ function openShop({url}: Broker, key?: (order: Order) => number) {
       expect
         .poll(() => shop.shown, {timeout: WAIT_TIMEOUT_MS})
         .toEqual(new Map([...table].map(([id, order]) => [`${id}`, order]))),
-    /** Waits for the load that follows the subscription. */
-    isLive: () => until('a live list', () => isLoadedLive),
+    isLive: (): Promise<unknown> => until('a live list', () => client.state.kind === 'live' && shop.shown),
   }
-  let isLoadedLive = false
   const list = watchRows(client, 'orders', {
     key,
     async load() {
       const rows = [...table.values()]
-      isLoadedLive = client.state.kind === 'live'
       await shop.duringLoads.shift()?.()
       return rows
     },

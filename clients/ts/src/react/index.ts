@@ -5,6 +5,7 @@ import {
   useContext,
   useEffect,
   useMemo,
+  useReducer,
   useRef,
   useState,
   useSyncExternalStore,
@@ -273,27 +274,40 @@ export interface RowsView<Row> {
    * with a new token.
    */
   readonly error: RefusedError | undefined
+  /**
+   * Calls the `load` function of the next render, so you can set the state for a page or a filter in the same event
+   * handler. A load in progress is aborted, and `rows` stays until the new rows arrive. The function never changes. It
+   * is always present, but a test double may omit it.
+   */
+  readonly reload?: () => void
 }
 
 const NO_ROWS: readonly never[] = []
 
 /**
  * A list that stays in sync with rows of your database, as with `watchRows`. The hook discards its data and subscribes
- * again when the `topic` argument changes.
+ * again when the `topic` argument changes. A new `load` function causes no load until you call `reload`.
  */
 export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
   const client = useClient()
   const latestLoad = useLatest(load)
-  const [{rows, loadError, error}] = useStore(client, topic, '', () =>
+  const [{rows, loadError, error}, store] = useStore(client, topic, '', () =>
     createRowStore(client, topic, {load: (signal) => latestLoad.current(signal), key}),
   )
+
+  // The load waits for a render, so that it sees the state that was set together with the call of `reload`.
+  const [reloads, reload] = useReducer((count: number) => count + 1, 0)
+  useEffect(() => {
+    if (reloads) store.reload()
+  }, [reloads])
+
   // When the list starts again, `initial` is outdated, and may be the previous user's.
   const settledTopic = useRef<string>(undefined)
   useEffect(() => {
     if (rows || error) settledTopic.current = topic
   })
   const placeholder = error || settledTopic.current === topic ? NO_ROWS : initial
-  return {rows: rows ?? placeholder, isReady: !!rows, loadError, error}
+  return {rows: rows ?? placeholder, isReady: !!rows, loadError, error, reload}
 }
 
 /** What {@link usePresence} returns. */

@@ -1,5 +1,5 @@
 import type {Client, RefusedError} from '../index.js'
-import {watchRows, type RowSource} from '../rows.js'
+import {watchRows, type LiveList, type RowSource} from '../rows.js'
 import {createListeners} from './listeners.js'
 import type {Store} from './use-store.js'
 
@@ -11,10 +11,15 @@ export interface RowState<Row> {
   readonly error?: RefusedError
 }
 
+export interface RowStore<Row> extends Store<RowState<Row>> {
+  reload(): void
+}
+
 const EMPTY = {}
 
 /** The rows of one list. */
-export function createRowStore<Row>(client: Client, topic: string, source: RowSource<Row>): Store<RowState<Row>> {
+export function createRowStore<Row>(client: Client, topic: string, source: RowSource<Row>): RowStore<Row> {
+  let list: LiveList | undefined
   let view: RowState<Row> = EMPTY
   /** Rows that the view lacks. They are copied once for each render, not for each change. */
   let changed: ReadonlyMap<string, Row> | undefined
@@ -24,12 +29,12 @@ export function createRowStore<Row>(client: Client, topic: string, source: RowSo
     listeners.changed()
   }
 
-  const listeners = createListeners(() =>
-    watchRows(client, topic, {
+  const listeners = createListeners(() => {
+    list = watchRows(client, topic, {
       key: source.key,
       async load(signal) {
         const rows = await source.load(signal)
-        if (view.loadError) change({...view, loadError: undefined})
+        if (view.loadError && !signal.aborted) change({...view, loadError: undefined})
         return rows
       },
       onChange(rows) {
@@ -41,10 +46,12 @@ export function createRowStore<Row>(client: Client, topic: string, source: RowSo
         changed = undefined
         change({error: error as RefusedError})
       },
-    }),
-  )
+    })
+    return list
+  })
 
   return {
+    reload: () => list?.reload?.(),
     subscribe: listeners.subscribe,
     snapshot() {
       if (changed) view = {rows: [...changed.values()], loadError: view.loadError}
