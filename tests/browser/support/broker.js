@@ -44,6 +44,10 @@ export class Broker {
     return broker
   }
 
+  get dataDir() {
+    return join(this.#dir, 'data')
+  }
+
   get pid() {
     return this.#process.pid
   }

@@ -177,8 +177,8 @@ export interface TopicsView<Row> {
   /** Whether all past messages have arrived. The hook shows none of the past messages until then. */
   readonly isReady: boolean
   /**
-   * The last gap, if messages are missing. After a gap with the reason `epoch` (the cluster was replaced or rebuilt
-   * after a disaster) or `recreated`, deleted topics may still be shown: reload the page.
+   * The last gap, if messages are missing. After a gap with the reason `recreated`, deleted topics may still be shown:
+   * reload the page.
    */
   readonly gap: Gap | undefined
   /**

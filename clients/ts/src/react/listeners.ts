@@ -4,6 +4,8 @@ import {asHook} from '../resubscription.js'
 export interface Listeners {
   /** For `useSyncExternalStore`. */
   subscribe(onChange: () => void): () => void
+  /** Replaces the upstream subscription. */
+  reopen(): void
   /** Renders once for all changes of a tick. */
   changed(): void
 }
@@ -22,6 +24,12 @@ export function createListeners(open: () => {unsubscribe(): void}): Listeners {
         upstream?.unsubscribe()
         upstream = undefined
       }
+    },
+    reopen() {
+      // In this order, the client doesn't become idle, which would discard its token.
+      const previous = upstream
+      upstream = asHook(open)
+      previous?.unsubscribe()
     },
     changed() {
       if (!isNotified) return

@@ -12,6 +12,8 @@ export interface MessageList {
   add(message: Message): void
   /** A topic was deleted. */
   delete(topic: string): void
+  /** Removes all messages, but no initial values. A list that keeps no messages doesn't have this method. */
+  clear?(): void
   /** Immutable, and the same until something changes. */
   list(): readonly Row[]
 }
@@ -32,6 +34,10 @@ export function createRecentList(keep: number): MessageList {
       copy = undefined
     },
     delete() {},
+    clear() {
+      messages.length = 0
+      copy = undefined
+    },
     list: () => (copy ??= [...messages]),
   }
 }
@@ -50,6 +56,10 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
     changed.add(row.topic)
   }
 
+  const remove = (topic: string): void => {
+    if (rows.delete(topic)) changed.add(topic)
+  }
+
   const isOutdated = (next: Message, shown: Row): boolean =>
     version
       ? version(next.value as never) < version(shown.value as never)
@@ -61,8 +71,9 @@ export function createLatestPerTopicList(initial: Iterable<Row>, version?: Versi
       const shown = rows.get(message.topic)
       if (!shown || !isOutdated(message, shown)) set(message)
     },
-    delete(topic) {
-      if (rows.delete(topic)) changed.add(topic)
+    delete: remove,
+    clear() {
+      for (const row of rows.values()) if (row.id) remove(row.topic)
     },
     list() {
       if (!changed.size) return sorted

@@ -39,6 +39,11 @@ export function createMessageStore(
   /** Shown instead: a user who may not read a topic any more doesn't see its messages. */
   let refused: View | undefined
   let isStale = false
+  /** Whether the start would mean something else after a restore, so that a time has to replace it. */
+  const isRelative = from === 'now' || 'after' in Object(from)
+  /** When the first message was created, and when the hook was first ready, by the broker's clock. */
+  let firstMessageAt: string | undefined
+  let readyAt: number | undefined
 
   const change = (next: Partial<View>): void => {
     view = {...view, ...next}
@@ -49,18 +54,37 @@ export function createMessageStore(
     listeners.changed()
   }
 
+  /** A restored broker lacks some of the messages shown, and replays the others regardless of where the hook started. */
+  const startOver = (): void => {
+    if (!shown.clear) return
+
+    if (isRelative) {
+      const startedAt = firstMessageAt ?? readyAt
+      if (!startedAt) return
+      from = {since: new Date(startedAt)}
+    }
+
+    shown.clear()
+    change({...first, messages: shown.list()})
+    subscription = undefined
+    cursor = undefined
+    listeners.reopen()
+  }
+
   const listeners = createListeners(() => {
     // Resume where it was: React mounts components again in strict mode, or when they were hidden.
     cursor = subscription?.cursor ?? cursor
     subscription = client.subscribe(
       selection,
       (message) => {
+        firstMessageAt ??= message.createdAt
         shown.add(message)
         changeMessages()
       },
       {
         from: cursor ? {after: cursor} : from,
         onGap(gap) {
+          if (gap.reason === 'epoch') startOver()
           if (options.ignoreGaps) return
           change({gap})
           options.onGap?.(gap)
@@ -84,6 +108,7 @@ export function createMessageStore(
     )
     subscription.ready.then(
       () => {
+        if (isRelative) readyAt ??= client.now()
         refused = undefined
         change({isReady: true})
       },
