@@ -30,6 +30,7 @@ import type {
   ValueOf,
   TopicSelection,
 } from '../index.js'
+import {internals} from '../internals.js'
 import {createMessageStore} from './message-store.js'
 import {createPresenceStore} from './presence-store.js'
 import {createForwardingList, createRecentList, createLatestPerTopicList} from './message-list.js'
@@ -96,7 +97,8 @@ export interface TopicOptions extends Pick<
 > {
   /**
    * How many messages to keep for the component. Default 100. If `keep` is above 1,000, the hook reads the topic from
-   * its start, and reports a `gap` if the first messages have expired.
+   * its start, and reports a `gap` if the first messages have expired. Pass `Infinity` to keep all messages, such as the
+   * pieces of an LLM response. If you set `from` but not `keep`, the hook logs a warning when it first drops a message.
    */
   readonly keep?: number
 }
@@ -125,12 +127,20 @@ export interface TopicView<Message, Input> {
  */
 export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<Map> = TopicOf<Map>>(
   topic: Name,
-  {keep = 100, ...options}: TopicOptions = {},
+  options: TopicOptions = {},
 ): TopicView<MessageOf<Map, Name>, InputOf<Map, Name>> {
   const client = useClient<Map>()
+  const {keep = 100} = options
   const from = options.from ?? (keep > LAST_MAX ? 'earliest' : {last: keep, isWindow: true})
+
+  // A caller who has chosen a start but no limit may expect every message since then.
+  const onDrop = (): void => {
+    if (options.from && options.keep === undefined)
+      internals.get(client.onState)?.[0].states.warn(`useTopic drops the oldest messages of ${topic}: set \`keep\``)
+  }
+
   const [view, store] = useStore(client as Client, topic, `${keep} ${useStartKey(from)}`, () =>
-    createMessageStore(client as Client, topic, from, createRecentList(keep), false),
+    createMessageStore(client as Client, topic, from, createRecentList(keep, onDrop), false),
   )
   // Callbacks may be new on each render; use the latest.
   useEffect(() => store.setOptions(options))

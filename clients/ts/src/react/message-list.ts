@@ -24,13 +24,16 @@ export function createForwardingList(add: (message: Message) => void): MessageLi
   return {add, delete() {}, list: () => empty}
 }
 
-/** The last `keep` messages, oldest first. */
-export function createRecentList(keep: number): MessageList {
+/** The last `keep` messages, oldest first. `onDrop` is called whenever an older one is removed. */
+export function createRecentList(keep: number, onDrop?: () => void): MessageList {
   const messages: Message[] = []
   let copy: readonly Message[] | undefined
   return {
     add(message) {
-      if (messages.push(message) > keep) messages.shift()
+      if (messages.push(message) > keep) {
+        messages.shift()
+        onDrop?.()
+      }
       copy = undefined
     },
     delete() {},

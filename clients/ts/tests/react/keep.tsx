@@ -1,0 +1,21 @@
+import {createRoot} from 'react-dom/client'
+
+import {createClient} from '../../src/index.js'
+import {ReplProvider, useTopic, type TopicOptions} from '../../src/react/index.js'
+
+function OldestValue({topic, ...options}: TopicOptions & {topic: string}) {
+  return <li>{String(useTopic(topic, options).messages[0]?.value)}</li>
+}
+
+Object.assign(globalThis, {
+  start(url: string) {
+    createRoot(document.body).render(
+      <ReplProvider client={createClient({url})}>
+        <OldestValue topic="cut" from="earliest" />
+        <OldestValue topic="whole" from="earliest" keep={Infinity} />
+        <OldestValue topic="limited" from="earliest" keep={100} />
+        <OldestValue topic="recent" />
+      </ReplProvider>,
+    )
+  },
+})
