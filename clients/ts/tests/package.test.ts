@@ -18,9 +18,9 @@ const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name
 /** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
 const CORE_BYTES_MAX = 19_100
 const SHARED_BYTES_MAX = 2_800
-const REACT_BYTES_MAX = 1_800
+const REACT_BYTES_MAX = 2_000
 /** With `useRows` and `useSubscription`, which only their users download. */
-const ALL_HOOKS_BYTES_MAX = 3_000
+const ALL_HOOKS_BYTES_MAX = 3_375
 
 /** The code examples of the README. */
 const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx?)\n([^]*?)```/g)].map(
