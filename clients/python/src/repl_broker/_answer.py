@@ -166,7 +166,8 @@ def refused_by_provider(status: int) -> ReplError:
 def check_reasons(*reasons: object) -> None:
     """Raises `source-failed` if a finish reason or a status reports an abort or an error."""
     for reason in reasons:
-        if reason in FAILURE_REASONS:
+        # Gemini's OpenAI-compatible endpoint adds a prefix, as in `function_call_filter: MALFORMED_FUNCTION_CALL`.
+        if _text(reason).rpartition(": ")[2] in FAILURE_REASONS:
             raise source_failed(ENDED_WITH.format(reason))
 
 
