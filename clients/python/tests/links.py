@@ -1,5 +1,6 @@
 """What stands between a client and a node."""
 
+import queue
 import socket
 import socketserver
 import threading
@@ -40,3 +41,27 @@ def slowly(bytes_per_second):
             yield chunk
 
     return change
+
+
+def delayed(seconds):
+    """Delays each chunk by the same time, however many are in transit."""
+
+    def change(chunks):
+        def receive():
+            with suppress(OSError):
+                for chunk in chunks:
+                    in_transit.put((time.monotonic() + seconds, chunk))
+            in_transit.put(None)
+
+        in_transit = queue.SimpleQueue()
+        threading.Thread(target=receive, daemon=True).start()
+        for arrival, chunk in iter(in_transit.get, None):
+            time.sleep(max(0, arrival - time.monotonic()))
+            yield chunk
+
+    return change
+
+
+def distant(node):
+    """The URL of a link with a round trip of 80 ms."""
+    return link(node, delayed(0.04), delayed(0.04))

@@ -12,6 +12,7 @@ from typing import TypeVar
 import httpx
 
 from ._bearer import Token, TokenSource
+from ._delivered import Delivered
 from ._errors import UnavailableError, has_broker_type, host_of, is_from_broker, refusal_of
 from ._exchange import Exchange, Reader, Request, without_token
 from ._io import IO
@@ -57,6 +58,7 @@ class Session:
         """Whether a broker has ever answered. From then on, the addresses are known to be right."""
         self.acknowledged = ""
         """The cursor of the newest message that was acknowledged to this client."""
+        self.delivered = Delivered()
 
 
 class Nodes:

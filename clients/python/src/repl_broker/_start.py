@@ -90,11 +90,15 @@ class Start:
 
     def wants_deletion(self, topic: str) -> bool:
         """The broker also reports deletions from long before. One that took newer messages with it follows a gap."""
-        return self._is_in_past or self.has_tail or topic in self._topics_with_gaps
+        return self.wants_history or topic in self._topics_with_gaps
+
+    @property
+    def wants_history(self) -> bool:
+        """Whether messages from before the first iteration are wanted."""
+        return self._is_in_past or self.has_tail
 
     @property
     def has_tail(self) -> bool:
-        """Whether messages from before the start are wanted."""
         return self._tail is not None
 
     def is_old(self, id: str, created_at: datetime) -> bool:

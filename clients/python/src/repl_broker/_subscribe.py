@@ -6,6 +6,7 @@ from typing import Any
 
 import httpx
 
+from ._delivered import Delivered
 from ._exchange import Request
 from ._io import pause
 from ._json import parse
@@ -34,6 +35,8 @@ class Subscription:
         self._selection = {"topic": topics, "match": patterns}
         self._after, self._tail = after, tail
         self._start: Start | None = None
+        # What the client had delivered before the start. A lagging node may send it even after `Ready`.
+        self._delivered_before = Delivered()
         self._topics = set(topics)
         self._is_one_topic = len(self._topics) == 1 and not patterns
         self._cursor = ""
@@ -46,6 +49,9 @@ class Subscription:
     async def events(self) -> AsyncGenerator[Event, None]:
         io, attempts = self._session.io, self._attempts
         self._start = Start.now(self._after, self._tail, self._session.acknowledged)
+        if self._start and not self._start.wants_history:
+            self._delivered_before = self._session.delivered.copy()
+
         while True:
             await pause(io, attempts.announce(Patience()))
             async with attempts:
@@ -129,6 +135,10 @@ class Subscription:
             case "repl.ready":
                 yield Ready(id=(self._joiner.unfinished and self._resumable) or id)
             case "repl.gap":
+                if data["reason"] == "epoch":
+                    # The cluster may have been rolled back. Its replay is wanted in full, and it may reuse cursors.
+                    self._delivered_before = Delivered()
+                    self._session.acknowledged = ""
                 for topic in list(self._joiner.unfinished):
                     if topic in data["topics"] or len(data["topics"]) in (0, GAP_TOPICS_MAX):
                         del self._joiner.unfinished[topic]
@@ -157,7 +167,8 @@ class Subscription:
                     created_at=datetime.fromisoformat(data["createdAt"]),
                     end=data.get("end", False),
                 )
-                yield from self._joined(message)
+                if not self._delivered_before.covers(message):
+                    yield from self._joined(message)
                 if message.end:
                     yield self._end(id, message.topic)
 
@@ -170,6 +181,7 @@ class Subscription:
             yield Gap(id=id, requested=self._resumable or id, first_available=id, reason="retention", topics=(topic,))
         else:
             if whole:
+                self._session.delivered.add(whole)
                 yield whole
 
     def _end(self, id: str, topic: str) -> Ended:

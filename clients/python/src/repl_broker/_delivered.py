@@ -1,0 +1,45 @@
+"""How far a client's subscriptions have delivered, so that a subscription that starts now repeats no message."""
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import NamedTuple
+
+from ._messages import Message
+from ._start import is_at_or_before
+
+
+class Position(NamedTuple):
+    """A message's place in the cluster's order."""
+
+    id: str
+    created_at: datetime
+
+    def covers(self, other: "Position") -> bool:
+        # A node whose disk was rolled back reuses cursors for new messages, which only their times tell apart.
+        return is_at_or_before(other.id, self.id) and other.created_at <= self.created_at
+
+
+class Delivered:
+    """The position of the newest delivered message, and one more for each restore, across which there is no order.
+
+    It needs no lock: a position is removed only after one that covers it has been added.
+    """
+
+    def __init__(self, positions: Iterable[Position] = ()) -> None:
+        self._positions = set(positions)
+
+    def copy(self) -> "Delivered":
+        return Delivered(self._positions)
+
+    def covers(self, message: Message) -> bool:
+        """Whether this message or a later one was delivered."""
+        return any(each.covers(Position(message.id, message.created_at)) for each in self._positions.copy())
+
+    def add(self, message: Message) -> None:
+        if self.covers(message):
+            return
+        newest = Position(message.id, message.created_at)
+        self._positions.add(newest)
+        for other in self._positions.copy():
+            if other != newest and newest.covers(other):
+                self._positions.discard(other)
