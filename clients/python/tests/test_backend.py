@@ -85,8 +85,7 @@ def test_a_member_stays_through_rechecks_however_short_the_grace_is(connect):
     settings = ["--presence", "room", "--presence-recheck", "1s", "--presence-grace", "100ms"]
     with start_broker(program=PROGRAM, args=settings) as broker:
         token = sign_token(broker.secret, subject="ada", subscribe="room")
-        # A stream that starts now is opened twice if its response is slow.
-        events = connect(broker.url, token=token).subscribe("room", after="earliest")
+        events = connect(broker.url, token=token).subscribe("room")
 
         def since():
             take_until(events, Ready)

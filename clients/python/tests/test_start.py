@@ -27,11 +27,19 @@ def test_what_is_published_while_the_stream_opens_arrives(connect, node, topic, 
             yield chunk
 
     # Any request now takes longer than the margin.
-    monkeypatch.setattr(_start, "MARGIN", 0)
+    monkeypatch.setattr(_start, "MARGIN_MAX", 0)
     monkeypatch.setattr(_start, "TAIL_TOLERANCE", 0)
     pending = [1, 2, 3]
     with link(node, up) as url:
         assert values(take_until(connect(url).subscribe(topic, **start), Ready)) == [1, 2, 3]
+
+
+def test_a_slow_first_response_is_used(connect, node, topic, monkeypatch):
+    # On this clock, each response takes three seconds.
+    responses = []
+    monkeypatch.setattr(_start, "_uptime", lambda: 3 * len(responses))
+    take_until(connect(node.url, responses.append).subscribe(topic), Ready)
+    assert len(responses) == 1
 
 
 def test_what_expires_while_the_stream_opens_is_a_gap(connect, node, topic):

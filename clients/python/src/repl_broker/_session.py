@@ -59,6 +59,8 @@ class Session:
         self.acknowledged = ""
         """The cursor of the newest message that was acknowledged to this client."""
         self.delivered = Delivered()
+        self.round_trip = math.inf
+        """How many seconds the latest stream took to open."""
 
 
 class Nodes:
@@ -181,6 +183,7 @@ class Attempts:
         patience = Patience(3 * step + for_headers)
         exchange = self._exchange(patience, httpx.Timeout(step, read=for_headers))
         response = await io.within(patience.left, exchange.open_stream(request), io.close)
+        self._session.round_trip = time.monotonic() - self._started_at
         # httpcore looks it up anew for the body.
         response.request.extensions["timeout"]["read"] = silence
         return response

@@ -12,8 +12,12 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 
-# How many seconds the first request may take to reach a node. If it takes longer, the stream is opened again.
+# A subscription's first request may take this many seconds, plus twice the round trip of the client's previous stream.
+# If it takes longer, the stream is opened again.
 MARGIN = 1.0
+
+# Limits how many seconds of messages are replayed in vain. It is also the margin of a client's first stream.
+MARGIN_MAX = 5.0
 
 # A later request may take this many times as long as the previous one.
 ROUND_TRIP_FACTOR = 1.5
@@ -57,14 +61,18 @@ class Start:
         seconds = int(duration[1]) * UNIT_SECONDS[duration[2]] if duration else math.inf
         return cls(seconds, None, acknowledged) if tail is None and seconds <= DURATION_MAX else None
 
-    def query(self) -> dict[str, str]:
+    def query(self, expected_round_trip: float = 0) -> dict[str, str]:
         """The parameters for the next request."""
         self._requested_at, self._margin, self._is_exact = _uptime(), math.inf, self._round_trip is not None
         if self._tail is not None:
             return {"tail": str(self._tail)}
         if self._time is not None:
             return {"after": datetime.fromtimestamp(self._time, UTC).isoformat(timespec="milliseconds")}
-        self._margin = MARGIN if self._round_trip is None else ROUND_TRIP_FACTOR * self._round_trip
+
+        if self._round_trip is None:
+            self._margin = min(MARGIN + 2 * expected_round_trip, MARGIN_MAX)
+        else:
+            self._margin = ROUND_TRIP_FACTOR * self._round_trip
         return {"after": f"{math.ceil((self._requested_at - self._began + self._margin) * 1000)}ms"}
 
     def check_response(self, headers: Mapping[str, str]) -> None:

@@ -83,7 +83,7 @@ class Subscription:
 
     def _request(self) -> Request:
         given = {name: str(each) for name, each in [("after", self._after), ("tail", self._tail)] if each is not None}
-        start = self._start.query() if self._start else given
+        start = self._start.query(self._session.round_trip) if self._start else given
         # The header takes precedence over `after` and `tail`.
         headers = {"Accept": "text/event-stream"} | ({"Last-Event-ID": self._cursor} if self._cursor else {})
         return Request("GET", "/sse", {**self._selection, **start}, headers)
