@@ -1,6 +1,7 @@
-"""Closing a client wakes its subscriptions, whatever they wait for."""
+"""Closing a client ends its calls and subscriptions, whatever they wait for."""
 
 import asyncio
+import logging
 import os
 import socket
 import threading
@@ -68,16 +69,10 @@ def read_async(url, transport, is_waiting):
 @pytest.mark.parametrize("kind", ["message", "retry", "headers", "handshake"])
 @pytest.mark.parametrize("reader", [read_blocking, read_async])
 def test_close_wakes_a_subscription_in_another_thread(quiet_node, reader, kind):
-    def run():
-        try:
-            read()
-        except ReplError as error:
-            code.set_result(error.code)
-
-    is_waiting, code = threading.Event(), Future()
+    is_waiting = threading.Event()
     with obstacle(kind, quiet_node, is_waiting) as (url, transport):
         read, close = reader(url, transport, is_waiting)
-        threading.Thread(target=run, daemon=True).start()
+        code = in_thread(read)
         until(is_waiting.is_set)
         close()
         assert code.result(WAIT) == "closed"
@@ -96,3 +91,45 @@ def test_a_forked_process_that_closes_the_client_leaves_the_streams_of_its_paren
         os.waitpid(child, 0)
         client.publish(topic, 1)
         assert received.result(WAIT).value == 1
+
+
+def in_thread(call):
+    """The future code of the error that a call of either client raises."""
+
+    def run():
+        try:
+            finish(call())
+        except ReplError as error:
+            code.set_result(error.code)
+
+    code = Future()
+    threading.Thread(target=run, daemon=True).start()
+    return code
+
+
+def finish(result):
+    return asyncio.run(result) if asyncio.iscoroutine(result) else result
+
+
+@pytest.mark.parametrize(("kind", "http"), [(Client, httpx.Client), (AsyncClient, httpx.AsyncClient)])
+def test_close_wakes_publishes_that_wait_to_retry(kind, http, caplog):
+    caplog.set_level(logging.INFO)
+    limited = httpx.Response(429, headers={"Retry-After": str(ENDLESS)}, json={"code": "publish-rate"})
+    client = kind("http://broker.invalid", http=lambda: http(transport=httpx.MockTransport(lambda _: limited)))
+    codes = [in_thread(lambda: client.publish("news", 1)) for _ in range(2)]
+    until(lambda: "retrying" in caplog.text)
+
+    finish(client.close() if kind is Client else client.aclose())
+    assert [code.result(WAIT) for code in codes] == ["closed", "closed"]
+
+
+def test_close_ends_the_writer_of_a_pipe_whose_source_is_silent(node, topic):
+    def source():
+        client.close()
+        until(lambda: set(threading.enumerate()) <= before)
+        yield 1
+
+    before = set(threading.enumerate())
+    client = Blocking(node.url)
+    with pytest.raises(ReplError, match="closed"):
+        client.pipe(topic, source())

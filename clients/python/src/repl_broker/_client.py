@@ -215,7 +215,7 @@ class Client:
     def close(self) -> None:
         """Closes all connections.
 
-        A subscription that is waiting in another thread immediately raises a `ReplError` with the code `closed`.
+        Calls and subscriptions that are waiting in other threads raise a `ReplError` with the code `closed`.
         """
         self._io.closing.close()
         self._io.pools.close()

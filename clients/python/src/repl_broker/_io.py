@@ -22,7 +22,11 @@ import httpx
 from ._body import Body
 from ._cancel import Step, outlast
 from ._closing import Closing
+from ._patience import Stopwatch
 from ._pools import LoopPools, ProcessPools
+
+# How often a thread that waits to retry checks whether the client is closed, in seconds.
+CLOSE_CHECK_INTERVAL = 0.05
 
 T = TypeVar("T")
 
@@ -66,6 +70,9 @@ class IO(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
+    async def pause(self, seconds: float) -> None:
+        """As `sleep`, but raises `closed` when the client is closed."""
+
     def signal(self) -> Signal: ...
 
     def start(self, work: Coroutine[object, None, None]) -> Background: ...
@@ -105,6 +112,9 @@ class AsyncIO:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+    async def pause(self, seconds: float) -> None:
+        await self.within(math.inf, asyncio.sleep(seconds))
 
     def signal(self) -> Signal:
         return AsyncSignal()
@@ -198,6 +208,13 @@ class BlockingIO:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
+    async def pause(self, seconds: float) -> None:
+        # An application's tests can skip these waits by patching `time`, which would not work with an event.
+        stopwatch = Stopwatch()
+        while (left := seconds - stopwatch.age) > 0:
+            self.closing.check()
+            await self.sleep(min(left, CLOSE_CHECK_INTERVAL))
+
     def signal(self) -> Signal:
         return BlockingSignal()
 
@@ -259,14 +276,6 @@ class BackgroundThread:
 
     async def cancel(self) -> None:
         pass
-
-
-async def pause(io: IO, seconds: float) -> None:
-    """As `io.sleep`, but raises `closed` as soon as the client is closed."""
-    signal = io.signal()
-    with io.closing.wakes(signal.set):
-        await signal.wait(seconds)
-    io.closing.check()
 
 
 def run(work: Awaitable[T]) -> T:

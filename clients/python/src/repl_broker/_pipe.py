@@ -142,6 +142,7 @@ class Writer:
         outcome = PipeResult(stopped=False)
         try:
             while not backlog.is_closed or backlog:
+                self._session.io.closing.check()
                 if not backlog.is_closed and len(backlog) < BATCH_LINES_MAX:
                     await self._session.io.sleep(LINGER)
                 if backlog:

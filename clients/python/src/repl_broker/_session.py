@@ -131,8 +131,8 @@ class Attempts:
             raise self._failure
         return wait
 
-    def announce(self, patience: Patience) -> float:
-        """As `check`, and logs the retry."""
+    async def wait(self, patience: Patience) -> None:
+        """As `check`, and logs the retry and waits for it."""
         wait = self.check(patience)
         if self._failure:
             # A single failure is routine: a node is restarted, or a token expires.
@@ -140,13 +140,7 @@ class Attempts:
             by = f"{host_of(self._failed_url)}: " if is_from_broker(self._failure.problem) else ""
             level = logging.INFO if is_routine else logging.WARNING
             log.log(level, "%s%s; retrying in %.1f s", by, self._failure, wait)
-        return wait
-
-    async def wait(self, patience: Patience) -> None:
-        """As `announce`, and waits that long."""
-        wait = self.announce(patience)
-        if self._failure:
-            await self._session.io.sleep(wait)
+            await self._session.io.pause(wait)
 
     @property
     def failure(self) -> UnavailableError:
@@ -234,6 +228,8 @@ class Attempts:
         return True
 
     async def _prepare(self, request: Request, patience: Patience) -> None:
+        self._session.io.closing.check()
+
         # The attempts of a queue go on with other calls.
         if (request.name, request.content) != (self._request.name, self._request.content):
             self._rejections = []

@@ -8,7 +8,6 @@ import httpx
 
 from ._delivered import Delivered
 from ._exchange import Request
-from ._io import pause
 from ._json import parse
 from ._messages import Deleted, Ended, Event, Gap, Message, Ready
 from ._parts import Joiner
@@ -53,7 +52,7 @@ class Subscription:
             self._delivered_before = self._session.delivered.copy()
 
         while True:
-            await pause(io, attempts.announce(Patience()))
+            await attempts.wait(Patience())
             async with attempts:
                 response, parser, has_begun = None, Parser(), False
                 try:
