@@ -11,6 +11,7 @@ from contextlib import ExitStack, aclosing, contextmanager
 import httpx
 import pytest
 from adapters import Blocking, take_until
+from links import link
 from nodes import WAIT, until
 from repl_broker import AsyncClient, Client, Ready, ReplError
 
@@ -133,3 +134,32 @@ def test_close_ends_the_writer_of_a_pipe_whose_source_is_silent(node, topic):
     client = Blocking(node.url)
     with pytest.raises(ReplError, match="closed"):
         client.pipe(topic, source())
+
+
+@pytest.mark.parametrize("state", ["handshake", "new", "reused"])
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_close_ends_a_connection_that_waits_for_a_response(quiet_node, topic, kind, state):
+    def swallow(chunks):
+        for chunk in chunks:
+            if state != "reused" or b"unanswered" in chunk:
+                break
+            yield chunk
+        is_waiting.set()
+        list(chunks)
+        is_disconnected.set()
+
+    async def publish():
+        for name in [topic, "unanswered"]:
+            if asyncio.iscoroutine(result := client.publish(name, 1, patience=ENDLESS)):
+                await result
+
+    is_waiting = threading.Event()
+    is_disconnected = threading.Event()
+    with link(quiet_node, swallow) as url:
+        client = kind(url.replace("http", "https") if state == "handshake" else url, timeout=ENDLESS)
+        code = in_thread(publish)
+        until(is_waiting.is_set)
+
+        finish(client.close() if kind is Client else client.aclose())
+        assert code.result(WAIT) == "closed"
+        until(is_disconnected.is_set)

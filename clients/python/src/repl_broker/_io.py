@@ -8,13 +8,12 @@ import asyncio
 import contextvars
 import logging
 import math
-import socket
 import threading
 import time
 import traceback
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Protocol, TypeAlias, TypeVar, cast
 
 import httpx
@@ -22,6 +21,7 @@ import httpx
 from ._body import Body
 from ._cancel import Step, outlast
 from ._closing import Closing
+from ._connections import shut_down
 from ._patience import Stopwatch
 from ._pools import LoopPools, ProcessPools
 
@@ -189,8 +189,19 @@ class BlockingIO:
         return self.pools.get()
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
+        def trace(event: str, info: dict[str, Any]) -> None:
+            """Lets `close` end a new connection, which is tracked only from its first response on."""
+            if event.endswith("connect_tcp.complete") and (original := info["return_value"].get_extra_info("socket")):
+                # The TLS handshake detaches the original socket.
+                connection = until_response.enter_context(original.dup())
+                until_response.enter_context(self.closing.wakes(lambda: shut_down(connection)))
+
         http = self.http
-        return http.send(_request(http, method, url, body, **options), stream=True, follow_redirects=False)
+        request = _request(http, method, url, body, extensions={"trace": trace}, **options)
+        with ExitStack() as until_response:
+            response = http.send(request, stream=True, follow_redirects=False)
+            self.pools.connections.track(response)
+        return response
 
     async def chunks(self, response: httpx.Response) -> AsyncIterator[bytes]:
         chunks = response.iter_bytes()
@@ -324,11 +335,8 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) ->
 
 
 def _shut_down(response: httpx.Response) -> None:
-    """Wakes the thread that reads the response, which closing its socket would not."""
-    stream = response.extensions.get("network_stream")
-    if stream and (connection := stream.get_extra_info("socket")):
-        with suppress(OSError):
-            connection.shutdown(socket.SHUT_RDWR)
+    if stream := response.extensions.get("network_stream"):
+        shut_down(stream.get_extra_info("socket"))
 
 
 def _is_in_logging_handler() -> bool:

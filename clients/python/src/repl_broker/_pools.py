@@ -3,11 +3,11 @@
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Callable
-from typing import Any, NamedTuple
-from weakref import WeakSet
+from typing import NamedTuple
 
 import httpx
 
+from ._connections import Connections, shut_down
 from ._errors import closed
 from ._fork import FIRST_ERA, Era, renew_pools
 
@@ -25,6 +25,7 @@ class ProcessPools:
         # The application may have made `http` long before this client.
         self._era = Era.now() if callable(self._source) else FIRST_ERA
         self._is_used = False
+        self.connections = Connections()
 
     def get(self) -> httpx.Client:
         if self._http.is_closed:
@@ -35,16 +36,21 @@ class ProcessPools:
             if not renew_pools(http) and http is self._source and self._is_used and era.process != self._era.process:
                 raise RuntimeError("`http` has the connections of the parent process: pass a function that makes one")
             self._http, self._era = http, era
+            self.connections = Connections()
         self._is_used = True
         return self._http
 
     def close(self) -> None:
+        # A forked process shares its parent's sockets, and must not shut them down.
+        if self._era.process == os.getpid():
+            for stream in self.connections.streams():
+                shut_down(stream.get_extra_info("socket"))
         self._http.close()
 
 
 class LoopPool(NamedTuple):
     http: httpx.AsyncClient
-    connections: WeakSet[Any]
+    connections: Connections
     keeper: AsyncGenerator[None, None]
     """A loop has no callback for its end. But it closes its generators then, and also those that are dropped."""
 
@@ -66,7 +72,7 @@ class LoopPools:
         self._leave_parent()
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
-            http, connections = self._for_new_loop(), WeakSet[Any]()
+            http, connections = self._for_new_loop(), Connections()
             pool = self._pools[loop] = LoopPool(http, connections, self._keep(loop, http, connections))
             await anext(pool.keeper)
         if pool.http.is_closed:
@@ -75,9 +81,8 @@ class LoopPools:
 
     def track(self, response: httpx.Response) -> None:
         """Notes that the connection of this response belongs to the running loop."""
-        pool, connection = self._pools.get(asyncio.get_running_loop()), response.extensions.get("network_stream")
-        if pool and connection:
-            pool.connections.add(connection)
+        if pool := self._pools.get(asyncio.get_running_loop()):
+            pool.connections.track(response)
 
     async def close(self) -> None:
         self._is_closed = True
@@ -98,7 +103,7 @@ class LoopPools:
 
     def _for_new_loop(self) -> httpx.AsyncClient:
         if not callable(self._source):
-            if any(pool.connections for pool in self._pools.copy().values()):
+            if any(pool.connections.streams() for pool in self._pools.copy().values()):
                 raise RuntimeError("`http` has the connections of another event loop: pass a function that makes one")
             return self._source
         # If a loop was closed without its generators, only the garbage collector can close its connections.
@@ -108,13 +113,13 @@ class LoopPools:
         return self._source()
 
     async def _keep(
-        self, loop: asyncio.AbstractEventLoop, http: httpx.AsyncClient, connections: WeakSet[Any]
+        self, loop: asyncio.AbstractEventLoop, http: httpx.AsyncClient, connections: Connections
     ) -> AsyncGenerator[None, None]:
         try:
             yield
         finally:
             # The application's own `http` stays open for the next loop.
-            for resource in [http] if callable(self._source) else list(connections):
+            for resource in [http] if callable(self._source) else connections.streams():
                 await resource.aclose()
             self._pools.pop(loop, None)
 
