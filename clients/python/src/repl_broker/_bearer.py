@@ -1,10 +1,12 @@
 """The token that a client sends."""
 
+import itertools
+import math
 import re
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from ._errors import UnavailableError
 from ._io import IO
@@ -18,6 +20,12 @@ JWT = re.compile(r"eyJ[\w-]*\.[\w-]+\.[\w-]*", re.ASCII)
 # Within this many seconds, new tokens may be useless twice for one request, and four times for one kind of request.
 # The second time lets an application grant a permission after a rejection, and repeat its call at once.
 USELESS_SECONDS, USELESS_PER_REQUEST_MAX, USELESS_MAX = 5.0, 2, 4
+
+# For this many seconds, a fetch in progress is awaited instead of repeated. Its thread or event loop may be stuck.
+SHARING_SECONDS = 1.0
+
+# How often a request checks whether that fetch has finished, in seconds.
+SHARING_INTERVAL = 0.02
 
 
 class RenewalLimit:
@@ -35,13 +43,24 @@ class RenewalLimit:
         return len(recent) < USELESS_MAX and recent.count(request) < USELESS_PER_REQUEST_MAX
 
 
+class Fetch(NamedTuple):
+    """A finished call of the application's function."""
+
+    began: int
+    """On the clock of `Token.tick`."""
+    token: str | None
+
+
 class Token:
     """A token, or the last one that the application's function has returned. An empty one stands for none."""
 
     def __init__(self, io: IO, source: TokenSource) -> None:
         self._io = io
         self._source = source
-        self._fetched: str | None = None
+        self._clock = itertools.count(1)
+        self._latest = Fetch(0, None)
+        self._discarded: Fetch | None = None
+        self._shared_until = -math.inf
         self._is_jwt = False
         self.renewal_limits: defaultdict[str, RenewalLimit] = defaultdict(RenewalLimit)
         """One for each kind of request, and one for invalid tokens."""
@@ -50,33 +69,58 @@ class Token:
     def is_renewable(self) -> bool:
         return callable(self._source)
 
-    async def get(self, seconds: float, instead_of: str | None) -> str:
-        """A token that is to be replaced stays in use until the function has returned another one."""
+    def tick(self) -> int:
+        """A logical clock, which orders fetches and requests."""
+        return next(self._clock)
+
+    async def get(self, seconds: float, requested_after: int = 0) -> str:
+        """Returns a token whose fetch began after this tick. Other requests use the old one until it has arrived."""
         if not callable(self._source):
             token = (self._source or "").strip()
             # The error of httpx would quote the token.
             if not re.fullmatch("[!-~]*", token):
                 raise ValueError("the token contains a space, a line break or another character that no token has")
             return token
-        if (kept := self._fetched) is not None and kept != instead_of:
-            return kept
+
+        previous = self._latest
+        deadline = time.monotonic() + min(SHARING_SECONDS, seconds / 2)
+        while True:
+            latest = self._latest
+            # `None` is not cached: it answers only the requests that have waited for it.
+            is_usable = latest is not self._discarded and (latest.token is not None or latest is not previous)
+            if is_usable and latest.began > requested_after:
+                return latest.token or ""
+            if time.monotonic() >= min(self._shared_until, deadline):
+                return await self._fetch(self._source, seconds)
+            await self._io.pause(SHARING_INTERVAL)
+            seconds -= SHARING_INTERVAL
+
+    def is_current(self, token: str) -> bool:
+        return self._latest is not self._discarded and self._latest.token == token
+
+    def discard(self, token: str) -> None:
+        """Stops using a token that the broker no longer takes."""
+        if (latest := self._latest).token == token:
+            self._discarded = latest
+
+    async def _fetch(self, source: Callable[[], object], seconds: float) -> str:
+        began = self.tick()
+        self._shared_until = time.monotonic() + SHARING_SECONDS
         try:
-            result = self._source()
+            result = source()
             answer = await self._io.within(seconds, result) if isinstance(result, Awaitable) else result
         except Exception as error:
+            self._io.closing.check()
             failure = "did not answer in time" if isinstance(error, TimeoutError) else f"raised {error!r}"
             raise UnavailableError("no-way", f"`token` {JWT.sub('***', failure)}") from error
+        finally:
+            self._shared_until = -math.inf
+
         token = self._checked(answer)
-        self._fetched = None if answer is None else token
+        # A slow fetch may lack the permissions of one that has overtaken it.
+        if began > self._latest.began:
+            self._latest = Fetch(began, None if answer is None else token)
         return token
-
-    def is_current(self, token: str | None) -> bool:
-        return self._fetched == token
-
-    def discard(self, token: str | None) -> None:
-        """Forgets a token that the broker no longer takes."""
-        if self.is_current(token):
-            self._fetched = None
 
     def _checked(self, answer: object) -> str:
         if not isinstance(answer, str | None):

@@ -1,28 +1,44 @@
 """When a rejected request gets a new token."""
 
 from ._bearer import Token
-from ._errors import UnavailableError
+from ._errors import UnavailableError, is_from_broker
 from ._exchange import Request
+from ._io import IO
 from ._retry import is_about_token
+
+# How many seconds a stream waits for its new token while the renewal limit is reached. Streams that wait share a fetch.
+STREAM_PAUSE = 1.0
 
 
 class Renewal:
-    """The token of the attempts at one request."""
+    """The token of the attempts at one request.
 
-    def __init__(self, token: Token) -> None:
+    The token that replaces a rejected one is requested after the rejected attempt was sent, so it has every permission
+    that was granted before the application's call. At the renewal limit, a stream waits for such a token, and any other
+    request makes do with the client's current one.
+    """
+
+    def __init__(self, io: IO, token: Token) -> None:
+        self._io = io
         self._token = token
         self.sent = ""
         """The token of the latest attempt."""
-        # The next attempt tries to replace it.
-        self._doubted: str | None = None
+        self._sent_at = 0
+        self._wants_new_token = False
+        self._is_limited = False
         self._is_renewed = False
         # How many more tokens are tried, once one was invalid.
         self._tokens_left: int | None = None
 
-    async def prepare(self, seconds: float) -> None:
+    async def prepare(self, request: Request, seconds: float) -> None:
         """Gets the token for the next attempt."""
-        doubted, self._doubted = self._doubted, None
-        self.sent = await self._token.get(seconds, instead_of=doubted)
+        needs_new_token = self._wants_new_token and (request.kind == "stream" or not self._is_limited)
+        self._wants_new_token = False
+        if needs_new_token and self._is_limited:
+            await self._io.pause(STREAM_PAUSE)
+
+        self.sent = await self._token.get(seconds, requested_after=self._sent_at if needs_new_token else 0)
+        self._sent_at = self._token.tick()
 
     def note(self, failure: UnavailableError, request: Request) -> bool:
         """Records a failure, and returns whether the request may fetch a new token for it."""
@@ -44,12 +60,16 @@ class Renewal:
         if was_useless:
             limit.note_useless(name)
             return False
+
+        self._is_limited = not limit.allows(name)
+        if request.kind == "stream" and is_from_broker(failure.problem):
+            return True
         # A token that another request has fetched meanwhile costs nothing.
-        return not is_current or limit.allows(name)
+        return not is_current or not self._is_limited
 
     def renew(self, failure: UnavailableError) -> None:
         """Makes the next attempt ask for a new token. A valid one stays in use until then."""
-        self._is_renewed, self._doubted = True, self.sent
+        self._is_renewed = self._wants_new_token = True
         if failure.code == "invalid-token":
             self.discard()
 

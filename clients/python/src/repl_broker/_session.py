@@ -107,7 +107,7 @@ class Attempts:
         self._failures = 0
         # Doubles with each wait that was in vain, which may have been too short.
         self._timeout = session.timeout
-        self._renewal = Renewal(session.token)
+        self._renewal = Renewal(session.io, session.token)
         self._not_before: dict[str, float] = {}
         self._url = self._failed_url = session.nodes.choose()
         self._started_at = self._next_at = -math.inf
@@ -234,7 +234,9 @@ class Attempts:
         if (request.name, request.content) != (self._request.name, self._request.content):
             self._rejections = []
         self._request, self._patience = request, patience
-        await self._renewal.prepare(min(self._timeout, TOKEN_TIMEOUTS_MAX * self._session.timeout, patience.left))
+
+        for_token = min(self._timeout, TOKEN_TIMEOUTS_MAX * self._session.timeout, patience.left)
+        await self._renewal.prepare(request, for_token)
 
     def _exchange(self, patience: Patience, timeout: httpx.Timeout) -> Exchange:
         return Exchange(self._session.io, self._url, self._renewal.sent, patience, timeout)
