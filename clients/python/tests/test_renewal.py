@@ -6,9 +6,9 @@ from contextlib import aclosing
 
 import httpx
 import pytest
-from adapters import PATIENT
+from adapters import PATIENT, take_until
 from links import distant
-from repl_broker import AsyncClient, Ready, RefusedError, _bearer, _renewal, sign_token
+from repl_broker import AsyncClient, Message, Ready, RefusedError, _bearer, _renewal, sign_token
 
 SECRET = "0123456789abcdef" * 4
 
@@ -88,3 +88,49 @@ def test_concurrent_calls_share_their_tokens(url, monkeypatch):
     fetches = []
     assert {type(result) for result in asyncio.run(main())} == {RefusedError}
     assert len(fetches) == 2
+
+
+def post(node, path, body):
+    node.request("POST", path, body, sign_token(SECRET, admin=True, publish="**"))
+
+
+@pytest.mark.parametrize("pattern", ["private", "*"])
+def test_a_subscription_misses_nothing_while_its_token_is_missing(connect, guarded, url, topic, monkeypatch, pattern):
+    monkeypatch.setattr(_bearer, "MISSING_INTERVAL", 0)
+    tokens = [sign_token(SECRET, subscribe="**"), None, None, sign_token(SECRET, subscribe="**", token_id=topic)]
+    events = connect(url, token=tokens.pop).subscribe(match=f"{topic}:{pattern}")
+    take_until(events, Ready)
+
+    post(guarded, "/revocations", {"token": topic})
+    for name in ["private", "public"]:
+        post(guarded, f"/topics/{topic}:{name}", {"value": name})
+    assert take_until(events, Message)[-1].value == "private"
+    assert not tokens
+
+
+def test_a_publish_waits_for_a_missing_token_only_if_it_may_retry(connect, url, topic, monkeypatch):
+    monkeypatch.setattr(_bearer, "MISSING_SECONDS", math.inf)
+    monkeypatch.setattr(_bearer, "MISSING_INTERVAL", 0)
+    client = connect(url, token=[sign_token(SECRET, publish=topic), None, None, None, sign_token(SECRET)].pop)
+    with pytest.raises(RefusedError, match="unauthenticated"):
+        client.publish(topic, 1, patience=0)
+    assert client.publish(topic, 1).seq == 1
+
+
+def test_a_subscription_that_became_a_guest_uses_the_token_that_returns(connect, guarded, url, topic, monkeypatch):
+    monkeypatch.setattr(_bearer, "MISSING_SECONDS", 0)
+    monkeypatch.setattr(_renewal, "RECHECK_INTERVAL", 0)
+    token = sign_token(SECRET, subscribe="**", token_id=topic)
+    client = connect(url, token=lambda: token)
+    events = client.subscribe(match=f"{topic}:*")
+    take_until(events, Ready)
+
+    token = None
+    post(guarded, "/revocations", {"token": topic})
+    take_until(events, Ready)
+    with pytest.raises(RefusedError, match="unauthenticated"):
+        next(client.subscribe(f"{topic}:private"))
+
+    token = sign_token(SECRET, subscribe="**")
+    post(guarded, f"/topics/{topic}:private", {"value": 1})
+    assert take_until(events, Message)[-1].value == 1

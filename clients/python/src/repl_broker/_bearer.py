@@ -27,6 +27,12 @@ SHARING_SECONDS = 1.0
 # How often a request checks whether that fetch has finished, in seconds.
 SHARING_INTERVAL = 0.02
 
+# `None` after a token may be a cache that is empty for a moment. After this many seconds, it counts as a sign-out.
+MISSING_SECONDS = 4.0
+
+# How often the function is called meanwhile, in seconds.
+MISSING_INTERVAL = 0.5
+
 
 class RenewalLimit:
     """Spares the application's token route while new tokens don't help."""
@@ -61,6 +67,7 @@ class Token:
         self._latest = Fetch(0, None)
         self._discarded: Fetch | None = None
         self._shared_until = -math.inf
+        self._missing_since: float | None = None
         self._is_jwt = False
         self.renewal_limits: defaultdict[str, RenewalLimit] = defaultdict(RenewalLimit)
         """One for each kind of request, and one for invalid tokens."""
@@ -68,6 +75,11 @@ class Token:
     @property
     def is_renewable(self) -> bool:
         return callable(self._source)
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether the function has returned nothing but `None` since it last returned a token."""
+        return self._missing_since is not None
 
     def tick(self) -> int:
         """A logical clock, which orders fetches and requests."""
@@ -95,6 +107,16 @@ class Token:
             await self._io.pause(SHARING_INTERVAL)
             seconds -= SHARING_INTERVAL
 
+    async def wait_while_missing(self, seconds: float, wait_max: float) -> str:
+        """Returns a missing token if it comes back in time, and otherwise none. Each fetch may take `seconds`."""
+        deadline = time.monotonic() + wait_max
+        while (since := self._missing_since) is not None:
+            if time.monotonic() + MISSING_INTERVAL > min(since + MISSING_SECONDS, deadline):
+                return ""
+            await self._io.pause(MISSING_INTERVAL)
+            await self.get(min(seconds, wait_max))
+        return await self.get(seconds)
+
     def is_current(self, token: str) -> bool:
         return self._latest is not self._discarded and self._latest.token == token
 
@@ -119,6 +141,10 @@ class Token:
         token = self._checked(answer)
         # A slow fetch may lack the permissions of one that has overtaken it.
         if began > self._latest.began:
+            if answer is not None:
+                self._missing_since = None
+            elif self._latest.token:
+                self._missing_since = time.monotonic()
             self._latest = Fetch(began, None if answer is None else token)
         return token
 

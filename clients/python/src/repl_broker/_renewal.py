@@ -1,13 +1,21 @@
 """When a rejected request gets a new token."""
 
+import math
+import time
+from contextlib import suppress
+
 from ._bearer import Token
 from ._errors import UnavailableError, is_from_broker
 from ._exchange import Request
 from ._io import IO
+from ._patience import Patience
 from ._retry import is_about_token
 
 # How many seconds a stream waits for its new token while the renewal limit is reached. Streams that wait share a fetch.
 STREAM_PAUSE = 1.0
+
+# The fewest seconds between two checks of an open stream for its missing token.
+RECHECK_INTERVAL = 5.0
 
 
 class Renewal:
@@ -26,11 +34,12 @@ class Renewal:
         self._sent_at = 0
         self._wants_new_token = False
         self._is_limited = False
+        self._recheck_at = math.inf
         self._is_renewed = False
         # How many more tokens are tried, once one was invalid.
         self._tokens_left: int | None = None
 
-    async def prepare(self, request: Request, seconds: float) -> None:
+    async def prepare(self, request: Request, seconds: float, patience: Patience) -> None:
         """Gets the token for the next attempt."""
         needs_new_token = self._wants_new_token and (request.kind == "stream" or not self._is_limited)
         self._wants_new_token = False
@@ -38,7 +47,21 @@ class Renewal:
             await self._io.pause(STREAM_PAUSE)
 
         self.sent = await self._token.get(seconds, requested_after=self._sent_at if needs_new_token else 0)
+        if self._lacks_token and patience.allows_retries:
+            # The other half is for the request itself.
+            self.sent = await self._token.wait_while_missing(seconds, patience.left / 2)
+
         self._sent_at = self._token.tick()
+        self._recheck_at = time.monotonic() + RECHECK_INTERVAL if self._lacks_token else math.inf
+
+    async def has_token_returned(self, seconds: float) -> bool:
+        """Whether the latest attempt was sent while the token was missing, and there is one now."""
+        if time.monotonic() < self._recheck_at:
+            return False
+        self._recheck_at = time.monotonic() + RECHECK_INTERVAL
+        with suppress(UnavailableError):
+            return bool(await self._token.get(seconds))
+        return False
 
     def note(self, failure: UnavailableError, request: Request) -> bool:
         """Records a failure, and returns whether the request may fetch a new token for it."""
@@ -79,3 +102,7 @@ class Renewal:
     def reset(self) -> None:
         """Makes the next rejection count as the first."""
         self._is_renewed, self._tokens_left = False, None
+
+    @property
+    def _lacks_token(self) -> bool:
+        return not self.sent and self._token.is_missing

@@ -203,6 +203,11 @@ class Attempts:
         self._rejections = []
         self._renewal.reset()
 
+    async def check_token(self) -> None:
+        """Ends the attempt of a stream that was opened as a guest, once its missing token has returned."""
+        if await self._renewal.has_token_returned(self._session.timeout):
+            raise self.error("ended", "`token` returns a token again")
+
     def discard_token(self) -> None:
         self._renewal.discard()
 
@@ -236,7 +241,7 @@ class Attempts:
         self._request, self._patience = request, patience
 
         for_token = min(self._timeout, TOKEN_TIMEOUTS_MAX * self._session.timeout, patience.left)
-        await self._renewal.prepare(request, for_token)
+        await self._renewal.prepare(request, for_token, patience)
 
     def _exchange(self, patience: Patience, timeout: httpx.Timeout) -> Exchange:
         return Exchange(self._session.io, self._url, self._renewal.sent, patience, timeout)

@@ -66,6 +66,7 @@ class Subscription:
                             yield event
                             if isinstance(event, Ended) and self._is_one_topic:
                                 return
+                        await attempts.check_token()
                 except Reopen:
                     self._cursor = ""
                     attempts.made_progress()
