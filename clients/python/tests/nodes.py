@@ -65,6 +65,12 @@ class Node:
         self._process.kill()
         self._process.wait()
 
+    def recover(self):
+        """Restarts it as a new cluster with the same messages."""
+        self.kill()
+        subprocess.run([PROGRAM, "recover", "--force-new-cluster", "--data-dir", self._data], check=True)
+        self.start()
+
     def freeze(self):
         """Its connections stay open, and fall silent."""
         self._process.send_signal(signal.SIGSTOP)

@@ -7,8 +7,8 @@ import pytest
 from adapters import take_until
 from links import distant
 from nodes import WAIT
-from repl_broker import Ended, Message, Ready
-from test_start import values
+from repl_broker import Ended, Gap, Message, Ready
+from test_subscribe import part, values
 
 
 @pytest.fixture
@@ -63,3 +63,39 @@ def test_a_lagging_node_repeats_no_delivered_message_after_ready(connect, node, 
 
     recorded = text
     assert [type(event) for event in client.subscribe(topic)] == [Ready, Ended]
+
+
+def test_after_a_recovery_an_open_subscription_gets_the_replay_and_a_new_one_does_not(connect, start, topic):
+    node = start()
+    with distant(node) as url:
+        client = connect(url)
+        events = client.subscribe(topic)
+        take_until(events, Ready)
+        client.publish_batch(topic, [part("a", "1/2"), "old"])
+        assert next(events).value == "old"
+
+        node.recover()
+        client.publish_batch(topic, [part("b", "2/2")])
+        gap, *replay = take_until(events, Ready)
+        assert (type(gap), gap.reason, values(replay)) == (Gap, "epoch", ["old", "ab"])
+
+        later = client.subscribe(topic)
+        assert values(take_until(later, Ready)) == []
+        client.publish(topic, "new")
+        assert next(later).value == next(events).value == "new"
+
+
+@pytest.mark.parametrize("status", [429, 503])
+def test_a_proxys_rate_limit_fails_no_publish_and_causes_no_other_request(
+    connect, node, url, topic, monkeypatch, status
+):
+    def limit(response):
+        methods.append(response.request.method)
+        if len(methods) <= 6:
+            response.status_code = status
+            response.stream = httpx.ByteStream(b"<h1>")
+
+    monkeypatch.setattr("repl_broker._session.BACKOFF_MAX", 0)
+    methods = []
+    connect(url, limit).publish(topic, 1)
+    assert (methods, node.values(topic)) == (["POST"] * 7, [1])
