@@ -12,7 +12,7 @@ import httpx
 import pytest
 from adapters import Blocking, take_until
 from links import link
-from nodes import WAIT, until
+from nodes import WAIT, sockets, until
 from repl_broker import AsyncClient, Client, Ready, ReplError
 
 # In seconds. A subscription that is not woken outlasts the test.
@@ -163,3 +163,35 @@ def test_close_ends_a_connection_that_waits_for_a_response(quiet_node, topic, ki
         finish(client.close() if kind is Client else client.aclose())
         assert code.result(WAIT) == "closed"
         until(is_disconnected.is_set)
+
+
+def test_close_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):
+    with httpx.Client(verify=False, trust_env=False, timeout=WAIT) as http:
+        client = Client(node.url, http=http)
+        client.publish(topic, 1)
+        # This stream takes over the connection of the publish.
+        with http.stream("GET", f"{node.url}/sse?topic={topic}") as stream:
+            before = sockets()
+            client.publish(topic, 2)
+            client.close()
+            assert sockets() <= before
+
+            http.post(f"{node.url}/topics/{topic}", json={"value": "afterwards"})
+            assert any("afterwards" in line for line in stream.iter_lines())
+
+
+def test_aclose_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):
+    async def main():
+        async with httpx.AsyncClient(verify=False, trust_env=False, timeout=WAIT) as http:
+            client = AsyncClient(node.url, http=http)
+            await client.publish(topic, 1)
+            async with http.stream("GET", f"{node.url}/sse?topic={topic}") as stream:
+                before = sockets()
+                await client.publish(topic, 2)
+                await client.aclose()
+                assert sockets() <= before
+
+                await http.post(f"{node.url}/topics/{topic}", json={"value": "afterwards"})
+                assert await anext(line async for line in stream.aiter_lines() if "afterwards" in line)
+
+    asyncio.run(main())

@@ -33,9 +33,9 @@ class Client:
         timeout: How long to wait for a node that sends nothing, before trying the next node.
         keep_alive: The broker's heartbeat interval (`--keep-alive`). A stream that is silent for twice as long is
             reconnected.
-        http: Your own httpx client, for settings such as certificates. Closing this client closes it too. You can also
-            pass a function that creates the httpx client. The function is called again after a fork, after gevent's
-            monkey-patching, and (with `AsyncClient`) for each event loop.
+        http: Your own httpx client, for settings such as certificates. It stays usable after `close`. You can also
+            pass a function that creates an httpx client, which `close` then closes. The function is called again after
+            a fork, after gevent's monkey-patching, and (with `AsyncClient`) for each event loop.
         encoder: Converts values that JSON doesn't support, and takes precedence over the built-in conversions. Pass a
             function like the `default` argument of `json.dumps`, or a `JSONEncoder` class.
     """
@@ -213,7 +213,7 @@ class Client:
         return run(is_online(self._session, user, patience))
 
     def close(self) -> None:
-        """Closes all connections.
+        """Closes this client's connections.
 
         Calls and subscriptions that are waiting in other threads raise a `ReplError` with the code `closed`.
         """

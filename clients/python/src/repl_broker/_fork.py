@@ -11,7 +11,8 @@ import threading
 from typing import Any, NamedTuple, Self
 
 import httpcore
-import httpx
+
+from ._connections import Pool, find_pools
 
 # What a pool of httpcore 1 has besides its settings.
 POOL_STATE = ("_connections", "_requests", "_optional_thread_lock")
@@ -33,18 +34,13 @@ FIRST_ERA = Era.now()
 
 def renew_pools(owner: object) -> bool:
     """Gives a client or a transport, and all transports in it, empty pools. Returns whether it has found any."""
-    is_found = False
-    for name, member in list(getattr(owner, "__dict__", {}).items()):
-        if isinstance(member, httpcore.ConnectionPool | httpcore.AsyncConnectionPool):
-            setattr(owner, name, _emptied(member))
-            is_found = True
-        for each in member.values() if isinstance(member, dict) else [member]:
-            if isinstance(each, httpx.BaseTransport | httpx.AsyncBaseTransport):
-                is_found |= renew_pools(each)
-    return is_found
+    found = list(find_pools(owner))
+    for transport, name, pool in found:
+        setattr(transport, name, _emptied(pool))
+    return bool(found)
 
 
-def _emptied(pool: httpcore.ConnectionPool | httpcore.AsyncConnectionPool) -> object:
+def _emptied(pool: Pool) -> object:
     """A copy, since requests may be under way in the original."""
     empty = httpcore.ConnectionPool() if isinstance(pool, httpcore.ConnectionPool) else httpcore.AsyncConnectionPool()
     pool = copy.copy(pool)

@@ -21,7 +21,7 @@ import httpx
 from ._body import Body
 from ._cancel import Step, outlast
 from ._closing import Closing
-from ._connections import shut_down
+from ._connections import SENDER, shut_down
 from ._patience import Stopwatch
 from ._pools import LoopPools, ProcessPools
 
@@ -96,7 +96,7 @@ class AsyncIO:
 
     async def send(self, method: str, url: str, body: Body | None, **options: object) -> httpx.Response:
         http, step = await self.pools.get(), Step()
-        request = _request(http, method, url, body, extensions={"trace": step.trace}, **options)
+        request = _request(http, method, url, body, extensions={"trace": step.trace, SENDER: id(self.pools)}, **options)
         response = await step.run(lambda: http.send(request, stream=True, follow_redirects=False), self.close)
         self.pools.track(response)
         return response
@@ -196,8 +196,9 @@ class BlockingIO:
                 connection = until_response.enter_context(original.dup())
                 until_response.enter_context(self.closing.wakes(lambda: shut_down(connection)))
 
+        self.closing.check()
         http = self.http
-        request = _request(http, method, url, body, extensions={"trace": trace}, **options)
+        request = _request(http, method, url, body, extensions={"trace": trace, SENDER: id(self.pools)}, **options)
         with ExitStack() as until_response:
             response = http.send(request, stream=True, follow_redirects=False)
             self.pools.connections.track(response)

@@ -43,9 +43,11 @@ class ProcessPools:
     def close(self) -> None:
         # A forked process shares its parent's sockets, and must not shut them down.
         if self._era.process == os.getpid():
-            for stream in self.connections.streams():
+            for stream in self.connections.unshared(self._http, id(self)):
                 shut_down(stream.get_extra_info("socket"))
-        self._http.close()
+                stream.close()
+        if callable(self._source):
+            self._http.close()
 
 
 class LoopPool(NamedTuple):
@@ -91,8 +93,6 @@ class LoopPools:
         self._pools.clear()
         if pool:
             await pool.keeper.aclose()
-        if not callable(self._source):
-            await self._source.aclose()
 
     def _leave_parent(self) -> None:
         if self._process != os.getpid():
@@ -118,8 +118,8 @@ class LoopPools:
         try:
             yield
         finally:
-            # The application's own `http` stays open for the next loop.
-            for resource in [http] if callable(self._source) else connections.streams():
+            # The application's own `http` stays open.
+            for resource in [http] if callable(self._source) else connections.unshared(http, id(self)):
                 await resource.aclose()
             self._pools.pop(loop, None)
 
