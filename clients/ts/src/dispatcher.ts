@@ -13,6 +13,7 @@ import {createRoutes} from './routes.js'
 import {covers, LISTS, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
 import {runCallback, type Subscriber} from './subscriber.js'
+import {isRollback, recordGap, recordMessage, type Timeline} from './timeline.js'
 
 /** A gap names at most this many topics, and leaves out the others. */
 const GAP_TOPICS_MAX = 100
@@ -44,7 +45,7 @@ export interface Dispatcher {
 }
 
 /** @param restart Removes a subscriber, which needs a stream that begins at its call of `subscribe`. */
-export function createDispatcher(restart: (subscriber: Subscriber) => void): Dispatcher {
+export function createDispatcher(timeline: Timeline, restart: (subscriber: Subscriber) => void): Dispatcher {
   const positions = createPositions()
   const {unsettled, unsettle} = positions
   /** The subscribers that the current connection serves. */
@@ -126,9 +127,10 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   const markReady = (subscriber: Subscriber, id: Cursor): void => {
-    const own = subscriber.from === 'now' && subscriber.start?.acknowledged
-    // This node may lag behind the one that has acknowledged the client's earlier messages.
-    if (own && isSameEpoch(own, id) && isAfter(own, subscriber.resumeAfter ?? id)) subscriber.resumeAfter = own
+    const newest = subscriber.from === 'now' && subscriber.start?.newest
+    // This node may lag behind the one from which the client knows that message.
+    if (newest && isSameEpoch(newest, id) && isAfter(newest, subscriber.resumeAfter ?? id))
+      subscriber.cursor = subscriber.resumeAfter = newest
     subscriber.start = undefined
     subscriber.cursor ??= subscriber.resumeAfter
     if (subscriber.deletions) subscriber.deletions.upTo ??= id
@@ -137,9 +139,14 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   const dispatchGap = (gap: Gap, id: Cursor): void => {
+    recordGap(timeline, gap)
     const mayBeAny = !gap.topics[0] || gap.topics[GAP_TOPICS_MAX - 1]
     for (const subscriber of mayBeAny ? attached : new Set(gap.topics.flatMap(attached.of))) {
       unsettle(subscriber)
+      if (isRollback(gap)) {
+        subscriber.resumeAfter = undefined
+        if (subscriber.start) subscriber.start.newest = undefined
+      }
       const topics = gap.topics.filter((topic) => selects(subscriber.selection, topic))
       // A deletion follows. It is a new one, but a starting subscriber may have moved to another stream by then.
       for (const topic of gap.reason === 'recreated' ? topics : []) {
@@ -242,6 +249,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       const event = body as Message & Gap
       const isNew = positions.reach(id)
       if (!type.startsWith('repl.')) {
+        recordMessage(timeline, id)
         if (!event.end) ended.delete(event.topic)
         else if (selection.topics.includes(event.topic)) ended.add(event.topic)
         for (const subscriber of attached.of(event.topic))

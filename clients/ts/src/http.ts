@@ -1,8 +1,8 @@
 import type {Context} from './context.js'
-import {isAfter} from './cursor.js'
 import {ReplError, UnavailableError, type UnavailableCode} from './error.js'
 import {isTemporary, QUOTA_CODES} from './policy.js'
 import {abortable, onAbort, throwIfAborted} from './signal.js'
+import {recordMessage} from './timeline.js'
 
 /** The codes of the broker's 4xx problems. An application's test double may send one without a problem `type`. */
 const CLIENT_ERROR_CODES =
@@ -66,7 +66,7 @@ export async function send(
   uploadMs = 0,
   onChunk?: () => void,
 ): Promise<ApiResponse> {
-  const {fetch, clock, timeoutMs, states} = context
+  const {fetch, clock, timeoutMs, states, timeline} = context
   const {path, headers, body = '', signal, expects} = request
   const abort = new AbortController()
   const stop = (): void => abort.abort()
@@ -94,7 +94,9 @@ export async function send(
     if (expects ? !(expects in Object(evidence)) : expects === '' ? status !== 204 : text !== '' && json === undefined)
       throw foreign(url, status)
     if (expects) states.hasMetBroker = true
-    if (expects === 'seq') recordAcknowledgements(context, [json, Object(json).messages].flat())
+    if (expects === 'seq') timeline.publishes++
+    if (expects === 'seq' || expects === 'messages')
+      for (const message of [json, Object(json).messages].flat()) recordMessage(timeline, message?.id)
     return {status, body: json}
   }
   try {
@@ -166,14 +168,6 @@ export async function responseError(
 /** The error for a success that is not the broker's, such as the page of a captive portal. */
 export function foreign(url: string, status: number): UnavailableError {
   return new UnavailableError('not-a-broker', foreignDetail(url, status), undefined, 0, status)
-}
-
-/** Lets later subscriptions skip this client's own earlier messages. */
-function recordAcknowledgements({timeline}: Context, acknowledgements: readonly ({id?: unknown} | undefined)[]): void {
-  for (const acknowledgement of acknowledgements) {
-    const id = acknowledgement?.id
-    if (typeof id === 'string' && isAfter(id, timeline.acknowledged ?? '')) timeline.acknowledged = id
-  }
 }
 
 /** It doesn't quote the body: an error page may repeat the request, with its token. */

@@ -6,6 +6,7 @@ import {isAfter, type Cursor} from './cursor.js'
 import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
+import type {TimeSample} from './timeline.js'
 
 /** The first request may take a tenth of the client's timeout to reach a node, within these bounds. */
 const MARGIN_MS_MIN = 1_000
@@ -21,23 +22,6 @@ const CONNECTIONS_MAX = 4
 const DRIFT_MAX = 0.001
 const SKEW_MS_MAX = 1_000
 
-/** What a client has learned about the cluster's progress. */
-export interface Timeline {
-  /** The newest message that this client has published. */
-  acknowledged?: Cursor
-  /** From the latest response to a stream request. */
-  sample?: TimeSample
-}
-
-/** One reading of the cluster's clock. */
-export interface TimeSample {
-  /** The header `Repl-Time`, in milliseconds since 1970. It is 0 for nodes before 0.5.0, which don't send it. */
-  readonly time: number
-  /** When the response arrived, on the monotonic clock. */
-  readonly receivedAt: number
-  readonly roundTripMs: number
-}
-
 /** The call of `subscribe`, as long as the subscriber's stream may still send something older. */
 export interface Start {
   /**
@@ -51,7 +35,9 @@ export interface Start {
   /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
   isDelayed: boolean
   /** Messages up to this cursor are older than the call, whatever their time. */
-  readonly acknowledged: Cursor | undefined
+  newest: Cursor | undefined
+  /** The timeline's count of publishes at the call. */
+  readonly publishes: number
   /** A lower bound for the cluster time of the call, or 0. */
   time: number
   /** A looser bound, from a response before the call, or 0. It holds even if the device's clock is set afterwards. */
@@ -61,8 +47,13 @@ export interface Start {
   connections: number
 }
 
-/** A call of `subscribe` in another tab, by the hub's clock. */
-export type RemoteCall = Pick<Start, 'calledAt' | 'acknowledged'>
+/** A call of `subscribe` in another tab. The names are part of the protocol between tabs. */
+export interface RemoteCall {
+  /** On the hub's clock. */
+  readonly calledAt: number
+  /** The newest message that the tab had published or received. */
+  readonly acknowledged: Cursor | undefined
+}
 
 /** Returns `undefined` if the time of the call doesn't affect what a subscriber gets. */
 export function createStart(
@@ -81,7 +72,8 @@ export function createStart(
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
     isDelayed: !!remote,
-    acknowledged: (remote ?? timeline).acknowledged,
+    newest: remote ? remote.acknowledged : timeline.newest,
+    publishes: timeline.publishes,
     time: 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,
     marginMs: Math.min(Math.max(timeoutMs / 10, MARGIN_MS_MIN), MARGIN_MS_MAX),
@@ -121,7 +113,7 @@ export function locateStarts(
     const {start} = subscriber
     if (!start || start.kind === 'after-tail') continue
     // A tail that opens promptly is taken as it is. Otherwise a burst just before the call could make it longer.
-    if (start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.acknowledged === timeline.acknowledged)
+    if (start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === timeline.publishes)
       subscriber.start = undefined
     if (start.kind === 'early' && start.calledAt <= exactUntil) start.kind = 'exact'
     start.connections++
@@ -139,9 +131,9 @@ export function locateStarts(
  * Decides about a message, or without one, about a gap, which has no time. `restart` means that only the
  * broker can decide, on a stream that begins at the call.
  */
-export function classify({kind, time, acknowledged}: Start, message?: Message): 'deliver' | 'skip' | 'restart' {
+export function classify({kind, time, newest}: Start, message?: Message): 'deliver' | 'skip' | 'restart' {
   if (!message) return kind === 'early' ? 'restart' : 'deliver'
-  const isOld = (acknowledged && !isAfter(message.id, acknowledged)) || Date.parse(message.createdAt) < time
+  const isOld = (newest && !isAfter(message.id, newest)) || Date.parse(message.createdAt) < time
   // A message from after the call may have pushed another such message out of the tail.
   if (kind === 'tail') return isOld || !time ? 'deliver' : 'restart'
   if (isOld) return 'skip'

@@ -8,6 +8,7 @@ import {retry} from '../retry.js'
 import {sleep} from '../signal.js'
 import {createStart} from '../start.js'
 import {runCallback, type Subscriber} from '../subscriber.js'
+import {recordGap, recordMessage} from '../timeline.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
@@ -30,7 +31,7 @@ export function createHubTransport(
   context: Context,
   connect: (user: string | undefined, left: AbortSignal) => void,
 ): HubTransport {
-  const {states, tokens, clock} = context
+  const {states, tokens, clock, timeline} = context
   const subscribers = new Map<number, Subscriber>()
   const ids = new WeakMap<Subscriber, number>()
   /** The subscriptions that the hub doesn't know yet. */
@@ -61,7 +62,7 @@ export function createHubTransport(
       mustRefresh = false
       // From the cursor, if there is one. `ends` asks to be told of a topic's final message.
       for (const [at, {selection, from, cursor, start}] of unsent) {
-        const call = start && {calledAt: clock.now() + hubAheadMs - start.ageMs(), acknowledged: start.acknowledged}
+        const call = start && {calledAt: clock.now() + hubAheadMs - start.ageMs(), acknowledged: start.newest}
         post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, call, ends: true})
       }
       unsent.clear()
@@ -102,12 +103,15 @@ export function createHubTransport(
     if (!subscriber) return
     if (what === 'message') {
       subscriber.cursor = (value as Message).id
+      recordMessage(timeline, subscriber.cursor)
       subscriber.message(value as Message)
     } else if (what === 'ready') {
       subscriber.cursor = value as string | undefined
       subscriber.ready()
+    } else if (what === 'gap') {
+      recordGap(timeline, value as Gap)
+      subscriber.gap(value as Gap)
     } else if (what === 'seen') subscriber.presence(value as PresenceSnapshot)
-    else if (what === 'gap') subscriber.gap(value as Gap)
     else if (what === 'deleted') subscriber.deleted(value as string)
     else if (what === 'ended') subscriber.topicEnded(value as string)
     else {
