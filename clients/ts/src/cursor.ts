@@ -4,9 +4,13 @@
  */
 export type Cursor = string
 
-/** Whether two cursors share an epoch. Rebuilding a cluster from a backup or a surviving node starts a new one. */
+/** Rebuilding a cluster from a backup or a surviving node starts a new epoch. */
+export function epochOf(cursor: Cursor): string {
+  return cursor.slice(0, cursor.lastIndexOf('-'))
+}
+
 export function isSameEpoch(one: Cursor, other: Cursor): boolean {
-  return one.slice(0, one.lastIndexOf('-')) === other.slice(0, other.lastIndexOf('-'))
+  return epochOf(one) === epochOf(other)
 }
 
 /**

@@ -1,4 +1,4 @@
-import type {Cursor} from './cursor.js'
+import {epochOf, type Cursor} from './cursor.js'
 import {matches} from './pattern.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 
@@ -69,9 +69,9 @@ export function union(selections: readonly Selection[]): Selection {
   return {topics: merge('topics'), patterns: merge('patterns'), presence: merge('presence'), users: merge('users')}
 }
 
-/** Subscriptions with the same key can start on one stream. All cursors share a key: duplicates are skipped. */
+/** Subscriptions with the same key can start on one stream. The cursors of one epoch share a key. */
 export function startKey(from: StartPosition): string {
-  return typeof from === 'object' && 'after' in from ? 'after' : JSON.stringify(from)
+  return typeof from === 'object' && 'after' in from ? epochOf(from.after) : JSON.stringify(from)
 }
 
 /**
