@@ -8,9 +8,12 @@ import type {StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
 import type {TimeSample} from './timeline.js'
 
-/** The first request may take a tenth of the client's timeout to reach a node, within these bounds. */
+/**
+ * How long a request may take to reach a node without being repeated. A longer margin replays more of a busy topic, so
+ * it shrinks once the client knows its round trip.
+ */
 const MARGIN_MS_MIN = 1_000
-const MARGIN_MS_MAX = 10_000
+const MARGIN_MS_MAX = 5_000
 
 /** A stream that begins at most this long before a call counts as beginning at the call. */
 export const TOLERANCE_MS = 100
@@ -57,7 +60,7 @@ export interface RemoteCall {
 
 /** Returns `undefined` if the time of the call doesn't affect what a subscriber gets. */
 export function createStart(
-  {clock, timeline, timeoutMs}: Context,
+  {clock, timeline}: Context,
   {from, selection}: Subscriber,
   remote?: RemoteCall,
 ): Start | undefined {
@@ -76,7 +79,7 @@ export function createStart(
     publishes: timeline.publishes,
     time: 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,
-    marginMs: Math.min(Math.max(timeoutMs / 10, MARGIN_MS_MIN), MARGIN_MS_MAX),
+    marginMs: Math.min(MARGIN_MS_MIN + 2 * (sample?.roundTripMs ?? Infinity), MARGIN_MS_MAX),
     connections: 0,
   }
 }

@@ -241,8 +241,7 @@ describe('a node', () => {
         globalThis.states = []
         globalThis.client = createClient({url: ${JSON.stringify(node.url)}})
         client.onState(({kind}) => states.push(kind))
-        // A stream that starts now is opened twice if its response is slow.
-        client.subscribe('news', () => {}, {from: 'earliest'}).ready`)
+        client.subscribe('news', () => {}).ready`)
       const opened = async (): Promise<number> => {
         const metrics = await (await fetch(`${node.url}/metrics`)).text()
         return Number(/^repl_http_streams_opened_total\{result="served"\} (\d+)/m.exec(metrics)?.[1])

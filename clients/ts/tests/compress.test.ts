@@ -45,8 +45,7 @@ test.each(Object.entries(CUTS))('a compressed stream that %s within a message lo
   const node = await startNode('--auto-create')
   const proxy = await startProxy(node)
   const client = open({url: proxy.url, compress: true})
-  // A stream that starts now is opened twice if its response is slow.
-  const seen = collect(client, 'news', 'earliest')
+  const seen = collect(client)
   await until('a stream', () => client.state.kind === 'live')
   const published: string[] = []
   for (let n = 0; n < 6; n++) {

@@ -16,9 +16,6 @@ import {sign, startNodesWithAuth} from './support/tokens.js'
 
 const GRACE = ['--presence-grace', '200ms']
 
-/** A stream that starts now is opened twice if its response is slow, which may take longer than the grace period. */
-const FIXED_START = {from: 'earliest'} as const
-
 function connect(url: string | string[], options: Partial<SchemalessOptions> = {}): Client {
   const client = createClient({url, ...options})
   onTestFinished(() => client.close())
@@ -43,7 +40,7 @@ test("a topic's presence log has who joined and left, until it is unset", async 
   expect((await createTopic(client, 'room', {}, {presence: true, presenceLog: 'log'})).presenceLog).toBe('log')
   const values: unknown[] = []
   client.subscribe('log', ({value}) => values.push(value), {from: 'earliest'})
-  const membership = connect(url, {as: 'ada'}).subscribe('room', () => {}, FIXED_START)
+  const membership = connect(url, {as: 'ada'}).subscribe('room', () => {})
   await until('a join', () => values.length === 1)
   membership.unsubscribe()
   await until('a leave', () => values.length === 2)
@@ -57,7 +54,7 @@ test("a topic's presence log has who joined and left, until it is unset", async 
 test('presence lists the members at the start, and reports who joins and leaves', async () => {
   const url = await startRoom()
   const ada = connect(url, {as: 'ada'})
-  await ada.subscribe('room', () => {}, FIXED_START).ready
+  await ada.subscribe('room', () => {}).ready
   const seen: string[] = []
   const watcher = connect(url)
   const room = watcher.presence('room', {
@@ -68,7 +65,7 @@ test('presence lists the members at the start, and reports who joins and leaves'
   await until('Ada is there', () => ids(room.members) === 'ada')
 
   const bob = connect(url, {as: 'bob'})
-  bob.subscribe('room', () => {}, FIXED_START)
+  bob.subscribe('room', () => {})
   await until('Bob comes', () => ids(room.members) === 'ada,bob')
   bob.close()
   await until('Bob goes', () => ids(room.members) === 'ada')
@@ -88,7 +85,7 @@ test('iterating over presence yields the latest members', async () => {
   const url = await startRoom()
   const room = connect(url).presence('room')
   const users = ['ada', 'bob', 'carl']
-  for (const as of users) connect(url, {as}).subscribe('room', () => {}, FIXED_START)
+  for (const as of users) connect(url, {as}).subscribe('room', () => {})
   let last = ''
   for await (const members of room) {
     last = ids(members)
@@ -108,7 +105,7 @@ test('users are online while they are a member of any topic', async () => {
   await status.ready
   expect(seen).toEqual(['ada away', 'bob away'])
   const ada = connect(url, {as: 'ada'})
-  ada.subscribe('room', () => {}, FIXED_START)
+  ada.subscribe('room', () => {})
   await until('Ada is online', () => seen.length === 3)
   ada.close()
   await until('Ada is away', () => seen.length === 4)
@@ -129,8 +126,7 @@ test('a recheck of presence interrupts nothing, and nobody leaves', async () => 
     return fetch(input, init)
   }
   const received: unknown[] = []
-  await connect(url, {as: 'ada', fetch: counting}).subscribe('room', ({value}) => received.push(value), FIXED_START)
-    .ready
+  await connect(url, {as: 'ada', fetch: counting}).subscribe('room', ({value}) => received.push(value)).ready
   const sent: number[] = []
   await until('three rechecks', async () => {
     sent.push(sent.length)
@@ -147,7 +143,7 @@ test.each(['stream', 'polling'] as const)('a resume on another node gets only th
   await createTopic(connect(urls), 'room', {}, {presence: true})
   const onSecond = connect(second, {fetch: (input, init) => fetch(at(second, input), init)}).presence('room')
   const join = async (as: string): Promise<void> => {
-    connect(urls, {as}).subscribe('room', () => {}, FIXED_START)
+    connect(urls, {as}).subscribe('room', () => {})
     await until(`the second node has ${as}`, () => onSecond.members.has(as))
   }
   await join('ada')
@@ -194,7 +190,7 @@ test('no member appears to leave while nodes are killed', async () => {
   const seen: string[] = []
   const room = watcher.presence('room', {onLeave: ({id}) => seen.push(id)})
   const users = ['ada', 'bob', 'carl', 'dan']
-  for (const as of users) connect(url, {as}).subscribe('room', () => {}, FIXED_START)
+  for (const as of users) connect(url, {as}).subscribe('room', () => {})
   await until('all are there', () => room.members.size === users.length)
   for (const node of nodes)
     for await (const members of connect(node.url).presence('room')) if (members.size === users.length) break
@@ -218,7 +214,7 @@ test.skipIf(noBrowser)('a component shows the members, over a stream shared betw
   await page.evaluate(`start(${JSON.stringify(url)})`)
   await waitForItems(page, 'me')
   const ada = connect(url, {as: 'ada'})
-  ada.subscribe('room', () => {}, FIXED_START)
+  ada.subscribe('room', () => {})
   await waitForItems(page, 'me', 'ada')
   ada.close()
   await waitForItems(page, 'me')

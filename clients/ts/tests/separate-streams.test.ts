@@ -43,8 +43,7 @@ describe('with a stream for each subscription', () => {
     const node = await startNodeWithAuth()
     const [token, spy] = [vi.fn(() => sign({subscribe: ['user:*']})), vi.fn(fetch)]
     const client = start({url: node.url, token, fetch: spy, streamPerSubscription: true})
-    // A stream that starts now is opened twice if its response is slow.
-    const ada = collect(client, 'user:ada', 'earliest')
+    const ada = collect(client, 'user:ada')
     await until('live', () => client.state.kind === 'live')
     const kinds: string[] = []
     client.onState(({kind}) => kinds.push(kind))

@@ -227,10 +227,9 @@ export const scenarios: Record<string, Scenario> = {
     const states: ConnectionState['kind'][] = []
     client.onState(({kind}) => states.push(kind))
     assertEqual(client.state, {kind: 'idle'})
-    // A stream that starts now is opened twice if its response is slow.
-    const subscription = client.subscribe('ten', () => {}, {from: 'earliest'})
+    const subscription = client.subscribe('ten', () => {})
     const abort = new AbortController()
-    client.subscribe('ten', () => {}, {from: 'earliest', signal: abort.signal})
+    client.subscribe('ten', () => {}, {signal: abort.signal})
     await subscription.ready
     await eventually('a live stream', () => client.state.kind === 'live')
     // States that last less than a tick are not reported.
