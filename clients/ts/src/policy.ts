@@ -80,3 +80,8 @@ export function isTemporary(status: number): boolean {
 export function isAboutToken({status, response}: UnavailableError): boolean {
   return status === 401 || status === 403 || response?.problem['code'] === 'topic-not-found'
 }
+
+/** The topic or pattern for which the broker has rejected a stream's credentials, if its problem document names one. */
+export function forbiddenName({code, topic, match}: Readonly<Record<string, unknown>>): string | undefined {
+  return code === 'forbidden' || code === 'unauthenticated' ? ((topic ?? match) as string | undefined) : undefined
+}

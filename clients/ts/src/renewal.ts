@@ -1,6 +1,7 @@
 import type {Context} from './context.js'
 import type {UnavailableError} from './error.js'
-import {isAboutToken} from './policy.js'
+import {forbiddenName, isAboutToken} from './policy.js'
+import {sleep} from './signal.js'
 
 /** How long a new token counts against the limits below, unless its request succeeds. */
 const WINDOW_MS = 5_000
@@ -10,6 +11,9 @@ const USELESS_PER_REQUEST_MAX = 2
 
 /** The limit for all requests of a group. */
 const USELESS_PER_GROUP_MAX = 4
+
+/** Beyond these limits, an operation that must not fail without a new token waits this long for each. */
+const THROTTLE_MS = 1_000
 
 /**
  * A new token that hasn't helped its request. It counts from its fetch on, since the request may be aborted or replaced
@@ -28,6 +32,7 @@ export interface RenewalOptions {
   key?(): string
   /** Whether the token has just been fetched because of a refusal, so that another would bring no more rights. */
   readonly isRenewed?: boolean
+  readonly signal?: AbortSignal | undefined
 }
 
 /**
@@ -41,7 +46,7 @@ export interface Renewal {
   /** Records a failed attempt with this token. Returns whether the operation may try another. */
   onFailure(error: UnavailableError, token: string | undefined): boolean
   /** Drops a rejected token, so that the next attempt has a new one. */
-  replace(token: string | undefined): void
+  replace(token: string | undefined): Promise<void>
   /** Fetches a token for a gateway. The old one stays until then, and if that fails: the broker hasn't refused it. */
   tryToReplace(): Promise<void>
   /** The next rejection counts as the first. */
@@ -52,8 +57,11 @@ export interface Renewal {
 
 export function createRenewal(
   {tokens, clock, uselessRenewals}: Context,
-  {method = 'stream', key: keyOf, isRenewed}: RenewalOptions,
+  {method = 'stream', key: keyOf, isRenewed, signal}: RenewalOptions,
 ): Renewal {
+  const {generation} = tokens
+  /** Whether a fetch for the last failure would exceed a limit. */
+  let isPaused = false
   /** How many more tokens are tried, once one was invalid. */
   let tokensLeft: number | undefined
   /** What a fetch for the last failure counts as. */
@@ -69,23 +77,35 @@ export function createRenewal(
     hasFailed: false,
     onFailure(error, token) {
       if (!tokens.isFetched || !isAboutToken(error)) return false
-      const isInvalid = error.response?.isBroker && error.response.problem['code'] === 'invalid-token'
+
+      const problem = error.response?.isBroker ? error.response.problem : undefined
+      const isInvalid = problem?.['code'] === 'invalid-token'
       const group = isInvalid ? 'invalid-token' : method
       const key = isInvalid ? group : keyOf?.()
       next = {group, key, expiresAt: clock.now() + WINDOW_MS}
+
       for (const old of uselessRenewals) if (old.expiresAt <= clock.now()) uselessRenewals.delete(old)
       const inGroup = [...uselessRenewals].filter((useless) => useless.group === group)
       const ofRequest = inGroup.filter((useless) => key && useless.key === key)
-      const isPaused = inGroup.length >= USELESS_PER_GROUP_MAX || ofRequest.length >= USELESS_PER_REQUEST_MAX
-      // A revocation may have hit every token that was requested until now: a renewed one, and its successor too.
-      if (isInvalid) tokensLeft = (tokensLeft ?? (tokens.has(token) ? 2 : 3)) - 1
+      const isRepeated = ofRequest.length >= USELESS_PER_REQUEST_MAX
       // A token that has been replaced meanwhile needs no fetch.
-      return (isInvalid ? !!tokensLeft : !isRenewed) && !(isPaused && tokens.has(token))
+      isPaused = tokens.has(token) && (isRepeated || inGroup.length >= USELESS_PER_GROUP_MAX)
+
+      if (isInvalid) {
+        // A revocation may have hit every token that was requested until now: a renewed one, and its successor too.
+        tokensLeft = (tokensLeft ?? (tokens.has(token) ? 2 : 3)) - 1
+        return !!tokensLeft && !isPaused
+      }
+      // A rejection would end a subscription for good.
+      const mustWait = !!problem && method === 'stream' && !!forbiddenName(problem)
+      return !isRenewed && (!isPaused || mustWait)
     },
-    replace(token) {
+    async replace(token) {
+      if (isPaused) await sleep(clock, THROTTLE_MS, signal)
       if (tokens.has(token)) count()
-      isRenewed = true
       tokens.invalidate(token)
+      // A scheduled renewal may have replaced the token with one that was requested before this operation.
+      isRenewed = tokens.generation > generation
     },
     async tryToReplace() {
       count()

@@ -29,7 +29,6 @@ export interface Operation<T> extends RenewalOptions {
   kind?(): RequestKind
   /** Called before giving up, if the content is the cause: a batch is to be split, or its one message is abandoned. */
   onContentRejected?(error: UnavailableError): void
-  readonly signal?: AbortSignal | undefined
 }
 
 /**
@@ -105,7 +104,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     const {action, failover, newToken} = decision
     const refusal = error.response && new RefusedError(status as number, error.response.problem)
     if (action === 'renew') {
-      renewal.replace(token)
+      await renewal.replace(token)
       continue
     }
     if (action === 'split' || action === 'abandon') operation.onContentRejected?.(error)

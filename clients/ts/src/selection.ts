@@ -42,6 +42,11 @@ export function isEmpty(selection: Selection): boolean {
   return LISTS.every((list) => !selection[list].length)
 }
 
+/** The topics and patterns that a token must be allowed to read for a selection. */
+export function namesOf({topics, patterns, presence}: Selection): string[] {
+  return [...topics, ...patterns, ...presence]
+}
+
 /** Whether a selection includes a topic. */
 export function selects({topics, patterns}: Selection, topic: string): boolean {
   return topics.includes(topic) || patterns.some((pattern) => matches(pattern, topic))

@@ -8,7 +8,7 @@ import type {Message} from './message.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
 import type {KeptLists} from './presence-snapshot.js'
-import {streamPath, union, type StartPosition} from './selection.js'
+import {streamPath, union, type Selection, type StartPosition} from './selection.js'
 import {sleep} from './signal.js'
 import {earliestStart, locateStarts, positionOf, TOLERANCE_MS, type Start} from './start.js'
 import type {ConnectionState} from './state.js'
@@ -35,7 +35,16 @@ export interface StreamOwner {
   /** An attempt has failed, and the stream will retry unless it is closed. Returns how long it may wait at most. */
   failed(stream: Stream, error: UnavailableError, diagnosis?: Diagnosis): number
   /** The broker or an intermediary refused the stream for good. It has ended. */
-  refused(stream: Stream, error: RefusedError): void
+  refused(stream: Stream, refusal: Refusal): void
+}
+
+/** The final rejection of a stream's request. Its subscribers may have changed since the request was sent. */
+export interface Refusal {
+  readonly error: RefusedError
+  /** What the request has selected. */
+  readonly selection: Selection
+  /** The generation of the request's token. */
+  readonly generation: number
 }
 
 /**
@@ -99,6 +108,8 @@ export function openStream(
   let selection = union([])
   /** The member lists whose versions the connection has sent. */
   let lists: KeptLists = []
+  /** The generation of the connection's token. */
+  let generation = 0
   let attempts = 0
   /** Consecutive connections whose token ended within {@link SHORT_LIFE_MS}. */
   let shortLives = 0
@@ -179,6 +190,7 @@ export function openStream(
     stream.url = url
     stream.nextNodes = []
     stream.mustReplace = false
+    if (tokens.has(token)) generation = tokens.generation
     // The first attempt is already in this state.
     if (attempts > 0 || stream.state.kind !== 'connecting') setState({kind: 'connecting', attempt: attempts})
     attempts++
@@ -229,7 +241,7 @@ export function openStream(
         })
     } catch (error) {
       if (signal.aborted) return
-      if (error instanceof RefusedError) owner.refused(stream, error)
+      if (error instanceof RefusedError) owner.refused(stream, {error, selection, generation})
       else report(error)
     }
   }
@@ -306,4 +318,13 @@ export function openStream(
   }
   queueMicrotask(() => void run())
   return stream
+}
+
+export function isLive({state}: Stream): boolean {
+  return state.kind === 'live'
+}
+
+/** A stream that must be replaced may have an outdated token, even the previous user's. */
+export function isCurrent(stream: Stream): boolean {
+  return isLive(stream) && !stream.mustReplace
 }

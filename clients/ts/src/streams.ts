@@ -1,10 +1,11 @@
+import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsOf} from './blame.js'
 import type {Context} from './context.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
 import {startKey, type StartPosition} from './selection.js'
 import {rewind} from './start.js'
 import type {ConnectionState} from './state.js'
-import {openStream, SEPARATE_STREAMS, type Stream, type StreamOwner} from './stream.js'
+import {isCurrent, isLive, openStream, SEPARATE_STREAMS, type Stream, type StreamOwner} from './stream.js'
 import type {Subscriber} from './subscriber.js'
 import type {TokenChange} from './token.js'
 
@@ -224,17 +225,25 @@ export function createStreams(
       rewind(subscriber)
       added.add(subscriber)
     },
-    refused(stream, error) {
+    refused(stream, refusal) {
+      const {error} = refusal
       denial.clear()
+      if (isObsolete(stream, refusal)) return retryHalves(stream.from, disband(stream))
+
       if (!suspectsOf(stream)[0]) {
         for (const replaced of stream.replaces) replaced.mustReplace = false
         // There are no new ones, so the token has lost a right. The old token must not keep it alive.
         if (error.status === 403) promote(stream)
       }
-      const lost = disband(stream)
-      // Under a new token, the existing subscribers may be the cause too.
-      const isInDoubt = halve(lost)[1] || (lost[0] && !stream.replaces.every(isCurrent))
-      if (isInDoubt && !isClientWide(error)) return retryHalves(stream.from, lost, true)
+
+      // The broker names only one forbidden topic. Halving finds any others in few round trips.
+      const lost = culpritsOf(stream, refusal)
+      const others = disband(stream).filter((subscriber) => !lost.includes(subscriber))
+      if (others[0]) {
+        retryHalves(stream.from, others, !others.some((subscriber) => needsNewerToken(subscriber, refusal)))
+        if (!lost[0]) return
+      }
+
       // Too many topics for the broker, which has no code for that, or for the longest URL of a proxy.
       if (error.message.includes('256 of') || error.status === 414) {
         error.message += SEPARATE_STREAMS
@@ -280,44 +289,6 @@ export function createStreams(
   }
 }
 
-function isLive({state}: Stream): boolean {
-  return state.kind === 'live'
-}
-
-/** A stream that must be replaced may have an outdated token, even the previous user's. */
-function isCurrent(stream: Stream): boolean {
-  return isLive(stream) && !stream.mustReplace
-}
-
 function isOutdated({mustReplace, dispatcher}: Stream): boolean {
   return mustReplace || !dispatcher.matches()
-}
-
-function subscribersOf(stream: Stream): Subscriber[] {
-  return [stream, ...stream.replaces].flatMap(({positions}) => [...positions.all])
-}
-
-/** The subscribers of a rejected stream, without those that a stream which it replaces still serves. */
-function suspectsOf(stream: Stream): Subscriber[] {
-  return subscribersOf(stream).filter(
-    (subscriber) => !stream.replaces.some(({dispatcher}) => dispatcher.has(subscriber)),
-  )
-}
-
-/** Subscribers that ask for the same stay together, so there is only one part if all do. */
-function halve(subscribers: readonly Subscriber[]): Subscriber[][] {
-  const byRequest = new Map<string, Subscriber[]>()
-  for (const subscriber of subscribers) {
-    const key = JSON.stringify([subscriber.selection, subscriber.from])
-    const group = byRequest.get(key) ?? []
-    group.push(subscriber)
-    byRequest.set(key, group)
-  }
-  const groups = [...byRequest.values()]
-  return [groups.splice(0, groups.length >> 1).flat(), groups.flat()].filter((half) => half.length)
-}
-
-/** Whether the client is refused whatever it subscribes to. Without a token, it may still read public topics. */
-function isClientWide({status, code}: RefusedError): boolean {
-  return status === 204 || (status === 401 && code !== 'unauthenticated')
 }

@@ -20,6 +20,8 @@ export interface Subscriber {
   shared?: Pick<Subscriber, 'cursor'> | undefined
   /** Set until its stream has passed the call of `subscribe`. */
   start?: Start | undefined
+  /** The generation of the client's token when it began. Only a later token is known to have all of its permissions. */
+  generation?: number
   /** The deletions that it was told of, or that are older than it. */
   deletions?: Deletions
   message(message: Message): void

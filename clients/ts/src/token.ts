@@ -41,6 +41,8 @@ export interface TokenProvider {
   userChanges: number
   /** How often `refreshToken` was called. */
   refreshes: number
+  /** Increases when the token is dropped. A token of a later generation than now is therefore requested after now. */
+  generation: number
   /** How many hold the token. */
   holders: number
   /**
@@ -132,6 +134,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
     user: isFetched ? undefined : userOf(token),
     userChanges: 0,
     refreshes: 0,
+    generation: 0,
     holders: 0,
     hold(isFresh) {
       if (!tokens.holders++ || isFresh) forget()
@@ -159,6 +162,7 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
     discard(why) {
       if (!isFetched) return
       round++
+      tokens.generation++
       token = undefined
       reason = why
       keepUntil = 0

@@ -70,6 +70,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
         releaseToken = tokens.hold(true)
         stopListening = onWakeup(wakeUp)
       }
+      if (tokens.isFetched) subscriber.generation = tokens.generation
       const streams = isSeparate ? createStreams(context, changed, refused) : shared
       subscribers.set(subscriber, streams)
       if (isEmpty(subscriber.selection)) subscriber.ready()

@@ -83,6 +83,13 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     for (const {reject} of tab?.pending.values() ?? []) reject(tabUnavailable('the tab was closed'))
   }
 
+  /** The tab may have requested this token before any of the subscriptions began, so its rejection ends none. */
+  const adoptToken = ({tokens}: Context, token: string): void => {
+    for (const {subscribers} of tabs.values())
+      for (const subscriber of subscribers.values()) subscriber.generation &&= tokens.generation
+    tokens.set(token)
+  }
+
   /** Forwards a subscription's events to its tab, batched per tick. */
   const forward = (
     name: string,
@@ -136,7 +143,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
         if (message.error === undefined) waiting?.resolve(message.value as never)
         else waiting?.reject(new Error(message.error))
       } else if (message.kind === 'refresh') {
-        if (message.token !== undefined) context?.tokens.set(message.token)
+        if (context && message.token !== undefined) adoptToken(context, message.token)
         context?.tokens.notify('refresh')
         transport?.renewed().then(
           () => post(name, {kind: 'refreshed', hub}),

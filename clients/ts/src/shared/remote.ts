@@ -47,8 +47,8 @@ export function createHubTransport(
   let releaseToken: () => void
   /** Whether the hub has yet to be told that rights have changed. */
   let mustRefresh = false
-  /** Whether the tab's token is that of a new user, and hasn't been tried. */
-  let isNewUser = false
+  /** How often the user has changed since a token was last tried. */
+  let untriedUsers = 0
 
   /** Waits for the token, then connects, or sends the hub what it doesn't know. */
   const sync = (): void => {
@@ -124,7 +124,7 @@ export function createHubTransport(
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
-    if (reason === 'first' || isNewUser) return tokens.get()
+    if (reason === 'first' || untriedUsers > 1) return tokens.get()
     if (reason === 'refused') tokens.discard(reason)
     return tokens.renew()
   }
@@ -149,7 +149,7 @@ export function createHubTransport(
   tokens.listen((change) => {
     if (change === 'token') return
     if (change === 'user') {
-      isNewUser = true
+      untriedUsers++
       leave()
     } else mustRefresh = true
     sync()
@@ -210,7 +210,7 @@ export function createHubTransport(
         // How far the broker's clock is ahead of this machine's.
         states.aheadMs = message.aheadMs ?? 0
         states.set(unpackState(message.state))
-        if (states.state.kind === 'live' || states.state.kind === 'denied') isNewUser = false
+        if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0
       } else if (message.kind === 'refreshed') settleRenewals(message.error)
       else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
       else if (message.kind === 'ask') {
