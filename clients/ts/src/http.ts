@@ -112,17 +112,15 @@ export async function send(
   }
 }
 
-/**
- * Whether any request with these credentials reaches the broker through this address. It asks for the cursor, since
- * gateways often let health checks pass without credentials.
- */
+/** Whether a request for this path with these credentials reaches the broker through this address. */
 export function probe(
   context: Context,
   url: string,
+  path: string,
   token: string | undefined,
   signal: AbortSignal | undefined,
 ): Promise<boolean> {
-  const request = {path: '/cursor', expects: 'cursor', cache: 'no-store', signal}
+  const request = {path, expects: 'cursor', cache: 'no-store', signal}
   return send(context, url, token, request).then(
     () => true,
     (error?: UnavailableError) => !!error?.response?.problem['type'],

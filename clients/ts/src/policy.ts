@@ -16,6 +16,8 @@ export interface Situation {
   readonly probes: readonly boolean[]
   /** How many earlier rejections of this request a probe has confirmed. */
   readonly rejections: number
+  /** The time since the first of those rejections. Without it, only their number counts. */
+  readonly rejectedMs?: number
 }
 
 /** What follows a failed attempt. tests/retries/README.md describes the actions. */
@@ -34,10 +36,13 @@ export const QUOTA_CODES = /^(topics|policies|revocations|subject-tickets|storag
 const REJECTIONS_MAX = 3
 const UNREADABLE_ERRORS_MAX = 5
 
+/** An unreadable error may also be a rate limit, which lasts for some time however quickly the attempts follow. */
+const UNREADABLE_MS_MIN = 20_000
+
 /** The retry policy of docs/protocol.md, in the order of its table. */
 export function decide(error: UnavailableError, situation: Situation): Decision {
   const {code, status = 0, response} = error
-  const {kind, isBrowser, isUnreadable, hasMetBroker, canRenew, probes, rejections} = situation
+  const {kind, isBrowser, isUnreadable, hasMetBroker, canRenew, probes, rejections, rejectedMs = Infinity} = situation
   const newToken = canRenew && isAboutToken(error)
   const splitOrFail: Decision = {action: kind === 'batch' ? 'split' : 'fail'}
   const renewOrFail: Decision = {action: newToken ? 'renew' : 'fail'}
@@ -63,12 +68,20 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   if (status !== 401) {
     if (kind === 'batch') return splitOrFail
     const isLast = isUnreadable
-      ? kind === 'publish' && rejections + 1 >= UNREADABLE_ERRORS_MAX
+      ? kind === 'publish' && rejections + 1 >= UNREADABLE_ERRORS_MAX && rejectedMs >= UNREADABLE_MS_MIN
       : rejections + 1 >= REJECTIONS_MAX
     // A balancer may alternate between a router that works and one that doesn't, so one probe is not enough.
     if (isLast) return {action: probes.length < 2 ? 'probe' : isUnreadable ? 'abandon' : 'fail'}
   }
   return {...retry, failover: false}
+}
+
+/**
+ * What a probe asks for. It is no health check, which gateways often let pass without credentials. An unreadable error
+ * may be a rate limit on all streams, which only their own route shows. The broker answers that it lacks a topic.
+ */
+export function probePath({kind, isUnreadable}: Situation): string {
+  return kind === 'stream' && isUnreadable ? '/sse' : '/cursor'
 }
 
 /** Request timeout, too early, too many requests, and server errors. */

@@ -4,7 +4,7 @@ import {probe, send, unavailable} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
-import {decide, isAboutToken, type Decision, type RequestKind} from './policy.js'
+import {decide, isAboutToken, probePath, type Decision, type RequestKind} from './policy.js'
 import {createRenewal, type RenewalOptions} from './renewal.js'
 import {abortable, throwIfAborted, within} from './signal.js'
 
@@ -47,7 +47,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
   /** The addresses that have failed this operation, and when it may return to each. */
   const tried = new Map<string, number>()
   /** The rejections that a probe has confirmed. */
-  let confirmed: {url: string; status: number | undefined}[] = []
+  let confirmed: {url: string; status: number | undefined; at: number}[] = []
   let failures = 0
   for (;;) {
     let node: Node | undefined
@@ -86,6 +86,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     const {url} = node
     const {code, status, retryMs} = error
     const probes: boolean[] = []
+    const alike = confirmed.filter((rejection) => rejection.status === status)
     const situation = {
       kind: kind?.() ?? 'stream',
       isBrowser: !!pageOrigin(),
@@ -93,11 +94,12 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       hasMetBroker: states.hasMetBroker,
       canRenew: renewal.onFailure(error, token),
       probes,
-      rejections: confirmed.filter((rejection) => rejection.status === status).length,
+      rejections: alike.length,
+      rejectedMs: alike[0] ? clock.now() - alike[0].at : 0,
     }
     let decision: Decision
     while ((decision = decide(error, situation)).action === 'probe') {
-      probes.push(await probe(context, url, token, signal))
+      probes.push(await probe(context, url, probePath(situation), token, signal))
       throwIfAborted(signal)
       situation.hasMetBroker = states.hasMetBroker
     }
@@ -111,7 +113,8 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     if (action !== 'retry') throw refusal ?? error
 
     const isConfirmed = probes.at(-1)
-    confirmed = isConfirmed ? [...confirmed, {url, status}] : confirmed.filter((rejection) => rejection.url !== url)
+    if (isConfirmed) confirmed.push({url, status, at: clock.now()})
+    else confirmed = confirmed.filter((rejection) => rejection.url !== url)
     // Another try at a silent address costs a whole timeout, so it is avoided for as long.
     if (failover) nodes.failed(node, code === 'timeout' ? timeoutMs : 0)
     // A rate limit applies to the user, whatever the address.
