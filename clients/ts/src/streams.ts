@@ -18,6 +18,9 @@ const STREAMS_MAX = 3
 /** How long streams stay apart if an intermediary rejects them together, for example for the length of the URL. */
 const MERGE_PAUSE_MS = 30_000
 
+/** How long several live streams wait for a replacement's response, which may need one of their connections. */
+const HANDOVER_MS = 2_000
+
 /** The streams that some subscribers share. */
 export interface Streams {
   add(subscriber: Subscriber): void
@@ -60,6 +63,7 @@ export function createStreams(
   const denial = createDenial(context.clock)
   /** Set while streams are not merged. */
   let cancelMergePause: (() => void) | undefined
+  let cancelHandover: (() => void) | undefined
 
   const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
 
@@ -89,10 +93,8 @@ export function createStreams(
     }
     if (hasStreamChanged) for (const subscriber of waiting) assign(subscriber)
     hasStreamChanged = false
-    if (successor?.replaces.every(({positions}) => !positions.all.size)) {
-      successor.close()
-      successor = undefined
-    }
+    if (successor?.replaces.every(({positions}) => !positions.all.size)) dropSuccessor()
+
     const live = [...streams].filter(isLive)
     // Several live streams are merged. A single one is replaced on request, or if its subscribers' topics changed.
     const replaced = live[1] && !cancelMergePause ? live : live.filter(isOutdated).slice(0, 1)
@@ -101,11 +103,31 @@ export function createStreams(
       // The nodes to try first, if the broker asked a stream to move.
       successor.nextNodes = replaced.flatMap(({nextNodes}) => nextNodes)
     }
+    if (live[1] && successor?.state.kind === 'connecting') {
+      cancelHandover ??= context.clock.after(HANDOVER_MS, freeConnections)
+    } else {
+      cancelHandover?.()
+      cancelHandover = undefined
+    }
+
     if (all().every(isLive)) denial.clear()
     const before = states
     states = [...streams, denial].flatMap(({state}) => state ?? [])
     onChange(before, states)
     settleRenewals()
+  }
+
+  /** Keeps one live stream. The subscribers of the others resume from their cursors on its next replacement. */
+  const freeConnections = (): void => {
+    dropSuccessor()
+    const [kept, ...others] = [...streams].filter(isLive)
+    for (const subscriber of others.flatMap(disband)) kept?.positions.add(subscriber)
+    kept?.replace(kept.nextNodes)
+  }
+
+  const dropSuccessor = (): void => {
+    successor?.close()
+    successor = undefined
   }
 
   const settleRenewals = (error?: RefusedError): void => {
@@ -137,7 +159,7 @@ export function createStreams(
     chosen.add(subscriber)
   }
 
-  /** Closes a stream that was rejected, and returns the subscribers that may be the cause. They have no stream then. */
+  /** Closes a stream, and returns the subscribers that no stream serves then. */
   const disband = (stream: Stream): Subscriber[] => {
     const suspects = suspectsOf(stream)
     for (const subscriber of suspects) {
