@@ -68,6 +68,7 @@ export async function send(
 ): Promise<ApiResponse> {
   const {fetch, clock, timeoutMs, states, timeline} = context
   const {path, headers, body = '', signal, expects} = request
+  throwIfAborted(signal)
   const abort = new AbortController()
   const stop = (): void => abort.abort()
   let cancel = clock.after(timeoutMs + uploadMs, stop)

@@ -56,7 +56,7 @@ export function streamOrPoll(
   }
 
   const reconsider = async (): Promise<void> => {
-    if (canSwitch && clock.now() >= buffering.dueAt) {
+    if (canSwitch && !isClosed && clock.now() >= buffering.dueAt) {
       buffering.dueAt = Infinity
       const isCertain = await checkBuffering(context, url, token, signal)
       buffering.dueAt = clock.now() + (isCertain ? 2 * keepAliveMs : CHECK_MS)

@@ -1,7 +1,7 @@
 import type {Client} from './client.js'
 import {UnavailableError} from './error.js'
 import {internals} from './internals.js'
-import {within} from './signal.js'
+import {abortable, within} from './signal.js'
 
 /**
  * Tells a client that the user's permissions have changed, or that somebody signed in or out. The client fetches a new
@@ -18,7 +18,7 @@ import {within} from './signal.js'
 export async function refreshToken(client: Pick<Client, 'onState'>): Promise<void> {
   const parts = internals.get(client.onState)
   if (!parts) throw new TypeError('refreshToken needs a client of createClient or createSharedClient')
-  const [{tokens, clock, timeoutMs}, transport] = parts
+  const [{tokens, clock, timeoutMs, closing}, transport] = parts
   const isIdle = !tokens.holders
   tokens.discard('expiring')
   // No new token will tell whether the user is the same.
@@ -27,8 +27,11 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   if (isIdle) return
   const release = tokens.hold()
   try {
-    await tokens.get()
+    await abortable(closing.signal, tokens.get())
     await within(clock, timeoutMs, transport.renewed(), new UnavailableError('timeout', 'a stream has the old token'))
+  } catch (error) {
+    // A closed client has no stream that could use the old token.
+    if (!closing.signal.aborted) throw error
   } finally {
     release()
   }
