@@ -104,6 +104,7 @@ export function watchUsers(
   options: Pick<SubscribeOptions, 'onError' | 'signal'> = {},
 ): Subscription {
   const known = new Map(users.map((user) => [user, newerFilter()]))
+  const reported = new Map<string, UserStatus>()
   return subscribe(context, [], undefined, options, {
     presence: [],
     users,
@@ -111,6 +112,10 @@ export function watchUsers(
     onChange(snapshot) {
       if ('members' in snapshot || !known.get(snapshot.user)?.(snapshot)) return
       const {user, online, since} = snapshot
+      // Each connection repeats the status, with a version that any other user may have raised.
+      const before = reported.get(user)
+      if (before?.online === online && before.since === since) return
+      reported.set(user, snapshot)
       handler({user, online, ...(since === undefined ? {} : {since})})
     },
     onEnd: () => {},
