@@ -135,7 +135,7 @@ export function createProgress(): Progress {
       yield event
 
       if (type === 'response.failed') throw failure(members.response?.error?.message ?? data)
-      const reason = isProvider && reasonsOf(type, members, choices).find((each) => FAILURE_REASONS.includes(each))
+      const reason = isProvider && reasonsOf(type, members, choices).find(isFailure)
       if (reason) throw failure(endedWith(reason))
       if (own === 'abort' && (isOpen || hasStarted)) throw failure('the answer was aborted')
       if (isErrorPart) cause ??= members.errorText || data
@@ -172,6 +172,11 @@ export function isOfGemini(members: Members): boolean {
 
 export function failure(cause: unknown): ReplError {
   return new ReplError('source-failed', typeof cause === 'string' ? cause : JSON.stringify(cause))
+}
+
+/** Gemini's OpenAI-compatible endpoint adds a prefix, as in `function_call_filter: MALFORMED_FUNCTION_CALL`. */
+function isFailure(reason: unknown): boolean {
+  return typeof reason === 'string' && FAILURE_REASONS.includes(reason.split(': ').at(-1))
 }
 
 function endedWith(reason: unknown): string {
