@@ -5,7 +5,7 @@ import {send, authorization, foreign, responseError, unavailable} from './http.j
 import {createParser, type StreamEvent} from './parser.js'
 import {withRoomForStream} from './runtime.js'
 import {abortable} from './signal.js'
-import type {TimeSample} from './timeline.js'
+import type {TimeSample} from './start.js'
 
 /** Missed keep-alives after which a stream counts as dead. One may still be in flight. */
 const KEEP_ALIVES_MISSED_MAX = 2

@@ -3,8 +3,8 @@ import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import type {Buffering} from './polling.js'
 import type {UselessRenewal} from './renewal.js'
+import type {Timeline} from './start.js'
 import {createStateStore, type StateStore} from './state.js'
-import type {Timeline} from './timeline.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
 
 /** What all parts of a client share. */

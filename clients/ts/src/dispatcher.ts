@@ -1,4 +1,4 @@
-import {isAfter, isSameEpoch, type Cursor} from './cursor.js'
+import {isAfter, isRollback, isSameEpoch, type Cursor} from './cursor.js'
 import {mayRepeat, recordDeletion, type Deletions} from './deletions.js'
 import {UnavailableError} from './error.js'
 import type {Gap, Message} from './message.js'
@@ -13,7 +13,6 @@ import {createRoutes} from './routes.js'
 import {covers, LISTS, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
 import {runCallback, type Subscriber} from './subscriber.js'
-import {isRollback, recordGap, recordMessage, type Timeline} from './timeline.js'
 
 /** A gap names at most this many topics, and leaves out the others. */
 const GAP_TOPICS_MAX = 100
@@ -45,7 +44,7 @@ export interface Dispatcher {
 }
 
 /** @param restart Removes a subscriber, which needs a stream that begins at its call of `subscribe`. */
-export function createDispatcher(timeline: Timeline, restart: (subscriber: Subscriber) => void): Dispatcher {
+export function createDispatcher(restart: (subscriber: Subscriber) => void): Dispatcher {
   const positions = createPositions()
   const {unsettled, unsettle} = positions
   /** The subscribers that the current connection serves. */
@@ -139,7 +138,6 @@ export function createDispatcher(timeline: Timeline, restart: (subscriber: Subsc
   }
 
   const dispatchGap = (gap: Gap, id: Cursor): void => {
-    recordGap(timeline, gap)
     const mayBeAny = !gap.topics[0] || gap.topics[GAP_TOPICS_MAX - 1]
     for (const subscriber of mayBeAny ? attached : new Set(gap.topics.flatMap(attached.of))) {
       unsettle(subscriber)
@@ -249,7 +247,6 @@ export function createDispatcher(timeline: Timeline, restart: (subscriber: Subsc
       const event = body as Message & Gap
       const isNew = positions.reach(id)
       if (!type.startsWith('repl.')) {
-        recordMessage(timeline, id)
         if (!event.end) ended.delete(event.topic)
         else if (selection.topics.includes(event.topic)) ended.add(event.topic)
         for (const subscriber of attached.of(event.topic))

@@ -2,7 +2,6 @@ import type {Context} from './context.js'
 import {ReplError, UnavailableError, type UnavailableCode} from './error.js'
 import {isTemporary, QUOTA_CODES} from './policy.js'
 import {abortable, onAbort, throwIfAborted} from './signal.js'
-import {recordMessage} from './timeline.js'
 
 /** The codes of the broker's 4xx problems. An application's test double may send one without a problem `type`. */
 const CLIENT_ERROR_CODES =
@@ -97,7 +96,7 @@ export async function send(
     if (expects) states.hasMetBroker = true
     if (expects === 'seq') timeline.publishes++
     if (expects === 'seq' || expects === 'messages')
-      for (const message of [json, Object(json).messages].flat()) recordMessage(timeline, message?.id)
+      for (const message of [json, Object(json).messages].flat()) states.recordMessage(message?.id)
     return {status, body: json}
   }
   try {

@@ -6,7 +6,6 @@ import {isAfter, type Cursor} from './cursor.js'
 import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
-import type {TimeSample} from './timeline.js'
 
 /**
  * How long a request may take to reach a node without being repeated. A longer margin replays more of a busy topic, so
@@ -24,6 +23,23 @@ const CONNECTIONS_MAX = 4
 /** An estimate of the cluster time allows for a device whose clock runs fast, and a new leader whose clock is behind. */
 const DRIFT_MAX = 0.001
 const SKEW_MS_MAX = 1_000
+
+/** What a client has learned about the cluster's progress. */
+export interface Timeline {
+  /** How many of this client's publish requests have been acknowledged. */
+  publishes: number
+  /** From the latest response to a stream request. */
+  sample?: TimeSample
+}
+
+/** One reading of the cluster's clock. */
+export interface TimeSample {
+  /** The header `Repl-Time`, in milliseconds since 1970. It is 0 for nodes before 0.5.0, which don't send it. */
+  readonly time: number
+  /** When the response arrived, on the monotonic clock. */
+  readonly receivedAt: number
+  readonly roundTripMs: number
+}
 
 /** The call of `subscribe`, as long as the subscriber's stream may still send something older. */
 export interface Start {
@@ -60,7 +76,7 @@ export interface RemoteCall {
 
 /** Returns `undefined` if the time of the call doesn't affect what a subscriber gets. */
 export function createStart(
-  {clock, timeline}: Context,
+  {clock, states, timeline}: Context,
   {from, selection}: Subscriber,
   remote?: RemoteCall,
 ): Start | undefined {
@@ -75,7 +91,7 @@ export function createStart(
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
     isDelayed: !!remote,
-    newest: remote ? remote.acknowledged : timeline.newest,
+    newest: remote ? remote.acknowledged : states.newest,
     publishes: timeline.publishes,
     time: 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,

@@ -1,4 +1,5 @@
 import type {Clock} from './clock.js'
+import {isAfter, type Cursor} from './cursor.js'
 import type {ReplError} from './error.js'
 import {runCallback} from './subscriber.js'
 
@@ -42,6 +43,10 @@ export interface StateStore {
   retries: number
   /** The error of a gateway's last denial, until the client is connected again. */
   denial?: ReplError | undefined
+  /** The newest message that the client has published or received. It is older than every later subscription. */
+  newest?: Cursor | undefined
+  /** Call this before the application gets the message, since its handler may subscribe. */
+  recordMessage(id: unknown): void
   set(next: ConnectionState): void
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
@@ -78,6 +83,9 @@ export function createStateStore(clock: Clock): StateStore {
         offlineAt ??= clock.now()
         states.reportFailure(clock.now() + next.retryMs - offlineAt, next.error)
       } else if (next.kind !== 'connecting') offlineAt = undefined
+    },
+    recordMessage(id) {
+      if (typeof id === 'string' && isAfter(id, states.newest ?? '')) states.newest = id
     },
     listen(listener) {
       listeners.add(listener)

@@ -10,10 +10,9 @@ import type {Positions} from './positions.js'
 import type {KeptLists} from './presence-snapshot.js'
 import {streamPath, union, type Selection, type StartPosition} from './selection.js'
 import {sleep} from './signal.js'
-import {earliestStart, locateStarts, positionOf, TOLERANCE_MS, type Start} from './start.js'
+import {earliestStart, locateStarts, positionOf, TOLERANCE_MS, type Start, type TimeSample} from './start.js'
 import type {ConnectionState} from './state.js'
 import {report, type Subscriber} from './subscriber.js'
-import type {TimeSample} from './timeline.js'
 
 /** A connection whose token ends sooner than this is reopened with backoff: the next may fare no better. */
 const SHORT_LIFE_MS = 1_000
@@ -98,7 +97,7 @@ export function openStream(
   isRenewed = false,
 ): Stream {
   const {clock, tokens, backoffMs} = context
-  let dispatcher = createDispatcher(context.timeline, owner.restart)
+  let dispatcher = createDispatcher(owner.restart)
   const abort = new AbortController()
   const {signal} = abort
   let connection: Connection | undefined

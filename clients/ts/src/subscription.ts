@@ -1,4 +1,4 @@
-import type {Cursor} from './cursor.js'
+import {isRollback, type Cursor} from './cursor.js'
 import {ReplError} from './error.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
@@ -128,6 +128,7 @@ export function subscribe(
     resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
       if (endReason) return
+      states.recordMessage(message.id)
       try {
         const whole = join(message)
         const schema = schemaOf(schemas, message.topic)
@@ -143,7 +144,10 @@ export function subscribe(
       wake()
     },
     presence: (snapshot) => endReason || watch?.onChange(snapshot),
-    gap: (gap) => endReason || options.ignoreGaps || (options.onGap ?? onGap)(gap),
+    gap(gap) {
+      if (isRollback(gap)) states.newest = undefined
+      if (!endReason && !options.ignoreGaps) (options.onGap ?? onGap)(gap)
+    },
     deleted(topic) {
       endedTopics.delete(topic)
       if (!endReason) options.onDeleted?.(topic)

@@ -8,7 +8,6 @@ import {retry} from '../retry.js'
 import {sleep} from '../signal.js'
 import {createStart} from '../start.js'
 import {runCallback, type Subscriber} from '../subscriber.js'
-import {recordGap, recordMessage} from '../timeline.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
@@ -31,7 +30,7 @@ export function createHubTransport(
   context: Context,
   connect: (user: string | undefined, left: AbortSignal) => void,
 ): HubTransport {
-  const {states, tokens, clock, timeline} = context
+  const {states, tokens, clock} = context
   const subscribers = new Map<number, Subscriber>()
   const ids = new WeakMap<Subscriber, number>()
   /** The subscriptions that the hub doesn't know yet. */
@@ -103,15 +102,12 @@ export function createHubTransport(
     if (!subscriber) return
     if (what === 'message') {
       subscriber.cursor = (value as Message).id
-      recordMessage(timeline, subscriber.cursor)
       subscriber.message(value as Message)
     } else if (what === 'ready') {
       subscriber.cursor = value as string | undefined
       subscriber.ready()
-    } else if (what === 'gap') {
-      recordGap(timeline, value as Gap)
-      subscriber.gap(value as Gap)
     } else if (what === 'seen') subscriber.presence(value as PresenceSnapshot)
+    else if (what === 'gap') subscriber.gap(value as Gap)
     else if (what === 'deleted') subscriber.deleted(value as string)
     else if (what === 'ended') subscriber.topicEnded(value as string)
     else {
@@ -130,17 +126,14 @@ export function createHubTransport(
   }
 
   const ping = (): number => {
-    const {keepAliveMs, answerMs: responseTimeoutMs, backoffMinMs, backoffMaxMs, token, as: userId, compress} = options
-    const timings = Object.entries({keepAliveMs, answerMs: responseTimeoutMs, backoffMinMs, backoffMaxMs}).filter(
-      ([, ms]) => ms !== undefined,
-    )
+    const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as: userId, compress} = options
     const sent: HubOptions = {
       hasToken: token !== undefined,
       hasMetBroker: states.hasMetBroker,
       as: userId,
       compress,
       transport: options.transport,
-      numbers: Object.fromEntries(timings),
+      numbers: {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs} as HubOptions['numbers'],
     }
     post({kind: 'hello', options: sent})
     return unanswered++
