@@ -123,11 +123,11 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
   const publish = createOutbox(context, (topic, value) => client.check(topic, value))
   const client: Client = {
     get state() {
-      return context.states.state
+      return states.state
     },
-    onState: context.states.listen,
+    onState: states.listen,
     // `aheadMs` is how far the broker's clock is ahead of this machine's.
-    now: () => context.clock.date() + context.states.aheadMs,
+    now: () => context.clock.date() + states.aheadMs,
     subscribe: (
       selection: TopicSelection,
       handler?: ((message: never) => void) | SubscribeOptions,

@@ -10,7 +10,7 @@ import {
   type PresenceSnapshot,
 } from './presence-snapshot.js'
 import {createRoutes} from './routes.js'
-import {covers, LISTS, selects, watches, type Selection} from './selection.js'
+import {covers, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
 import {runCallback, type Subscriber} from './subscriber.js'
 
@@ -141,10 +141,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     const mayBeAny = !gap.topics[0] || gap.topics[GAP_TOPICS_MAX - 1]
     for (const subscriber of mayBeAny ? attached : new Set(gap.topics.flatMap(attached.of))) {
       unsettle(subscriber)
-      if (isRollback(gap)) {
-        subscriber.resumeAfter = undefined
-        if (subscriber.start) subscriber.start.newest = undefined
-      }
+      // The stream continues with new messages only.
+      if (isRollback(gap)) subscriber.resumeAfter = subscriber.start = undefined
       const topics = gap.topics.filter((topic) => selects(subscriber.selection, topic))
       // A deletion follows. It is a new one, but a starting subscriber may have moved to another stream by then.
       for (const topic of gap.reason === 'recreated' ? topics : []) {
@@ -200,14 +198,11 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       ended.clear()
       deferred.clear()
       // A subscriber that has joined the previous connection while this one was opening may need more than it selects.
-      const needed = attached.selection()
-      for (const list of LISTS) {
-        const selected = new Set(selection[list])
-        for (const name of needed[list].filter((name) => !selected.has(name))) {
-          for (const subscriber of attached.naming(list, name)) {
-            unsettle(subscriber)
-            attached.delete(subscriber)
-          }
+      if (!covers(selection, attached.selection())) {
+        for (const subscriber of attached) {
+          if (covers(selection, subscriber.selection)) continue
+          unsettle(subscriber)
+          attached.delete(subscriber)
         }
       }
       for (const subscriber of unsettled) dispatcher.add(subscriber)
@@ -238,7 +233,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       deferred.delete(subscriber)
       congested.delete(subscriber)
     },
-    has: (subscriber) => attached.has(subscriber),
+    has: attached.has,
     matches() {
       const wanted = attached.selection()
       return attached.size() === positions.all.size && covers(selection, wanted) && covers(wanted, selection)

@@ -52,16 +52,11 @@ export function createParser(sink: StreamSink): (chunk: Uint8Array) => void {
     if (!text) return
     if (isAfterCr && text[0] === '\n') text = text.slice(1)
     isAfterCr = text.endsWith('\r')
-    let start = 0
     // `rest` has no line end, so only the new text is searched.
-    for (const end of text.matchAll(LINE_END)) {
-      line(rest + text.slice(start, end.index))
-      rest = ''
-      start = end.index + end[0].length
-    }
-    rest += text.slice(start)
+    const lines = text.split(/\r\n?|\n/)
+    lines[0] = rest + lines[0]
+    rest = lines.pop() as string
+    lines.forEach(line)
     if (rest.length + (data?.length ?? 0) > EVENT_CHARS_MAX) throw new RangeError('an event is too large')
   }
 }
-
-const LINE_END = /\r\n|\n|\r/g

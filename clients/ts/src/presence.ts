@@ -1,4 +1,4 @@
-import {isSameEpoch, type Cursor} from './cursor.js'
+import {isSameEpoch} from './cursor.js'
 import {subscribe, type SubscribeOptions, type Subscription, type SubscriptionContext} from './subscription.js'
 import {runCallback} from './subscriber.js'
 import type {Member, PresenceSnapshot, UserStatus} from './presence-snapshot.js'
@@ -46,8 +46,7 @@ export interface PresenceLogChange {
 
 export function watchTopic(context: SubscriptionContext, topic: string, options: PresenceOptions = {}): Presence {
   let members: ReadonlyMap<string, Member> = new Map()
-  const isNewer = newerFilter()
-  let isFirst = true
+  let seen: PresenceSnapshot | undefined
   /** For the iterator: whether there is an unread change, and how to wake it. */
   let [isUnread, wake] = [false, (): void => {}]
 
@@ -57,14 +56,14 @@ export function watchTopic(context: SubscriptionContext, topic: string, options:
     hasCallback: Object.values(options).some((option) => typeof option === 'function'),
     onChange(snapshot) {
       if ('off' in snapshot) context.states.warn(`${topic} has no presence in its settings`)
-      if (!('members' in snapshot) || !isNewer(snapshot)) return
-      const before = members
+      if (!('members' in snapshot) || isOutdated(snapshot, seen)) return
+      const before = seen && members
+      seen = snapshot
       members = snapshot.members
       isUnread = true
       wake()
       options.onChange?.(members)
-      if (!isFirst) reportChanges(before, members, options)
-      isFirst = false
+      if (before) reportChanges(before, members, options)
     },
     onEnd: () => wake(),
   })
@@ -103,36 +102,30 @@ export function watchUsers(
   handler: (status: UserStatus) => void,
   options: Pick<SubscribeOptions, 'onError' | 'signal'> = {},
 ): Subscription {
-  const known = new Map(users.map((user) => [user, newerFilter()]))
-  const reported = new Map<string, UserStatus>()
+  const seen = new Map<string, PresenceSnapshot & UserStatus>()
   return subscribe(context, [], undefined, options, {
     presence: [],
     users,
     hasCallback: true,
     onChange(snapshot) {
-      if ('members' in snapshot || !known.get(snapshot.user)?.(snapshot)) return
+      if ('members' in snapshot) return
       const {user, online, since} = snapshot
+      const before = seen.get(user)
+      if (isOutdated(snapshot, before)) return
+      seen.set(user, snapshot)
       // Each connection repeats the status, with a version that any other user may have raised.
-      const before = reported.get(user)
-      if (before?.online === online && before.since === since) return
-      reported.set(user, snapshot)
-      handler({user, online, ...(since === undefined ? {} : {since})})
+      if (before?.online !== online || before.since !== since) handler({user, online, ...(since && {since})})
     },
     onEnd: () => {},
   })
 }
 
 /**
- * Skips outdated snapshots: the stream may have moved to a node that lags behind and will catch up. Versions start
- * again in a new epoch (after the cluster was rebuilt from a backup or a surviving node).
+ * The stream may have moved to a node that lags behind and will catch up. Versions start again in a new epoch (after
+ * the cluster was rebuilt from a backup or a surviving node).
  */
-function newerFilter(): (snapshot: PresenceSnapshot) => boolean {
-  let seen: {readonly version: number; readonly at: Cursor} | undefined
-  return (snapshot) => {
-    if (seen && isSameEpoch(seen.at, snapshot.at) && snapshot.version <= seen.version) return false
-    seen = snapshot
-    return true
-  }
+function isOutdated({at, version}: PresenceSnapshot, seen: PresenceSnapshot | undefined): boolean {
+  return !!seen && isSameEpoch(seen.at, at) && version <= seen.version
 }
 
 function reportChanges(

@@ -1,5 +1,5 @@
 import {matches} from './pattern.js'
-import {LISTS, type Selection} from './selection.js'
+import {LISTS, mapLists, type Selection} from './selection.js'
 import type {Subscriber} from './subscriber.js'
 
 /** Topics whose subscribers are cached. */
@@ -21,12 +21,7 @@ export interface Routes extends Iterable<Subscriber> {
 
 export function createRoutes(): Routes {
   const ranks = new Map<Subscriber, number>()
-  const index: Record<keyof Selection, Map<string, Set<Subscriber>>> = {
-    topics: new Map(),
-    patterns: new Map(),
-    presence: new Map(),
-    users: new Map(),
-  }
+  const index = mapLists(() => new Map<string, Set<Subscriber>>())
   const cache = new Map<string, readonly Subscriber[]>()
   let nextRank = 0
 
@@ -64,12 +59,7 @@ export function createRoutes(): Routes {
     size: () => ranks.size,
     of: (topic) => cache.get(topic) ?? find(topic),
     naming: (list, name) => index[list].get(name) ?? [],
-    selection: () => ({
-      topics: [...index.topics.keys()],
-      patterns: [...index.patterns.keys()],
-      presence: [...index.presence.keys()],
-      users: [...index.users.keys()],
-    }),
+    selection: () => mapLists((list) => [...index[list].keys()]),
     [Symbol.iterator]: () => ranks.keys(),
   }
 }

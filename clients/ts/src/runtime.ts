@@ -7,6 +7,9 @@ const BUN_REQUESTS_MAX = 256
 /** How many of them streams leave to other requests. */
 const BUN_REQUESTS_SPARE = 6
 
+/** The remedy for subscriptions that get in each other's way. */
+export const SEPARATE_STREAMS = ' In a server, set streamPerSubscription.'
+
 interface Runtimes {
   readonly Bun?: {readonly env: Record<string, string | undefined>}
   readonly Deno?: {createHttpClient?(options: {http2: boolean}): {close(): void}}

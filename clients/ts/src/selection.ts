@@ -70,8 +70,12 @@ export function covers(whole: Selection, part: Selection): boolean {
 
 /** Everything that any of the selections includes. */
 export function union(selections: readonly Selection[]): Selection {
-  const merge = (list: keyof Selection): string[] => [...new Set(selections.flatMap((selection) => selection[list]))]
-  return {topics: merge('topics'), patterns: merge('patterns'), presence: merge('presence'), users: merge('users')}
+  return mapLists((list) => [...new Set(selections.flatMap((selection) => selection[list]))])
+}
+
+/** Builds an object with a value for each list of a selection. */
+export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof Selection, T> {
+  return {topics: valueOf('topics'), patterns: valueOf('patterns'), presence: valueOf('presence'), users: valueOf('users')}
 }
 
 /** Subscriptions with the same key can start on one stream. The cursors of one epoch share a key. */

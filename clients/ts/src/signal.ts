@@ -10,10 +10,8 @@ export function throwIfAborted(signal: AbortSignal | undefined): void {
 export function abortable<T>(signal: AbortSignal | undefined, promise: Promise<T>): Promise<T> {
   if (!signal) return promise
   return new Promise<T>((resolve, reject) => {
-    const stop = (): void => reject(reasonOf(signal))
-    if (signal.aborted) stop()
-    signal.addEventListener('abort', stop)
-    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop))
+    promise.then(resolve, reject).finally(onAbort(signal, reject))
+    throwIfAborted(signal)
   })
 }
 

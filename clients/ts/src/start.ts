@@ -54,7 +54,7 @@ export interface Start {
   /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
   isDelayed: boolean
   /** Messages up to this cursor are older than the call, whatever their time. */
-  newest: Cursor | undefined
+  readonly newest: Cursor | undefined
   /** The timeline's count of publishes at the call. */
   readonly publishes: number
   /** A lower bound for the cluster time of the call, or 0. */

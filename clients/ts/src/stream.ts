@@ -8,6 +8,7 @@ import type {Message} from './message.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
 import type {KeptLists} from './presence-snapshot.js'
+import {SEPARATE_STREAMS} from './runtime.js'
 import {streamPath, union, type Selection, type StartPosition} from './selection.js'
 import {sleep} from './signal.js'
 import {earliestStart, locateStarts, positionOf, TOLERANCE_MS, type Start, type TimeSample} from './start.js'
@@ -19,9 +20,6 @@ const SHORT_LIFE_MS = 1_000
 
 /** How long a loop may hold other subscriptions back before a warning is logged. */
 const HELD_BACK_MS_MAX = 3_000
-
-/** The remedy for subscriptions that get in each other's way. */
-export const SEPARATE_STREAMS = ' In a server, set streamPerSubscription.'
 
 /** Callbacks of a stream. */
 export interface StreamOwner {

@@ -2,10 +2,11 @@ import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsO
 import type {Context} from './context.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
+import {SEPARATE_STREAMS} from './runtime.js'
 import {startKey, type StartPosition} from './selection.js'
 import {rewind} from './start.js'
 import type {ConnectionState} from './state.js'
-import {isCurrent, isLive, openStream, SEPARATE_STREAMS, type Stream, type StreamOwner} from './stream.js'
+import {isCurrent, isLive, openStream, type Stream, type StreamOwner} from './stream.js'
 import type {Subscriber} from './subscriber.js'
 import type {TokenChange} from './token.js'
 
