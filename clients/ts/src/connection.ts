@@ -2,19 +2,11 @@ import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {ReplError, UnavailableError} from './error.js'
 import {send, authorization, foreign, responseError, unavailable} from './http.js'
+import {DATE_ERROR_MS, KEEP_ALIVES_MISSED_MAX, PROMPT_MS_MAX} from './limits.js'
 import {createParser, type StreamEvent} from './parser.js'
 import {withRoomForStream} from './runtime.js'
 import {abortable} from './signal.js'
 import type {TimeSample} from './start.js'
-
-/** Missed keep-alives after which a stream counts as dead. One may still be in flight. */
-const KEEP_ALIVES_MISSED_MAX = 2
-
-/** Average lag of a `Date` header, which omits the milliseconds. */
-const DATE_ERROR_MS = 500
-
-/** If another response takes longer, a stream's silence may be due to a slow link, and not to a buffer. */
-const PROMPT_MS_MAX = 2_000
 
 /** React Native's own `fetch` returns a response only when it is complete. */
 const BUFFERED = 'a proxy buffers the stream, or `fetch` does: in React Native, pass expo/fetch'

@@ -1,6 +1,7 @@
 import {isAfter, isRollback, isSameEpoch, type Cursor} from './cursor.js'
 import {mayRepeat, recordDeletion, type Deletions} from './deletions.js'
 import {UnavailableError} from './error.js'
+import {GAP_TOPICS_MAX} from './limits.js'
 import type {Gap, Message} from './message.js'
 import {createPositions, type Positions} from './positions.js'
 import {
@@ -13,9 +14,6 @@ import {createRoutes} from './routes.js'
 import {covers, selects, watches, type Selection} from './selection.js'
 import {classify} from './start.js'
 import {runCallback, type Subscriber} from './subscriber.js'
-
-/** A gap names at most this many topics, and leaves out the others. */
-const GAP_TOPICS_MAX = 100
 
 /** Dispatches the events of one stream. An event visits only the subscribers that it is about, and the unsettled ones. */
 export interface Dispatcher {

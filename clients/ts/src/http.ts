@@ -1,23 +1,12 @@
 import type {Context} from './context.js'
 import {ReplError, UnavailableError, type UnavailableCode} from './error.js'
+import {ERROR_BYTES_MAX, FOREIGN_RETRY_MS_MAX, RESPONSE_BYTES_MAX, SMALL_REQUEST_CHARS_MAX} from './limits.js'
 import {isTemporary, QUOTA_CODES} from './policy.js'
 import {abortable, onAbort, throwIfAborted} from './signal.js'
 
 /** The codes of the broker's 4xx problems. An application's test double may send one without a problem `type`. */
 const CLIENT_ERROR_CODES =
   /^(invalid-(body|topic-name|pattern|user|cursor|key|query|request|token)|(route|topic|policy|node|revocation)-not-found|(origin|method|host)-not-allowed|topic-(exists|ended)|not-(upgraded|caught-up|voter)|(key|writer-seq)-reused|(head-)?too-large|(publish|creation)-rate|malformed-json|incomplete-body|tls-required|unauthenticated|forbidden|body-timeout|presence-off|last-voter|quorum-at-risk|voters-full|foreign-cursor|key-forgotten|url-too-long|unsupported-media-type|policy-declared|quota-exceeded)$/
-
-/** No problem document is larger, and an error page may never end. */
-const ERROR_BYTES_MAX = 256 * 1_024
-
-/** A page of history has 4 MiB of messages, and JSON may take six bytes for one. */
-const RESPONSE_BYTES_MAX = 64 * 1_024 * 1_024
-
-/** A proxy or gateway that finds a request of this length too large has another problem. */
-const SMALL_REQUEST_CHARS_MAX = 1_024
-
-/** How far a proxy's `Retry-After` counts. A maintenance page may ask for an hour, and be gone in a minute. */
-const FOREIGN_RETRY_MS_MAX = 15_000
 
 /** A request to any node. It may be sent more than once, so it must be idempotent. */
 export interface Request {

@@ -1,5 +1,6 @@
 import type {Clock} from './clock.js'
 import {UnavailableError} from './error.js'
+import {NODE_LIST_TTL_MS} from './limits.js'
 import type {Cluster, ClusterNode} from './message.js'
 import {pageOrigin} from './origin.js'
 
@@ -67,9 +68,6 @@ export interface Nodes {
    */
   learn(cluster: Cluster): void
 }
-
-/** How long the list of nodes counts as fresh while nothing fails. */
-const NODE_LIST_TTL_MS = 5 * 60_000
 
 export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failures: number) => number): Nodes {
   let known: Node[] = []

@@ -2,18 +2,13 @@ import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {UnavailableError} from './error.js'
 import type {ApiResponse} from './http.js'
+import {LATEST_BACKOFF_MS_MAX, LATEST_RETRY_TIMEOUT_MS} from './limits.js'
 import type {Acknowledgement} from './message.js'
 import {messageJson, PUBLISH_RETRY_TIMEOUT_MS, randomKey, topicPath, type PublishOptions} from './publish.js'
 import {createEndGuard, createQueue, type Batch, type Line, type Outgoing, type Queue} from './queue.js'
 import {request, userChanged, type Attempts} from './request.js'
 import {onAbort, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
-
-/** How long a `latest` value is retried by default. After that it is stale. */
-const LATEST_RETRY_TIMEOUT_MS = 2_000
-
-/** Longest backoff of a `latest` value, which would otherwise be stale before its next attempt. */
-const LATEST_BACKOFF_MS_MAX = 500
 
 /** A call of `publish`. */
 interface Publish extends Outgoing {

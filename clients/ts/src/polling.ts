@@ -4,16 +4,8 @@ import type {Context} from './context.js'
 import {parse} from './dispatcher.js'
 import type {UnavailableError} from './error.js'
 import {send} from './http.js'
+import {BLOCKED_MS, CHECK_MS, LATE_MS} from './limits.js'
 import {onAbort} from './signal.js'
-
-/** The node sends the two events of a check this far apart. */
-const CHECK_MS = 2_000
-
-/** A live message that takes this much longer to arrive than the fastest one may have been held back. */
-const LATE_MS = 1_000
-
-/** A longer pause between timers shows a blocked event loop. In a background tab, timers fire once a second. */
-const BLOCKED_MS = 1_300
 
 /** What a client knows about buffering on its network. */
 export interface Buffering {

@@ -1,14 +1,8 @@
 import {RefusedError, ReplError} from './error.js'
 import type {ApiResponse, Origin, Request} from './http.js'
+import {BATCH_CHARS_MAX, BATCH_CHARS_MIN, BATCH_GROWTH} from './limits.js'
 import type {Acknowledgement} from './message.js'
 import {BATCH_LINES_MAX, MESSAGE_BYTES_MAX} from './publish.js'
-
-/** The size of a request, until one has timed out. */
-const BATCH_CHARS_MAX = 200_000
-
-/** After a timeout, requests have a quarter of the size and this much, and grow by a tenth with each success. */
-const BATCH_CHARS_MIN = 1_000
-const GROWTH = 1.1
 
 /** A message to publish. */
 export interface Outgoing {
@@ -119,7 +113,7 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
         const {id, seq, messages} = body as Acknowledgement & {messages?: Acknowledgement[]}
         // 200 instead of 201: a duplicate of a message that is already stored.
         sent.forEach((line, n) => line.resolve(messages?.[n] ?? {id, seq, repeated: status === 200}))
-        charsMax = Math.min(charsMax * GROWTH, BATCH_CHARS_MAX)
+        charsMax = Math.min(charsMax * BATCH_GROWTH, BATCH_CHARS_MAX)
       } catch (error) {
         const isRefused = error instanceof RefusedError
         // An application's own implementation of `Client` reports nothing but the refusal.

@@ -1,19 +1,8 @@
 import type {Context} from './context.js'
 import type {UnavailableError} from './error.js'
+import {RENEWAL_THROTTLE_MS, RENEWAL_WINDOW_MS, USELESS_PER_GROUP_MAX, USELESS_PER_REQUEST_MAX} from './limits.js'
 import {forbiddenName, isAboutToken} from './policy.js'
 import {sleep} from './signal.js'
-
-/** How long a new token counts against the limits below, unless its request succeeds. */
-const WINDOW_MS = 5_000
-
-/** The limit for one request. It is not 1, since an application may catch a rejection, grant the right, and try again. */
-const USELESS_PER_REQUEST_MAX = 2
-
-/** The limit for all requests of a group. */
-const USELESS_PER_GROUP_MAX = 4
-
-/** Beyond these limits, an operation that must not fail without a new token waits this long for each. */
-const THROTTLE_MS = 1_000
 
 /**
  * A new token that hasn't helped its request. It counts from its fetch on, since the request may be aborted or replaced
@@ -82,7 +71,7 @@ export function createRenewal(
       const isInvalid = problem?.['code'] === 'invalid-token'
       const group = isInvalid ? 'invalid-token' : method
       const key = isInvalid ? group : keyOf?.()
-      next = {group, key, expiresAt: clock.now() + WINDOW_MS}
+      next = {group, key, expiresAt: clock.now() + RENEWAL_WINDOW_MS}
 
       for (const old of uselessRenewals) if (old.expiresAt <= clock.now()) uselessRenewals.delete(old)
       const inGroup = [...uselessRenewals].filter((useless) => useless.group === group)
@@ -101,7 +90,7 @@ export function createRenewal(
       return !isRenewed && (!isPaused || mustWait)
     },
     async replace(token) {
-      if (isPaused) await sleep(clock, THROTTLE_MS, signal)
+      if (isPaused) await sleep(clock, RENEWAL_THROTTLE_MS, signal)
       if (tokens.has(token)) count()
       tokens.invalidate(token)
       // A scheduled renewal may have replaced the token with one that was requested before this operation.

@@ -3,12 +3,10 @@ import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {ReplError, type UnavailableError} from './error.js'
 import {send, type ApiResponse, type Request} from './http.js'
+import {UPLOAD_CHARS_PER_MS} from './limits.js'
 import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
 import {abortable, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
-
-/** The slowest uplink that a retry allows for: 64 kbit/s. */
-const UPLOAD_CHARS_PER_MS = 8
 
 /** Lets a request change between its attempts. */
 export interface Attempts {

@@ -1,9 +1,7 @@
+import {CACHED_TOPICS_MAX} from './limits.js'
 import {matches} from './pattern.js'
 import {LISTS, mapLists, type Selection} from './selection.js'
 import type {Subscriber} from './subscriber.js'
-
-/** Topics whose subscribers are cached. */
-const CACHED_TOPICS_MAX = 10_000
 
 /** A set of subscribers, indexed by what they select. Adding or deleting one doesn't visit the others. */
 export interface Routes extends Iterable<Subscriber> {

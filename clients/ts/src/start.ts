@@ -3,26 +3,10 @@
 import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {isAfter, type Cursor} from './cursor.js'
+import {CONNECTIONS_MAX, DRIFT_MAX, MARGIN_MS_MAX, MARGIN_MS_MIN, SKEW_MS_MAX, TOLERANCE_MS} from './limits.js'
 import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
-
-/**
- * How long a request may take to reach a node without being repeated. A longer margin replays more of a busy topic, so
- * it shrinks once the client knows its round trip.
- */
-const MARGIN_MS_MIN = 1_000
-const MARGIN_MS_MAX = 5_000
-
-/** A stream that begins at most this long before a call counts as beginning at the call. */
-export const TOLERANCE_MS = 100
-
-/** After this many connections, any margin is accepted, since round trips vary too much to find a tight one. */
-const CONNECTIONS_MAX = 4
-
-/** An estimate of the cluster time allows for a device whose clock runs fast, and a new leader whose clock is behind. */
-const DRIFT_MAX = 0.001
-const SKEW_MS_MAX = 1_000
 
 /** What a client has learned about the cluster's progress. */
 export interface Timeline {

@@ -1,6 +1,7 @@
 import type {Clock} from './clock.js'
 import {isAfter, type Cursor} from './cursor.js'
 import type {ReplError} from './error.js'
+import {WARN_AFTER_MS} from './limits.js'
 import {runCallback} from './subscriber.js'
 
 /** The state of a client's connection. */
@@ -28,9 +29,6 @@ export type ConnectionState =
     }
   /** Closed by `close()`. */
   | {readonly kind: 'closed'}
-
-/** How long something may fail before a warning is logged. */
-const WARN_AFTER_MS = 3_000
 
 /** The state of a client's connection, and its listeners. */
 export interface StateStore {

@@ -4,6 +4,7 @@ import type {Context} from './context.js'
 import {oldestOf} from './cursor.js'
 import {createDispatcher, parse, type Dispatcher} from './dispatcher.js'
 import {RefusedError, type UnavailableError} from './error.js'
+import {HELD_BACK_MS_MAX, SHORT_LIFE_MS, TOLERANCE_MS} from './limits.js'
 import type {Message} from './message.js'
 import {streamOrPoll} from './polling.js'
 import type {Positions} from './positions.js'
@@ -11,15 +12,9 @@ import type {KeptLists} from './presence-snapshot.js'
 import {SEPARATE_STREAMS} from './runtime.js'
 import {streamPath, union, type Selection, type StartPosition} from './selection.js'
 import {sleep} from './signal.js'
-import {earliestStart, locateStarts, positionOf, TOLERANCE_MS, type Start, type TimeSample} from './start.js'
+import {earliestStart, locateStarts, positionOf, type Start, type TimeSample} from './start.js'
 import type {ConnectionState} from './state.js'
 import {report, type Subscriber} from './subscriber.js'
-
-/** A connection whose token ends sooner than this is reopened with backoff: the next may fare no better. */
-const SHORT_LIFE_MS = 1_000
-
-/** How long a loop may hold other subscriptions back before a warning is logged. */
-const HELD_BACK_MS_MAX = 3_000
 
 /** Callbacks of a stream. */
 export interface StreamOwner {

@@ -2,6 +2,7 @@ import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsO
 import type {Context} from './context.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
+import {HANDOVER_MS, MERGE_PAUSE_MS, STREAMS_MAX} from './limits.js'
 import {SEPARATE_STREAMS} from './runtime.js'
 import {startKey, type StartPosition} from './selection.js'
 import {rewind} from './start.js'
@@ -9,18 +10,6 @@ import type {ConnectionState} from './state.js'
 import {isCurrent, isLive, openStream, type Stream, type StreamOwner} from './stream.js'
 import type {Subscriber} from './subscriber.js'
 import type {TokenChange} from './token.js'
-
-/**
- * Maximum number of streams, not counting a replacement, and one for new subscribers that a live stream has passed.
- * Browsers allow six HTTP/1.1 connections to a server, and requests need one too.
- */
-const STREAMS_MAX = 3
-
-/** How long streams stay apart if an intermediary rejects them together, for example for the length of the URL. */
-const MERGE_PAUSE_MS = 30_000
-
-/** How long several live streams wait for a replacement's response, which may need one of their connections. */
-const HANDOVER_MS = 2_000
 
 /** The streams that some subscribers share. */
 export interface Streams {

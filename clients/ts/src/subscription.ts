@@ -1,5 +1,6 @@
 import {isRollback, type Cursor} from './cursor.js'
 import {ReplError} from './error.js'
+import {UNREAD_MAX} from './limits.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
 import {createJoiner} from './parts.js'
@@ -61,9 +62,6 @@ export interface Subscription {
 export interface MessageStream<M extends Message = Message> extends Subscription, AsyncIterable<M> {
   [Symbol.asyncIterator](): AsyncIterator<M, void>
 }
-
-/** Unread messages at which the stream is paused. */
-const UNREAD_MAX = 1_000
 
 /** What all subscriptions of a client share. */
 export interface SubscriptionContext {
