@@ -1,6 +1,6 @@
 import type {Client} from './client.js'
 import {systemClock} from './clock.js'
-import {ReplError} from './error.js'
+import {RefusedError, ReplError} from './error.js'
 import {internals} from './internals.js'
 import type {Acknowledgement} from './message.js'
 import {
@@ -67,6 +67,13 @@ interface Publish extends Outgoing {
   readonly writerSeq?: number | undefined
 }
 
+interface PublisherQueue extends Queue<Publish> {
+  /** With `stopOnFailure`: why it has stopped. */
+  failure?: {readonly error: unknown}
+  /** Resolves when every line has its result. Rejects if it has stopped. */
+  flush(): Promise<void>
+}
+
 /** Creates a publisher for one topic. */
 export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>(
   client: Client<Map>,
@@ -85,7 +92,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
         const {key = randomKey(), headers, type, end, latest} = options as PublishOptions
         if (latest) throw new TypeError('latest: use client.publish')
         const json = guard(topic, end, () => {
-          if (queue.unsent >= queueMax) throw new ReplError('queue-full', `${queueMax} messages are already queued`)
+          if (isFull(queue, queueMax)) throw new ReplError('queue-full', `${queueMax} messages are already queued`)
           return messageJson({value: client.check(topic, value), headers, type, end})
         })
         return queue.add({json, key, end, hasUserChanged: tokens && watchUser(tokens)}).result
@@ -109,13 +116,14 @@ export function createPublisherQueue(
     signal,
     stopOnFailure,
   }: PublisherOptions,
-): Queue<Publish> {
+): PublisherQueue {
   if (!(batchMax > 0)) throw new RangeError(`batchMax is ${batchMax}, not 1 to 1,000`)
-  const queue = createQueue<Publish>({
+  const flushes: (() => void)[] = []
+
+  const {lines, add} = createQueue<Publish>({
     batchMax: Math.min(batchMax, BATCH_LINES_MAX),
-    stopOnFailure,
     linger: async () => lingerMs > 0 && sleep(systemClock, lingerMs, signal).catch(() => {}),
-    async post({open: [first], content, request}) {
+    async post({open: [first], content, request, split}) {
       try {
         if (first?.hasUserChanged?.()) throw userChanged()
         const path = topicPath(topic) + (first?.writerSeq ? `?writerSeq=${first.writerSeq}` : '')
@@ -123,10 +131,39 @@ export function createPublisherQueue(
       } catch (error) {
         // All that wait are the previous user's.
         if (error instanceof ReplError && error.code === 'user-changed')
-          for (const line of queue.lines) line.reject(error)
+          for (const line of lines) line.reject(error)
+        // An application's own implementation of `Client` reports nothing but the refusal.
+        if (error instanceof RefusedError && (error.problem['line'] || error.status === 413)) split()
         throw error
       }
     },
+    onError(error) {
+      if (!stopOnFailure) return
+      queue.failure = {error}
+      for (const line of lines) line.reject(error)
+    },
+    onIdle() {
+      for (const resolve of flushes.splice(0)) resolve()
+    },
   })
+
+  const queue: PublisherQueue = {
+    lines,
+    add,
+    async flush() {
+      if (lines.size) await new Promise<void>((resolve) => flushes.push(resolve))
+      if (queue.failure) throw queue.failure.error
+    },
+  }
   return queue
+}
+
+/** Whether this many lines wait for a batch. Those in flight come first. */
+function isFull({lines}: PublisherQueue, queueMax: number): boolean {
+  let unsent = lines.size
+  for (const {isSent} of lines) {
+    if (!isSent || unsent < queueMax) break
+    unsent--
+  }
+  return unsent >= queueMax
 }

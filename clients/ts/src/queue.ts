@@ -34,6 +34,8 @@ export interface Batch<Entry> {
   readonly request: Partial<Request>
   /** What an attempt sends: the first lines that are open now. */
   content(): Partial<Request>
+  /** Has the lines sent in halves if `post` fails. */
+  split(): void
 }
 
 export interface QueueOptions<Entry> {
@@ -42,9 +44,9 @@ export interface QueueOptions<Entry> {
   readonly batchMax?: number
   /** Waits for more lines before the first batch. */
   linger?(): Promise<unknown>
-  /** Whether all lines fail behind one that the broker hasn't stored. */
-  readonly stopOnFailure?: boolean | undefined
-  onIdle?(): void
+  /** Called before lines fail because the broker hasn't stored them. */
+  onError?(error: unknown): void
+  onIdle(): void
 }
 
 /**
@@ -53,17 +55,11 @@ export interface QueueOptions<Entry> {
  */
 export interface Queue<Entry> {
   readonly lines: ReadonlySet<Entry & Line>
-  /** How many of them wait for a batch. */
-  unsent: number
-  /** With `stopOnFailure`: why it has stopped. */
-  failure?: {readonly error: unknown}
   add(entry: Entry): Entry & Line
-  /** Resolves when every line has its result. Rejects if it has stopped. */
-  flush(): Promise<void>
 }
 
 export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>): Queue<Entry> {
-  const {post, batchMax = BATCH_LINES_MAX, linger, stopOnFailure, onIdle} = options
+  const {post, batchMax = BATCH_LINES_MAX, linger, onError, onIdle} = options
   const lines = new Set<Entry & Line>()
   /** Those that end the topic, and are not sent yet. */
   const ends = new Set<Entry & Line>()
@@ -80,7 +76,6 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
     for (const line of candidates) {
       chars += line.json.length
       if (batch[0] && (batch[0].end || line.end || chars > charsMax || batch.length >= batchMax)) break
-      if (!line.isSent) queue.unsent--
       line.isSent = true
       ends.delete(line)
       batch.push(line)
@@ -109,21 +104,19 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
       }
       try {
         const request = {signal: abort.signal, origin, shrink, onContentRejected}
-        const {status, body} = await post({open, content, request})
+        const {status, body} = await post({open, content, request, split: () => onContentRejected(origin)})
         const {id, seq, messages} = body as Acknowledgement & {messages?: Acknowledgement[]}
         // 200 instead of 201: a duplicate of a message that is already stored.
         sent.forEach((line, n) => line.resolve(messages?.[n] ?? {id, seq, repeated: status === 200}))
         charsMax = Math.min(charsMax * BATCH_GROWTH, BATCH_CHARS_MAX)
       } catch (error) {
-        const isRefused = error instanceof RefusedError
-        // An application's own implementation of `Client` reports nothing but the refusal.
-        if (sent[1] && (isContentRejected || (isRefused && (error.problem['line'] || error.status === 413)))) {
+        if (sent[1] && isContentRejected) {
           const middle = sent.length >> 1
           for (const part of [sent.slice(0, middle), sent.slice(middle), [...open]]) await send(part, origin)
           return
         }
-        if (stopOnFailure) queue.failure = {error}
-        for (const line of stopOnFailure ? lines : isRefused || isContentRejected ? sent : open) line.reject(error)
+        onError?.(error)
+        for (const line of error instanceof RefusedError || isContentRejected ? sent : open) line.reject(error)
       }
     }
   }
@@ -132,20 +125,18 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
     if (linger) await linger()
     while (lines.size) await send(take(lines))
     sending = undefined
-    onIdle?.()
+    onIdle()
   }
 
   const leave = (line: Entry & Line): void => {
     if (!lines.delete(line)) return
-    if (!line.isSent) queue.unsent--
     ends.delete(line)
     line.onSettled?.()
     onSettled?.(line)
   }
 
-  const queue: Queue<Entry> = {
+  return {
     lines,
-    unsent: 0,
     add(entry) {
       let resolve!: Line['resolve']
       let reject!: Line['reject']
@@ -165,17 +156,11 @@ export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>
         },
       }
       lines.add(line)
-      queue.unsent++
       if (line.end) ends.add(line)
       sending ??= sendAll()
       return line
     },
-    async flush() {
-      await sending
-      if (queue.failure) throw queue.failure.error
-    },
   }
-  return queue
 }
 
 /**
