@@ -14,7 +14,7 @@ export interface Context {
   readonly nodes: Nodes
   readonly tokens: TokenProvider
   /** The recent new tokens that didn't help. */
-  readonly uselessRenewals: Set<UselessRenewal>
+  readonly renewals: Set<UselessRenewal>
   /** The state of the connection, and its listeners. */
   readonly states: StateStore
   readonly timeline: Timeline
@@ -53,16 +53,16 @@ export function createContext({
   const tokens = createTokenProvider(token, clock, timeoutMs)
   const states = createStateStore(clock)
   const closing = new AbortController()
-  const uselessRenewals = new Set<UselessRenewal>()
+  const renewals = new Set<UselessRenewal>()
   return {
     clock,
     fetch,
     nodes,
     tokens,
-    uselessRenewals,
+    renewals,
     states,
     timeline: {publishes: 0},
-    buffering: {isPolling: transport === 'polling', dueAt: 0},
+    buffering: {isPolling: transport === 'polling', notBefore: 0},
     transport,
     closing,
     backoffMs,

@@ -38,7 +38,7 @@ export interface ErrorResponse {
   /** The broker's problem document. Of anybody else's body it has only the `code`. */
   readonly problem: Readonly<Record<string, unknown>>
   /** Whether the request was large enough to exceed a proxy's limit. */
-  readonly wasRequestLarge: boolean
+  readonly isLarge: boolean
 }
 
 /** A temporary failure. Subscriptions recover automatically; a failed request may be tried again. */

@@ -85,7 +85,7 @@ export async function send(
     if (expects) states.hasMetBroker = true
     if (expects === 'seq') timeline.publishes++
     if (expects === 'seq' || expects === 'messages')
-      for (const message of [json, Object(json).messages].flat()) states.recordMessage(message?.id)
+      for (const message of [json, Object(json).messages].flat()) states.received(message?.id)
     return {status, body: json}
   }
   try {
@@ -148,7 +148,7 @@ export async function responseError(
   const retryMs = isBroker ? askedMs : Math.min(askedMs, FOREIGN_RETRY_MS_MAX)
   const error = new UnavailableError(isBusy ? 'busy' : 'not-a-broker', detail, undefined, retryMs, status)
   const problem = isBroker ? body : {code, detail}
-  error.response = {isBroker, problem, wasRequestLarge: sent.length > SMALL_REQUEST_CHARS_MAX}
+  error.response = {isBroker, problem, isLarge: sent.length > SMALL_REQUEST_CHARS_MAX}
   return error
 }
 

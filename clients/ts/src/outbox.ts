@@ -118,7 +118,7 @@ async function post(context: Context, destination: Destination, batch: Batch<Pub
       }
       return batch.content()
     },
-    beforeWait(ms, error) {
+    waitMs(ms, error) {
       if (ms > LATEST_BACKOFF_MS_MAX && !error.retryMs && [...open].every((line) => line.latest))
         ms = LATEST_BACKOFF_MS_MAX
       destination.wait = {endsAt: context.clock.now() + ms, error}

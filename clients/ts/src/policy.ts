@@ -56,7 +56,7 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   // In Server-Sent Events, 204 means "don't reconnect".
   if (status === 204 && kind === 'stream' && !hasMetBroker) return renewOrFail
   if (!isUnreadable && (status < 400 || isTemporary(status))) return retry
-  if ((status === 413 || status === 414) && response?.wasRequestLarge) return splitOrFail
+  if ((status === 413 || status === 414) && response?.isLarge) return splitOrFail
   if (status === 401 && !hasMetBroker) return renewOrFail
 
   if (!probes.length) return {action: 'probe'}

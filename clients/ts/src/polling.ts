@@ -12,7 +12,7 @@ export interface Buffering {
   /** Whether new connections poll. */
   isPolling: boolean
   /** No other check begins before this time. */
-  dueAt: number
+  notBefore: number
 }
 
 /**
@@ -48,10 +48,10 @@ export function streamOrPoll(
   }
 
   const reconsider = async (): Promise<void> => {
-    if (canSwitch && !isClosed && clock.now() >= buffering.dueAt) {
-      buffering.dueAt = Infinity
+    if (canSwitch && !isClosed && clock.now() >= buffering.notBefore) {
+      buffering.notBefore = Infinity
       const isCertain = await checkBuffering(context, url, token, signal)
-      buffering.dueAt = clock.now() + (isCertain ? 2 * keepAliveMs : CHECK_MS)
+      buffering.notBefore = clock.now() + (isCertain ? 2 * keepAliveMs : CHECK_MS)
     }
     if (buffering.isPolling !== isPolling) close()
   }

@@ -23,7 +23,7 @@ export interface Positions {
   /** Moves the cursor that the settled subscribers show to the application. */
   pass(id: Cursor): void
   /** The cursors from which the subscribers have to resume. */
-  resumeCursors(): (Cursor | undefined)[]
+  cursors(): (Cursor | undefined)[]
   /** Moves the stream to the start of a new connection. Each subscriber keeps its position. */
   restart(cursor: Cursor | undefined): void
 }
@@ -68,7 +68,7 @@ export function createPositions(): Positions {
     pass(id) {
       shared.cursor = shared.resumeAfter ?? id
     },
-    resumeCursors: () => distinct().map(({resumeAfter}) => resumeAfter ?? positions.cursor),
+    cursors: () => distinct().map(({resumeAfter}) => resumeAfter ?? positions.cursor),
     restart(cursor) {
       for (const position of distinct()) position.resumeAfter ??= positions.cursor
       positions.cursor = cursor

@@ -11,7 +11,7 @@ import {sleep} from './signal.js'
 export interface UselessRenewal {
   readonly group: string
   readonly key: string | undefined
-  readonly expiresAt: number
+  readonly endsAt: number
 }
 
 export interface RenewalOptions {
@@ -30,22 +30,22 @@ export interface RenewalOptions {
  * right that the user has just been given.
  */
 export interface Renewal {
-  /** Whether the last `tryToReplace` got no token. */
+  /** Whether the last `renew` got no token. */
   hasFailed: boolean
   /** Records a failed attempt with this token. Returns whether the operation may try another. */
-  onFailure(error: UnavailableError, token: string | undefined): boolean
+  canRenew(error: UnavailableError, token: string | undefined): boolean
   /** Drops a rejected token, so that the next attempt has a new one. */
   replace(token: string | undefined): Promise<void>
   /** Fetches a token for a gateway. The old one stays until then, and if that fails: the broker hasn't refused it. */
-  tryToReplace(): Promise<void>
+  renew(): Promise<void>
   /** The next rejection counts as the first. */
   reset(): void
   /** The operation has succeeded, so its new tokens were of use. */
-  onSuccess(): void
+  succeeded(): void
 }
 
 export function createRenewal(
-  {tokens, clock, uselessRenewals}: Context,
+  {tokens, clock, renewals}: Context,
   {method = 'stream', key: keyOf, isRenewed, signal}: RenewalOptions,
 ): Renewal {
   const {generation} = tokens
@@ -59,22 +59,22 @@ export function createRenewal(
 
   const count = (): void => {
     counted.push(next)
-    uselessRenewals.add(next)
+    renewals.add(next)
   }
 
   const renewal: Renewal = {
     hasFailed: false,
-    onFailure(error, token) {
+    canRenew(error, token) {
       if (!tokens.isFetched || !isAboutToken(error)) return false
 
       const problem = error.response?.isBroker ? error.response.problem : undefined
       const isInvalid = problem?.['code'] === 'invalid-token'
       const group = isInvalid ? 'invalid-token' : method
       const key = isInvalid ? group : keyOf?.()
-      next = {group, key, expiresAt: clock.now() + RENEWAL_WINDOW_MS}
+      next = {group, key, endsAt: clock.now() + RENEWAL_WINDOW_MS}
 
-      for (const old of uselessRenewals) if (old.expiresAt <= clock.now()) uselessRenewals.delete(old)
-      const inGroup = [...uselessRenewals].filter((useless) => useless.group === group)
+      for (const old of renewals) if (old.endsAt <= clock.now()) renewals.delete(old)
+      const inGroup = [...renewals].filter((useless) => useless.group === group)
       const ofRequest = inGroup.filter((useless) => key && useless.key === key)
       const isRepeated = ofRequest.length >= USELESS_PER_REQUEST_MAX
       // A token that has been replaced meanwhile needs no fetch.
@@ -96,7 +96,7 @@ export function createRenewal(
       // A scheduled renewal may have replaced the token with one that was requested before this operation.
       isRenewed = tokens.generation > generation
     },
-    async tryToReplace() {
+    async renew() {
       count()
       renewal.hasFailed = await tokens.renew().then(
         () => false,
@@ -107,8 +107,8 @@ export function createRenewal(
       isRenewed = false
       tokensLeft = undefined
     },
-    onSuccess() {
-      for (const useless of counted.splice(0)) uselessRenewals.delete(useless)
+    succeeded() {
+      for (const useless of counted.splice(0)) renewals.delete(useless)
       renewal.reset()
     },
   }

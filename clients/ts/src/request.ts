@@ -13,7 +13,7 @@ export interface Attempts {
   /** What to send now, in this user's name. */
   content(user: string): Partial<Request>
   /** Returns how long to wait instead of `ms`. It replaces the retry timeout: to give up, throw or abort. */
-  beforeWait(ms: number, error: UnavailableError): number
+  waitMs(ms: number, error: UnavailableError): number
 }
 
 /**
@@ -41,8 +41,8 @@ export function request(
   const isPublish = method === 'POST' && /^\/(topics\/|messages)/.test(path)
   /** The path for retries. A node refuses a publish if it may have forgotten its idempotency key by then. */
   const nextPath = (): string => (isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs()}` : init.path)
-  const beforeWait = (ms: number, error: UnavailableError): number => {
-    if (custom) return custom.beforeWait(ms, error)
+  const waitMs = (ms: number, error: UnavailableError): number => {
+    if (custom) return custom.waitMs(ms, error)
     // A publisher's default only keeps retries within the time for which the broker remembers keys.
     const isPatient = retryTimeoutMs === PUBLISH_RETRY_TIMEOUT_MS && path.startsWith('/topics/')
     if (ageMs() + ms - receivingMs - (isPatient ? limitedMs : 0) > retryTimeoutMs) throw error
@@ -88,12 +88,12 @@ export function request(
       sender = user
       isInDoubt ||= error.status !== 429
       if (!isInDoubt) limitedMs += Math.min(ms, error.retryMs)
-      ms = beforeWait(ms, error)
+      ms = waitMs(ms, error)
       throwIfAborted(signal)
-      states.reportFailure(ageMs() + ms, error)
+      states.failed(ageMs() + ms, error)
       await sleep(clock, ms, signal)
       // The machine may have slept as well.
-      beforeWait(0, error)
+      waitMs(0, error)
     },
     kind: () => (onContentRejected && body.includes('\n') ? 'batch' : isPublish ? 'publish' : 'other'),
     method: method ?? 'GET',

@@ -14,7 +14,7 @@ export interface Diagnosis {
   /** Set if a gateway answers everything with 401 or 403, although the `token` function works. It has the gateway's code. */
   readonly denial?: RefusedError | undefined
   /** Whether this request keeps failing while others reach the broker. */
-  readonly isIsolated?: boolean
+  readonly isRejected?: boolean
 }
 
 /** An operation that is tried at one node after another. */
@@ -66,7 +66,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
         failures = 0
         confirmed = []
         tried.clear()
-        renewal.onSuccess()
+        renewal.succeeded()
         if (nodes.succeeded(chosen)) void discoverNodes(context, chosen.url, token)
         if (kind) for (const failed of nodes.takeDueForCheck()) void checkNode(context, failed, token)
       })
@@ -92,7 +92,7 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       isBrowser: !!pageOrigin(),
       isUnreadable: code === 'unreachable' && !wasHealthy && isCrossOrigin(url),
       hasMetBroker: states.hasMetBroker,
-      canRenew: renewal.onFailure(error, token),
+      canRenew: renewal.canRenew(error, token),
       probes,
       rejections: alike.length,
       rejectedMs: alike[0] ? clock.now() - alike[0].at : 0,
@@ -121,13 +121,13 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     const isLimited = status === 429
     if (!isLimited) tried.set(url, clock.now() + retryMs)
     renewal.reset()
-    const renewed = newToken && renewal.tryToReplace()
+    const renewed = newToken && renewal.renew()
     const isDenied = isConfirmed === false && isAboutToken(error) && !renewal.hasFailed
     // The backoff spreads the clients of a dead node over time.
     await pause(Math.max(backoffMs(failures++), isLimited ? retryMs : nodes.waitMs(tried)), error, {
       url,
       denial: isDenied ? refusal : undefined,
-      isIsolated: !!isConfirmed && situation.rejections > 0,
+      isRejected: !!isConfirmed && situation.rejections > 0,
     })
     if (renewed) await abortable(signal, renewed)
   }

@@ -44,12 +44,12 @@ export interface StateStore {
   /** The newest message that the client has published or received. It is older than every later subscription. */
   newest?: Cursor | undefined
   /** Call this before the application gets the message, since its handler may subscribe. */
-  recordMessage(id: unknown): void
+  received(id: unknown): void
   set(next: ConnectionState): void
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
   /** A request or the stream has failed for `ms` because of `error`. If nobody listens, logs one warning. */
-  reportFailure(ms: number, error: ReplError): void
+  failed(ms: number, error: ReplError): void
   /** Logs a warning, once in the client's life. */
   warn(text: string): void
 }
@@ -79,17 +79,17 @@ export function createStateStore(clock: Clock): StateStore {
       for (const listener of listeners) runCallback(() => listener(next))
       if (next.kind === 'offline') {
         offlineAt ??= clock.now()
-        states.reportFailure(clock.now() + next.retryMs - offlineAt, next.error)
+        states.failed(clock.now() + next.retryMs - offlineAt, next.error)
       } else if (next.kind !== 'connecting') offlineAt = undefined
     },
-    recordMessage(id) {
+    received(id) {
       if (typeof id === 'string' && isAfter(id, states.newest ?? '')) states.newest = id
     },
     listen(listener) {
       listeners.add(listener)
       return () => listeners.delete(listener)
     },
-    reportFailure(ms, error) {
+    failed(ms, error) {
       if (isReported || listeners.size > 0 || ms < WARN_AFTER_MS) return
       isReported = true
       states.warn(`still trying: ${error.message}`)

@@ -116,7 +116,7 @@ export function openStream(
   /** Starts from the oldest resume cursor of all subscribers. The others skip duplicates. */
   const begin = (): string => {
     const sources = [stream, ...stream.replaces]
-    const oldest = oldestOf(sources.flatMap(({positions}) => positions.resumeCursors()))
+    const oldest = oldestOf(sources.flatMap(({positions}) => positions.cursors()))
     selection = union(sources.flatMap(({dispatcher}) => dispatcher.wanted()))
     lists = oldest
       ? selection.presence.map((topic) => sources.map(({dispatcher}) => dispatcher.list(topic, oldest)).find(Boolean))
@@ -206,7 +206,7 @@ export function openStream(
   }
 
   const pause = async (waitMs: number, error: UnavailableError, diagnosis?: Diagnosis): Promise<void> => {
-    stream.isRejected = diagnosis?.isIsolated
+    stream.isRejected = diagnosis?.isRejected
     const ms = Math.min(waitMs, owner.failed(stream, error, diagnosis))
     if (signal.aborted) return
     setState({kind: 'offline', retryMs: ms, error})

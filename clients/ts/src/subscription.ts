@@ -126,7 +126,7 @@ export function subscribe(
     resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
       if (endReason) return
-      states.recordMessage(message.id)
+      states.received(message.id)
       try {
         const whole = join(message)
         const schema = schemaOf(schemas, message.topic)
