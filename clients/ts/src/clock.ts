@@ -28,6 +28,7 @@ export const systemClock: Clock = {
  * the machine sleeps, and the wall clock may be set back.
  */
 export function stopwatch(clock: Clock): () => number {
-  const [now, date] = [clock.now(), clock.date()]
+  const now = clock.now()
+  const date = clock.date()
   return () => Math.max(clock.now() - now, clock.date() - date)
 }

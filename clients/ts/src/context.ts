@@ -3,7 +3,6 @@ import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import type {Buffering} from './polling.js'
 import type {UselessRenewal} from './renewal.js'
-import type {Timeline} from './start.js'
 import {createStateStore, type StateStore} from './state.js'
 import {createTokenProvider, type TokenProvider} from './token.js'
 
@@ -17,7 +16,6 @@ export interface Context {
   readonly renewals: Set<UselessRenewal>
   /** The state of the connection, and its listeners. */
   readonly states: StateStore
-  readonly timeline: Timeline
   readonly buffering: Buffering
   /** Aborts when the client is closed. */
   readonly closing: AbortController
@@ -49,22 +47,16 @@ export function createContext({
   transport,
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
-  const nodes = createNodes(url, clock, backoffMs)
-  const tokens = createTokenProvider(token, clock, timeoutMs)
-  const states = createStateStore(clock)
-  const closing = new AbortController()
-  const renewals = new Set<UselessRenewal>()
   return {
     clock,
     fetch,
-    nodes,
-    tokens,
-    renewals,
-    states,
-    timeline: {publishes: 0},
+    nodes: createNodes(url, clock, backoffMs),
+    tokens: createTokenProvider(token, clock, timeoutMs),
+    renewals: new Set(),
+    states: createStateStore(clock),
     buffering: {isPolling: transport === 'polling', notBefore: 0},
     transport,
-    closing,
+    closing: new AbortController(),
     backoffMs,
     keepAliveMs,
     timeoutMs,

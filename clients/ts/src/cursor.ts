@@ -21,7 +21,6 @@ export function isSameEpoch(one: Cursor, other: Cursor): boolean {
  * order; the message then counts as new, since a duplicate is better than a loss.
  */
 export function isAfter(id: Cursor, cursor: Cursor): boolean {
-  if (id === cursor) return false
   if (!isSameEpoch(id, cursor)) return true
   // Compares digits as text, since they may exceed a number's precision. There are no leading zeros, so longer is
   // larger.

@@ -1,5 +1,4 @@
 import type {Clock} from './clock.js'
-import type {RefusedError} from './error.js'
 import type {Diagnosis} from './retry.js'
 import type {ConnectionState} from './state.js'
 
@@ -19,18 +18,15 @@ export function createDenial(clock: Clock): Denial {
   /** When each address that rejects everything counts as denied. */
   const deadlines = new Map<string, number>()
 
-  const recordRejection = (url: string, error: RefusedError): number => {
-    const deadline = deadlines.get(url) ?? clock.now() + DENIED_AFTER_MS
-    deadlines.set(url, deadline)
-    if (clock.now() < deadline) return deadline - clock.now()
-    denial.state ??= {kind: 'denied', error, isRetrying: true}
-    return Infinity
-  }
-
   const denial: Denial = {
     record(diagnosis) {
-      if (diagnosis?.denial) return recordRejection(diagnosis.url, diagnosis.denial)
-      if (diagnosis) deadlines.delete(diagnosis.url)
+      if (diagnosis?.denial) {
+        const deadline = deadlines.get(diagnosis.url) ?? clock.now() + DENIED_AFTER_MS
+        deadlines.set(diagnosis.url, deadline)
+        if (clock.now() < deadline) return deadline - clock.now()
+        denial.state ??= {kind: 'denied', error: diagnosis.denial, isRetrying: true}
+      } else if (diagnosis) deadlines.delete(diagnosis.url)
+
       // Without a diagnosis, the application's `token` or `url` has failed.
       if (!diagnosis || !deadlines.size) denial.clear()
       return Infinity

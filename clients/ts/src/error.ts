@@ -67,7 +67,7 @@ export class RefusedError extends ReplError {
   readonly problem: Readonly<Record<string, unknown>>
 
   constructor(status: number, problem: Readonly<Record<string, unknown>>) {
-    super(String(problem['code'] ?? `status-${status}`), String(problem['detail'] ?? status))
+    super(`${problem['code'] ?? `status-${status}`}`, `${problem['detail'] ?? status}`)
     this.status = status
     this.problem = problem
   }

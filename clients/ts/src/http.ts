@@ -54,7 +54,7 @@ export async function send(
   uploadMs = 0,
   onChunk?: () => void,
 ): Promise<ApiResponse> {
-  const {fetch, clock, timeoutMs, states, timeline} = context
+  const {fetch, clock, timeoutMs, states} = context
   const {path, headers, body = '', signal, expects} = request
   throwIfAborted(signal)
   const abort = new AbortController()
@@ -83,7 +83,7 @@ export async function send(
     if (expects ? !(expects in Object(evidence)) : expects === '' ? status !== 204 : text !== '' && json === undefined)
       throw foreign(url, status)
     if (expects) states.hasMetBroker = true
-    if (expects === 'seq') timeline.publishes++
+    if (expects === 'seq') states.publishes++
     if (expects === 'seq' || expects === 'messages')
       for (const message of [json, Object(json).messages].flat()) states.received(message?.id)
     return {status, body: json}

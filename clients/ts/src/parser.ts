@@ -26,8 +26,10 @@ export function createParser(sink: StreamSink): (chunk: Uint8Array) => void {
   // Removes a byte order mark, and holds back incomplete characters.
   const decoder = new TextDecoder()
   /** The unfinished line, and whether the last chunk ended with a CR, which an LF may complete. */
-  let [rest, isAfterCr] = ['', false]
-  let [type, id] = ['', '']
+  let rest = ''
+  let isAfterCr = false
+  let type = ''
+  let id = ''
   let data: string | undefined
 
   const line = (text: string): void => {

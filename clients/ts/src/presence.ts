@@ -48,7 +48,8 @@ export function watchTopic(context: SubscriptionContext, topic: string, options:
   let members: ReadonlyMap<string, Member> = new Map()
   let seen: PresenceSnapshot | undefined
   /** For the iterator: whether there is an unread change, and how to wake it. */
-  let [isUnread, wake] = [false, (): void => {}]
+  let isUnread = false
+  let wake = (): void => {}
 
   const subscription = subscribe(context, [], undefined, options, {
     presence: [topic],

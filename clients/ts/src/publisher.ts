@@ -130,8 +130,7 @@ export function createPublisherQueue(
         return await client.request({method: 'POST', path, ...request, ...content(), signal, patienceMs})
       } catch (error) {
         // All that wait are the previous user's.
-        if (error instanceof ReplError && error.code === 'user-changed')
-          for (const line of lines) line.reject(error)
+        if (error instanceof ReplError && error.code === 'user-changed') for (const line of lines) line.reject(error)
         // An application's own implementation of `Client` reports nothing but the refusal.
         if (error instanceof RefusedError && (error.problem['line'] || error.status === 413)) split()
         throw error

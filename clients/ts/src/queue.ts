@@ -175,7 +175,7 @@ export function createEndGuard(): (topic: string, end: boolean | undefined, enco
       return encode()
     } catch (error) {
       errors.set(topic, error)
-      void Promise.resolve().then(() => errors.delete(topic))
+      queueMicrotask(() => errors.delete(topic))
       throw error
     }
   }
@@ -183,7 +183,7 @@ export function createEndGuard(): (topic: string, end: boolean | undefined, enco
 
 function encode(batch: readonly Outgoing[]): Partial<Request> {
   const [first, second] = batch
-  if (!first) throw new ReplError('closed', 'nothing is left to send')
+  if (!first) throw new ReplError('closed', 'no messages')
   const {json, key = ''} = first
   // A header would lose the quotes and spaces of a key, and can't hold every character.
   const hasHeader = !second && /^[\w-]+$/.test(key)

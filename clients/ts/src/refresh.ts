@@ -28,7 +28,9 @@ export async function refreshToken(client: Pick<Client, 'onState'>): Promise<voi
   const release = tokens.hold()
   try {
     await abortable(closing.signal, tokens.get())
-    await within(clock, timeoutMs, transport.renewed(), new UnavailableError('timeout', 'a stream has the old token'))
+    const timeout = new UnavailableError('timeout', 'a stream has the old token')
+    const errors = await within(clock, timeoutMs, Promise.all(transport.renewed()), timeout)
+    for (const error of errors) if (error) throw error
   } catch (error) {
     // A closed client has no stream that could use the old token.
     if (!closing.signal.aborted) throw error

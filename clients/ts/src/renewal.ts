@@ -30,14 +30,12 @@ export interface RenewalOptions {
  * right that the user has just been given.
  */
 export interface Renewal {
-  /** Whether the last `renew` got no token. */
-  hasFailed: boolean
   /** Records a failed attempt with this token. Returns whether the operation may try another. */
   canRenew(error: UnavailableError, token: string | undefined): boolean
   /** Drops a rejected token, so that the next attempt has a new one. */
   replace(token: string | undefined): Promise<void>
   /** Fetches a token for a gateway. The old one stays until then, and if that fails: the broker hasn't refused it. */
-  renew(): Promise<void>
+  renew(): Promise<unknown>
   /** The next rejection counts as the first. */
   reset(): void
   /** The operation has succeeded, so its new tokens were of use. */
@@ -63,7 +61,6 @@ export function createRenewal(
   }
 
   const renewal: Renewal = {
-    hasFailed: false,
     canRenew(error, token) {
       if (!tokens.isFetched || !isAboutToken(error)) return false
 
@@ -96,12 +93,9 @@ export function createRenewal(
       // A scheduled renewal may have replaced the token with one that was requested before this operation.
       isRenewed = tokens.generation > generation
     },
-    async renew() {
+    renew() {
       count()
-      renewal.hasFailed = await tokens.renew().then(
-        () => false,
-        () => true,
-      )
+      return tokens.renew()
     },
     reset() {
       isRenewed = false

@@ -106,5 +106,5 @@ export function request(
 }
 
 export function userChanged(): ReplError {
-  return new ReplError('user-changed', 'the request was made by the previous user')
+  return new ReplError('user-changed', "the request is another user's")
 }

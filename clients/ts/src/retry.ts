@@ -49,6 +49,8 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
   /** The rejections that a probe has confirmed. */
   let confirmed: {url: string; status: number | undefined; at: number}[] = []
   let failures = 0
+  /** Whether the last attempt to fetch a token for a gateway has failed. */
+  let hasTokenFailed = false
   for (;;) {
     let node: Node | undefined
     let token: string | undefined
@@ -121,15 +123,20 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     const isLimited = status === 429
     if (!isLimited) tried.set(url, clock.now() + retryMs)
     renewal.reset()
-    const renewed = newToken && renewal.renew()
-    const isDenied = isConfirmed === false && isAboutToken(error) && !renewal.hasFailed
+    const renewed =
+      newToken &&
+      renewal.renew().then(
+        () => false,
+        () => true,
+      )
+    const isDenied = isConfirmed === false && isAboutToken(error) && !hasTokenFailed
     // The backoff spreads the clients of a dead node over time.
     await pause(Math.max(backoffMs(failures++), isLimited ? retryMs : nodes.waitMs(tried)), error, {
       url,
       denial: isDenied ? refusal : undefined,
       isRejected: !!isConfirmed && situation.rejections > 0,
     })
-    if (renewed) await abortable(signal, renewed)
+    if (renewed) hasTokenFailed = await abortable(signal, renewed)
   }
 }
 

@@ -75,7 +75,12 @@ export function union(selections: readonly Selection[]): Selection {
 
 /** Builds an object with a value for each list of a selection. */
 export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof Selection, T> {
-  return {topics: valueOf('topics'), patterns: valueOf('patterns'), presence: valueOf('presence'), users: valueOf('users')}
+  return {
+    topics: valueOf('topics'),
+    patterns: valueOf('patterns'),
+    presence: valueOf('presence'),
+    users: valueOf('users'),
+  }
 }
 
 /** Subscriptions with the same key can start on one stream. The cursors of one epoch share a key. */

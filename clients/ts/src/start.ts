@@ -8,14 +8,6 @@ import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
 import type {Subscriber} from './subscriber.js'
 
-/** What a client has learned about the cluster's progress. */
-export interface Timeline {
-  /** How many of this client's publish requests have been acknowledged. */
-  publishes: number
-  /** From the latest response to a stream request. */
-  sample?: TimeSample
-}
-
 /** One reading of the cluster's clock. */
 export interface TimeSample {
   /** The header `Repl-Time`, in milliseconds since 1970. It is 0 for nodes before 0.5.0, which don't send it. */
@@ -39,7 +31,7 @@ export interface Start {
   isDelayed: boolean
   /** Messages up to this cursor are older than the call, whatever their time. */
   readonly newest: Cursor | undefined
-  /** The timeline's count of publishes at the call. */
+  /** The client's count of publishes at the call. */
   readonly publishes: number
   /** A lower bound for the cluster time of the call, or 0. */
   time: number
@@ -60,7 +52,7 @@ export interface RemoteCall {
 
 /** Returns `undefined` if the time of the call doesn't affect what a subscriber gets. */
 export function createStart(
-  {clock, states, timeline}: Context,
+  {clock, states}: Context,
   {from, selection}: Subscriber,
   remote?: RemoteCall,
 ): Start | undefined {
@@ -69,14 +61,14 @@ export function createStart(
   const delayMs = remote ? Math.max(0, clock.now() - remote.calledAt) : 0
   const calledAt = clock.now() - delayMs
   const elapsedMs = stopwatch(clock)
-  const {sample} = timeline
+  const {sample} = states
   return {
     kind: isTail ? 'tail' : 'early',
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
     isDelayed: !!remote,
     newest: remote ? remote.acknowledged : states.newest,
-    publishes: timeline.publishes,
+    publishes: states.publishes,
     time: 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,
     marginMs: Math.min(MARGIN_MS_MIN + 2 * (sample?.roundTripMs ?? Infinity), MARGIN_MS_MAX),
@@ -102,7 +94,7 @@ export function positionOf({time, ageMs, marginMs}: Start): StartPosition {
  * @param requested The start whose {@link positionOf} was requested, if any.
  */
 export function locateStarts(
-  {clock, timeline}: Context,
+  {clock, states}: Context,
   subscribers: Iterable<Subscriber>,
   {time, receivedAt, roundTripMs}: TimeSample,
   requested: Start | undefined,
@@ -116,7 +108,7 @@ export function locateStarts(
     const {start} = subscriber
     if (!start || start.kind === 'after-tail') continue
     // A tail that opens promptly is taken as it is. Otherwise a burst just before the call could make it longer.
-    if (start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === timeline.publishes)
+    if (start.kind === 'tail' && start.ageMs() <= TOLERANCE_MS && start.publishes === states.publishes)
       subscriber.start = undefined
     if (start.kind === 'early' && start.calledAt <= exactUntil) start.kind = 'exact'
     start.connections++

@@ -2,6 +2,7 @@ import type {Clock} from './clock.js'
 import {isAfter, type Cursor} from './cursor.js'
 import type {ReplError} from './error.js'
 import {WARN_AFTER_MS} from './limits.js'
+import type {TimeSample} from './start.js'
 import {runCallback} from './subscriber.js'
 
 /** The state of a client's connection. */
@@ -30,9 +31,9 @@ export type ConnectionState =
   /** Closed by `close()`. */
   | {readonly kind: 'closed'}
 
-/** The state of a client's connection, and its listeners. */
+/** The state of a client's connection, its listeners, and what the client has learned about the cluster. */
 export interface StateStore {
-  readonly state: ConnectionState
+  state: ConnectionState
   /** How far the broker's clock is ahead of this machine's, as far as known. */
   aheadMs: number
   /** Whether a broker has ever answered, so that its address is right. */
@@ -43,6 +44,10 @@ export interface StateStore {
   denial?: ReplError | undefined
   /** The newest message that the client has published or received. It is older than every later subscription. */
   newest?: Cursor | undefined
+  /** How many of the client's publish requests have been acknowledged. */
+  publishes: number
+  /** From the latest response to a stream request. */
+  sample?: TimeSample
   /** Call this before the application gets the message, since its handler may subscribe. */
   received(id: unknown): void
   set(next: ConnectionState): void
@@ -56,23 +61,22 @@ export interface StateStore {
 
 export function createStateStore(clock: Clock): StateStore {
   const listeners = new Set<(state: ConnectionState) => void>()
-  let current: ConnectionState = {kind: 'idle'}
   const warnings = new Set<string>()
   let isReported = false
   /** When the stream went offline; `undefined` while it is connected. */
   let offlineAt: number | undefined
 
   const states: StateStore = {
-    get state() {
-      return current
-    },
+    state: {kind: 'idle'},
     aheadMs: 0,
+    publishes: 0,
     hasMetBroker: false,
     retries: 0,
     set(next) {
+      const current = states.state
       if (next === current || current.kind === 'closed' || (next.kind === 'idle' && current.kind === 'idle')) return
       if ('error' in current) states.retries++
-      current = next
+      states.state = next
       states.hasMetBroker ||= 'url' in next
       if ('url' in next) states.denial = undefined
       else if (next.kind === 'denied' && next.isRetrying) states.denial = next.error

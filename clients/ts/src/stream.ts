@@ -143,7 +143,7 @@ export function openStream(
     let isTooLate = false
     let sample: TimeSample
     return {
-      response: (received) => (context.timeline.sample = sample = received),
+      response: (received) => (context.states.sample = sample = received),
       event({type, data, id}) {
         if (signal.aborted || isTooLate) return
         if (!hasOpened) {

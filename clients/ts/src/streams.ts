@@ -17,8 +17,8 @@ export interface Streams {
   remove(subscriber: Subscriber): void
   /** Moves every stream to the current token. */
   replace(change: TokenChange): void
-  /** Resolves when no stream uses an outdated token. Rejects if one goes on, since the broker refuses the new token. */
-  renewed(): Promise<void>
+  /** Resolves when no stream uses an outdated token, or with an error if the broker refuses the new one. */
+  renewed(): Promise<RefusedError | undefined>
   /** Ends all waits, and replaces the connections that may be dead. */
   wake(networkChanged: boolean): void
   /** Closes the streams that are open. Subscribers may be added afterwards. */
@@ -282,11 +282,10 @@ export function createStreams(
         else stream.replace(stream.nextNodes)
       }
     },
-    renewed: () =>
-      new Promise((resolve, reject) => {
-        renewals.push((error) => (error ? reject(error) : resolve()))
-        reconcileSoon()
-      }),
+    renewed() {
+      reconcileSoon()
+      return new Promise((resolve) => renewals.push(resolve))
+    },
     wake(networkChanged) {
       for (const stream of all()) stream.wake(networkChanged)
       for (const stream of streams) if (networkChanged || stream.idleMs() > context.keepAliveMs) stream.replace()

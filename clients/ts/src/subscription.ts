@@ -223,9 +223,7 @@ export function subscribe(
   const stopListening = onAbort(signal, unsubscribe)
   if (signal?.aborted) unsubscribe()
   else if (states.state.kind === 'closed') {
-    console.warn(
-      "repl: the client is closed. In React, don't close it in the cleanup of an effect: unsubscribing is enough",
-    )
+    console.warn("repl: the client is closed. In React, don't close it in an effect")
     subscriber.end()
   } else transport.add(subscriber)
   return {

@@ -147,7 +147,8 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
     renew: async () => (isFetched ? renew() : token),
     has: (other) => other === token,
     set(next) {
-      const [before, user] = [token, tokens.user]
+      const before = token
+      const {user} = tokens
       round++
       token = next
       hasSeenJwt ||= JWT.test(next)

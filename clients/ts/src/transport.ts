@@ -1,5 +1,5 @@
 import type {Context} from './context.js'
-import type {RefusedError} from './error.js'
+import type {RefusedError, ReplError} from './error.js'
 import {isEmpty} from './selection.js'
 import {createStart, type RemoteCall} from './start.js'
 import type {ConnectionState} from './state.js'
@@ -11,8 +11,8 @@ import {onWakeup} from './wakeup.js'
 export interface Transport {
   add(subscriber: Subscriber, call?: RemoteCall): void
   remove(subscriber: Subscriber): void
-  /** Resolves when no stream uses an outdated token. Rejects if one goes on, since the broker refuses the new token. */
-  renewed(): Promise<unknown>
+  /** Each resolves when its streams use no outdated token, or with an error if the broker refuses the new one. */
+  renewed(): Promise<ReplError | undefined>[]
   close(): void
 }
 
@@ -84,7 +84,7 @@ export function createTransport(context: Context, isSeparate?: boolean): Transpo
       releaseToken()
       stopListening()
     },
-    renewed: () => Promise.all(all().map((streams) => streams.renewed())),
+    renewed: () => all().map((streams) => streams.renewed()),
     close() {
       states.set({kind: 'closed'})
       for (const [subscriber] of subscribers) end(subscriber)

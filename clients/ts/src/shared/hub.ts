@@ -1,5 +1,5 @@
 import {createContext, type Context} from '../context.js'
-import {UnavailableError, type ReplError} from '../error.js'
+import {UnavailableError} from '../error.js'
 import {createTransport, type Transport} from '../transport.js'
 import {randomKey} from '../publish.js'
 import type {Subscriber} from '../subscriber.js'
@@ -145,9 +145,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       } else if (message.kind === 'refresh') {
         if (context && message.token !== undefined) adoptToken(context, message.token)
         context?.tokens.notify('refresh')
-        transport?.renewed().then(
-          () => post(name, {kind: 'refreshed', hub}),
-          (error: ReplError) => post(name, {kind: 'refreshed', hub, error: packError(error)}),
+        void Promise.all(transport?.renewed() ?? []).then(([error]) =>
+          post(name, {kind: 'refreshed', hub, error: error && packError(error)}),
         )
       } else if (message.kind === 'bye') leave(name)
     },

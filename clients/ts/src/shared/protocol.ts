@@ -38,7 +38,7 @@ export type ToTab =
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
   /** The reply to `refresh`: no stream uses the old token any more, or why one does. Older hubs don't reply. */
-  | {readonly kind: 'refreshed'; readonly hub: string; readonly error?: Cloneable}
+  | {readonly kind: 'refreshed'; readonly hub: string; readonly error?: Cloneable | undefined}
   /** A request that only a tab can answer. */
   | {
       readonly kind: 'ask'
@@ -76,7 +76,7 @@ type Cloneable = Readonly<Record<string, unknown>>
 
 /** Prepares a state for sending: errors lose their class on the way. */
 export function packState(state: ConnectionState): Cloneable {
-  return 'error' in state ? {...state, error: packError(state.error)} : {...state}
+  return 'error' in state ? {...state, error: packError(state.error)} : state
 }
 
 export function unpackState(state: Cloneable): ConnectionState {
@@ -84,7 +84,7 @@ export function unpackState(state: Cloneable): ConnectionState {
 }
 
 export function packError(error: ReplError): Cloneable {
-  return {...error, code: error.code, message: error.message.slice(error.code.length + 2)}
+  return {...error, message: error.message.slice(error.code.length + 2)}
 }
 
 export function unpackError(packed: unknown): ReplError {

@@ -36,9 +36,11 @@ export function createHubTransport(
   /** The subscriptions that the hub doesn't know yet. */
   let unsent = new Map<number, Subscriber>()
   /** Callers of `renewed`. */
-  const renewals: ((error: unknown) => void)[] = []
+  const renewals: ((error?: ReplError) => void)[] = []
   let post: (message: ToHub) => void = () => {}
-  let [hub, count, unanswered] = ['', 0, 0]
+  let hub = ''
+  let count = 0
+  let unanswered = 0
   /** A lower bound for how far the hub's monotonic clock is ahead of this tab's. */
   let hubAheadMs = -Infinity
   let link: AbortController | undefined
@@ -79,7 +81,7 @@ export function createHubTransport(
     link = undefined
   }
 
-  const settleRenewals = (error?: unknown): void => {
+  const settleRenewals = (error?: ReplError): void => {
     for (const settle of renewals.splice(0)) settle(error)
   }
 
@@ -166,10 +168,7 @@ export function createHubTransport(
       post({kind: 'remove', at: subscriptionId})
       drop(subscriptionId)
     },
-    renewed: () =>
-      new Promise<void>((resolve, reject) =>
-        subscribers.size ? renewals.push((error) => (error ? reject(unpackError(error)) : resolve())) : resolve(),
-      ),
+    renewed: () => (subscribers.size ? [new Promise((resolve) => renewals.push(resolve))] : []),
     close() {
       states.set({kind: 'closed'})
       for (const [subscriptionId, subscriber] of subscribers) {
@@ -204,7 +203,7 @@ export function createHubTransport(
         states.aheadMs = message.aheadMs ?? 0
         states.set(unpackState(message.state))
         if (states.state.kind === 'live' || states.state.kind === 'denied') untriedUsers = 0
-      } else if (message.kind === 'refreshed') settleRenewals(message.error)
+      } else if (message.kind === 'refreshed') settleRenewals(message.error && unpackError(message.error))
       else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
       else if (message.kind === 'ask') {
         const {id, what, reason} = message
