@@ -113,6 +113,18 @@ test('users are online while they are a member of any topic', async () => {
   status.unsubscribe()
 })
 
+test('a new stream does not repeat an unchanged status', async () => {
+  const url = await startRoom()
+  const seen: unknown[] = []
+  const watcher = connect(url)
+  const room = watcher.presence('room')
+  await watcher.status('ada', (status) => seen.push(status)).ready
+  connect(url, {as: 'bob'}).subscribe('room', () => {})
+  await until('Bob comes', () => room.members.size === 1)
+  await watcher.subscribe('other').ready
+  expect(seen).toEqual([{user: 'ada', online: false}])
+})
+
 test('a recheck of presence interrupts nothing, and nobody leaves', async () => {
   const {url} = await startNode(...GRACE, '--presence-recheck', '1s')
   const watcher = connect(url)

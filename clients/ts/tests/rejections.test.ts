@@ -210,7 +210,12 @@ describe.skipIf(noBrowser)('in a page, where an error without CORS headers is un
   }
 
   test('one rejected message fails with an unknown outcome', async () => {
-    const {publish} = await openPage(rejectAttacks)
+    const {client, publish} = await openPage(rejectAttacks)
+    // The client gives up after 20 seconds.
+    await client.evaluate(() => {
+      const now = performance.now.bind(performance)
+      performance.now = () => 50 * now()
+    })
     expect(await publish(WORDS)).toEqual([1, 2, 'UnavailableError unreachable', 3, 4])
   })
 

@@ -168,3 +168,19 @@ test.each([-3_600_000, 3_600_000])(
     expect(server.streams.length).toBe(2)
   },
 )
+
+test('a cursor of another epoch gets its gap beside a current one', async () => {
+  const client = start({url: (await startNode('--auto-create')).url})
+  const {id} = await client.publish('news', 1)
+  const seen = ['aaaaaaaa-1', id].map((after) => catchUp(client, 'news', {from: {after}}))
+  expect(await Promise.all(seen)).toEqual([['gap', 1], []])
+})
+
+test('after the gap of a cluster that was rolled back, messages with reused cursors arrive', async () => {
+  const client = start({url: (await startNode('--auto-create')).url})
+  const {id} = await client.publish('news', 1)
+  const seen = await catchUp(client, 'news', {from: {after: `${id}000`}})
+  await client.publish('news', 2)
+  await until('the message', () => seen[1])
+  expect(seen).toEqual(['gap', 2])
+})

@@ -35,8 +35,8 @@ test('iteration over a topic ends after its final message, now or later', async 
   expect(await reading).toEqual(['one', 'two'])
   expect(await read(client, 'answer')).toEqual(['one', 'two'])
   const late = await connect(url)
-  // Its own message tells this client that the others are older than its subscriptions, however recent they are.
-  await late.publish('marker', 1)
+  // Only a client that has seen the messages can tell that they are older than its call, however recent they are.
+  expect(await read(late, 'answer')).toEqual(['one', 'two'])
   for (const subscriber of [late, late]) {
     for await (const message of subscriber.subscribe('answer')) throw new Error(`unexpected: ${message.id}`)
   }
