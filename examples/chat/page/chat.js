@@ -41,7 +41,7 @@ export async function startChat(me, brokers) {
   client.subscribe({match: 'typing:*'}, (message) => {
     const from = senderOf(message)
     if (from && from !== me) conversations.markTyping(ROOM + message.topic.slice('typing:'.length), from)
-  })
+  }, {ignoreGaps: true})
 
   function receive(conversation, message) {
     const {id, value, createdAt: at} = message
