@@ -6,13 +6,9 @@ import type {Gap} from './message.js'
  */
 export type Cursor = string
 
-/** Rebuilding a cluster from a backup or a surviving node starts a new epoch. */
-export function epochOf(cursor: Cursor): string {
-  return cursor.slice(0, cursor.lastIndexOf('-'))
-}
-
+/** Whether two cursors share an epoch. Rebuilding a cluster from a backup or a surviving node starts a new one. */
 export function isSameEpoch(one: Cursor, other: Cursor): boolean {
-  return epochOf(one) === epochOf(other)
+  return one.slice(0, one.lastIndexOf('-')) === other.slice(0, other.lastIndexOf('-'))
 }
 
 /**

@@ -1,4 +1,4 @@
-import {epochOf, type Cursor} from './cursor.js'
+import type {Cursor} from './cursor.js'
 import {matches} from './pattern.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 
@@ -83,9 +83,9 @@ export function mapLists<T>(valueOf: (list: keyof Selection) => T): Record<keyof
   }
 }
 
-/** Subscriptions with the same key can start on one stream. The cursors of one epoch share a key. */
+/** Subscriptions with the same key can start on one stream. All cursors share a key: duplicates are skipped. */
 export function startKey(from: StartPosition): string {
-  return typeof from === 'object' && 'after' in from ? epochOf(from.after) : JSON.stringify(from)
+  return typeof from === 'object' && 'after' in from ? 'after' : JSON.stringify(from)
 }
 
 /**

@@ -1,5 +1,6 @@
 import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsOf} from './blame.js'
 import type {Context} from './context.js'
+import {isSameEpoch, type Cursor} from './cursor.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
 import {HANDOVER_MS, MERGE_PAUSE_MS, STREAMS_MAX} from './limits.js'
@@ -209,6 +210,19 @@ export function createStreams(
     successor = undefined
   }
 
+  /** Only a stream that resumes in a subscriber's own epoch tells it whether the cluster was restored. */
+  const separateEpochs = ({positions, from}: Stream): void => {
+    const isForeign = (own?: Cursor): boolean => !!own && !isSameEpoch(own, positions.cursor ?? own)
+    if (!positions.cursors().some(isForeign)) return
+
+    const foreign = [...positions.all].filter((subscriber) => {
+      positions.unsettle(subscriber)
+      return isForeign(subscriber.resumeAfter)
+    })
+    foreign.forEach(detach)
+    retryHalves(from, foreign)
+  }
+
   /** Retries at once during a denial, since the user may have signed in. */
   const wakeIfDenied = (): void => {
     if (denial.state) for (const stream of all()) stream.wake(false)
@@ -224,6 +238,7 @@ export function createStreams(
   const owner: StreamOwner = {
     opened(stream) {
       promote(stream)
+      separateEpochs(stream)
       wakeIfDenied()
       denial.clear()
     },
