@@ -43,7 +43,7 @@ export function suspectsOf(stream: Stream): Subscriber[] {
 export function halve(subscribers: readonly Subscriber[]): Subscriber[][] {
   const byRequest = new Map<string, Subscriber[]>()
   for (const subscriber of subscribers) {
-    const key = JSON.stringify([subscriber.selection, subscriber.from])
+    const key = JSON.stringify([subscriber.selection, subscriber.after ?? subscriber.from])
     const group = byRequest.get(key) ?? []
     group.push(subscriber)
     byRequest.set(key, group)

@@ -20,8 +20,7 @@ export function isAfter(id: Cursor, cursor: Cursor): boolean {
   if (!isSameEpoch(id, cursor)) return true
   // Compares digits as text, since they may exceed a number's precision. There are no leading zeros, so longer is
   // larger.
-  const lengthDifference = id.length - cursor.length
-  return lengthDifference ? lengthDifference > 0 : id > cursor
+  return id.length === cursor.length ? id > cursor : id.length > cursor.length
 }
 
 /** The oldest of some cursors, if there is any. */

@@ -73,15 +73,15 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
   /** Moves a subscriber to a position, and reports what was deferred until then. Returns `false` for a duplicate. */
   const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
-    const isNew = !subscriber.resumeAfter || isAfter(id, subscriber.resumeAfter)
+    const isNew = !subscriber.after || isAfter(id, subscriber.after)
     const held = deferred.get(subscriber)
     if (!isNew) held?.delete(topic)
-    if (held && (isNew || id === subscriber.resumeAfter)) {
+    if (held && (isNew || id === subscriber.after)) {
       deferred.delete(subscriber)
       for (const reports of held.values()) reports.forEach(runCallback)
     }
     if (!isNew) return false
-    subscriber.resumeAfter = undefined
+    subscriber.after = undefined
     return true
   }
 
@@ -126,10 +126,10 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const markReady = (subscriber: Subscriber, id: Cursor): void => {
     const newest = subscriber.from === 'now' && subscriber.start?.newest
     // This node may lag behind the one from which the client knows that message.
-    if (newest && isSameEpoch(newest, id) && isAfter(newest, subscriber.resumeAfter ?? id))
-      subscriber.cursor = subscriber.resumeAfter = newest
+    if (newest && isSameEpoch(newest, id) && isAfter(newest, subscriber.after ?? id))
+      subscriber.cursor = subscriber.after = newest
     subscriber.start = undefined
-    subscriber.cursor ??= subscriber.resumeAfter
+    subscriber.cursor ??= subscriber.after
     if (subscriber.deletions) subscriber.deletions.upTo ??= id
     if (!deferred.has(subscriber)) positions.settle(subscriber, id)
     runCallback(() => subscriber.ready())
@@ -140,7 +140,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
     for (const subscriber of mayBeAny ? attached : new Set(gap.topics.flatMap(attached.of))) {
       unsettle(subscriber)
       // The stream continues with new messages only.
-      if (isRollback(gap)) subscriber.resumeAfter = subscriber.start = undefined
+      if (isRollback(gap)) subscriber.after = subscriber.start = undefined
       const topics = gap.topics.filter((topic) => selects(subscriber.selection, topic))
       // A deletion follows. It is a new one, but a starting subscriber may have moved to another stream by then.
       for (const topic of gap.reason === 'recreated' ? topics : []) {
@@ -148,7 +148,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
         else subscriber.deletions?.topics.delete(topic)
       }
       // The first available message may be of another topic, and come before those that are lost.
-      if (!mayBeAny && subscriber.resumeAfter && !isAfter(gap.firstAvailable, subscriber.resumeAfter))
+      if (!mayBeAny && subscriber.after && !isAfter(gap.firstAvailable, subscriber.after))
         for (const topic of topics) defer(subscriber, topic, () => reportGap(subscriber, {...gap, topics: [topic]}))
       else if (topics[0]) reportGap(subscriber, {...gap, topics})
       // On its own, since a subscriber can't tell that its part of the list is cut short.
@@ -168,7 +168,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       const report = (): void => {
         if (recordDeletion(subscriber, topic, id, wasReplayed) && !mayBeOlder) subscriber.deleted(topic)
       }
-      if (subscriber.resumeAfter && isAfter(subscriber.resumeAfter, id)) defer(subscriber, topic, report)
+      if (subscriber.after && isAfter(subscriber.after, id)) defer(subscriber, topic, report)
       else runCallback(report)
     }
   }

@@ -139,7 +139,7 @@ export async function responseError(
   const isBusy = isTemporary(status)
   const hasKnownCode =
     (isBusy && QUOTA_CODES.test(`${code}`)) || (status >= 400 && status < 500 && CLIENT_ERROR_CODES.test(`${code}`))
-  const isBroker = type ? /^urn:repl:problem:/.test(`${type}`) : hasKnownCode
+  const isBroker = type ? `${type}`.startsWith('urn:repl:problem:') : hasKnownCode
   states.hasMetBroker ||= isBroker
   const detail = isBroker ? `${body['detail'] ?? status}` : foreignDetail(url, status)
   // Seconds, or a date.

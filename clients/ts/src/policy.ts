@@ -76,14 +76,6 @@ export function decide(error: UnavailableError, situation: Situation): Decision 
   return {...retry, failover: false}
 }
 
-/**
- * What a probe asks for. It is no health check, which gateways often let pass without credentials. An unreadable error
- * may be a rate limit on all streams, which only their own route shows. The broker answers that it lacks a topic.
- */
-export function probePath({kind, isUnreadable}: Situation): string {
-  return kind === 'stream' && isUnreadable ? '/sse' : '/cursor'
-}
-
 /** Request timeout, too early, too many requests, and server errors. */
 export function isTemporary(status: number): boolean {
   return status >= 500 || [408, 425, 429].includes(status)

@@ -31,7 +31,7 @@ export interface Positions {
 export function createPositions(): Positions {
   const all = new Set<Subscriber>()
   const unsettled = new Set<Subscriber>()
-  const shared: Pick<Subscriber, 'cursor' | 'resumeAfter'> = {cursor: undefined, resumeAfter: undefined}
+  const shared: Pick<Subscriber, 'cursor' | 'after'> = {cursor: undefined, after: undefined}
 
   const distinct = (): (typeof shared)[] => (all.size > unsettled.size ? [shared, ...unsettled] : [...unsettled])
 
@@ -51,26 +51,26 @@ export function createPositions(): Positions {
     unsettle(subscriber) {
       if (subscriber.shared !== shared) return
       subscriber.cursor = cursorOf(subscriber)
-      subscriber.resumeAfter = shared.resumeAfter
+      subscriber.after = shared.after
       subscriber.shared = undefined
       unsettled.add(subscriber)
     },
     settle(subscriber, id) {
-      if ((subscriber.resumeAfter ?? id) !== (shared.resumeAfter ?? id)) return
-      subscriber.resumeAfter = undefined
+      if ((subscriber.after ?? id) !== (shared.after ?? id)) return
+      subscriber.after = undefined
       subscriber.shared = shared
       unsettled.delete(subscriber)
     },
     reach(id) {
-      if (shared.resumeAfter && isAfter(id, shared.resumeAfter)) shared.resumeAfter = undefined
-      return !shared.resumeAfter
+      if (shared.after && isAfter(id, shared.after)) shared.after = undefined
+      return !shared.after
     },
     pass(id) {
-      shared.cursor = shared.resumeAfter ?? id
+      shared.cursor = shared.after ?? id
     },
-    cursors: () => distinct().map(({resumeAfter}) => resumeAfter ?? positions.cursor),
+    cursors: () => distinct().map(({after}) => after ?? positions.cursor),
     restart(cursor) {
-      for (const position of distinct()) position.resumeAfter ??= positions.cursor
+      for (const position of distinct()) position.after ??= positions.cursor
       positions.cursor = cursor
     },
   }

@@ -51,10 +51,11 @@ export function watchTopic(context: SubscriptionContext, topic: string, options:
   let isUnread = false
   let wake = (): void => {}
 
-  const subscription = subscribe(context, [], undefined, options, {
+  // Without a handler, an error is reported through the iterator or `ready`.
+  const hasCallback = Object.values(options).some((option) => typeof option === 'function')
+  const subscription = subscribe(context, [], hasCallback ? () => {} : undefined, options, {
     presence: [topic],
     users: [],
-    hasCallback: Object.values(options).some((option) => typeof option === 'function'),
     onChange(snapshot) {
       if ('off' in snapshot) context.states.warn(`${topic} has no presence in its settings`)
       if (!('members' in snapshot) || isOutdated(snapshot, seen)) return
@@ -104,10 +105,9 @@ export function watchUsers(
   options: Pick<SubscribeOptions, 'onError' | 'signal'> = {},
 ): Subscription {
   const seen = new Map<string, PresenceSnapshot & UserStatus>()
-  return subscribe(context, [], undefined, options, {
+  return subscribe(context, [], () => {}, options, {
     presence: [],
     users,
-    hasCallback: true,
     onChange(snapshot) {
       if ('members' in snapshot) return
       const {user, online, since} = snapshot
@@ -117,7 +117,6 @@ export function watchUsers(
       // Each connection repeats the status, with a version that any other user may have raised.
       if (before?.online !== online || before.since !== since) handler({user, online, ...(since && {since})})
     },
-    onEnd: () => {},
   })
 }
 

@@ -4,7 +4,7 @@ import {probe, send, unavailable} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
-import {decide, isAboutToken, probePath, type Decision, type RequestKind} from './policy.js'
+import {decide, isAboutToken, type Decision, type RequestKind} from './policy.js'
 import {createRenewal, type RenewalOptions} from './renewal.js'
 import {abortable, throwIfAborted, within} from './signal.js'
 
@@ -99,9 +99,12 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
       rejections: alike.length,
       rejectedMs: alike[0] ? clock.now() - alike[0].at : 0,
     }
+    // Gateways often let health checks pass without credentials, so the probe is none. An unreadable error may be a rate
+    // limit on all streams, which only their own route shows. There, the broker answers that a topic is missing.
+    const probePath = !kind && situation.isUnreadable ? '/sse' : '/cursor'
     let decision: Decision
     while ((decision = decide(error, situation)).action === 'probe') {
-      probes.push(await probe(context, url, probePath(situation), token, signal))
+      probes.push(await probe(context, url, probePath, token, signal))
       throwIfAborted(signal)
       situation.hasMetBroker = states.hasMetBroker
     }

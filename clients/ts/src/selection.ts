@@ -39,7 +39,7 @@ export function checkStartOptions(options: {readonly from?: StartPosition}): voi
 
 /** Whether a selection includes nothing, such as the rooms of a user who is in none. */
 export function isEmpty(selection: Selection): boolean {
-  return LISTS.every((list) => !selection[list].length)
+  return covers(union([]), selection)
 }
 
 /** The topics and patterns that a token must be allowed to read for a selection. */

@@ -57,7 +57,7 @@ export function createStart(
   remote?: RemoteCall,
 ): Start | undefined {
   const isTail = typeof from === 'object' && 'last' in from && !from.isWindow
-  if ((from !== 'now' && !isTail) || selection.topics.length + selection.patterns.length === 0) return undefined
+  if ((from !== 'now' && !isTail) || !(selection.topics[0] || selection.patterns[0])) return undefined
   const delayMs = remote ? Math.max(0, clock.now() - remote.calledAt) : 0
   const calledAt = clock.now() - delayMs
   const elapsedMs = stopwatch(clock)
@@ -78,9 +78,7 @@ export function createStart(
 
 /** The start of the subscriber that has waited longest. */
 export function earliestStart(subscribers: Iterable<Subscriber>): Start | undefined {
-  let earliest: Start | undefined
-  for (const {start} of subscribers) if (start && (!earliest || start.calledAt < earliest.calledAt)) earliest = start
-  return earliest
+  return [...subscribers].flatMap(({start}) => start ?? []).sort((one, other) => one.calledAt - other.calledAt)[0]
 }
 
 /** Where a stream without a cursor has to begin. A node counts a duration from the arrival of the request. */
@@ -138,7 +136,7 @@ export function classify({kind, time, newest}: Start, message?: Message): 'deliv
 /** Prepares a subscriber for a stream that begins at its call. */
 export function rewind(subscriber: Subscriber): void {
   const {start} = subscriber
-  subscriber.resumeAfter = undefined
+  subscriber.after = undefined
   if (start?.kind !== 'tail') return
   start.kind = 'after-tail'
   subscriber.from = {since: new Date(start.time)}

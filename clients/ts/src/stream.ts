@@ -66,7 +66,6 @@ export interface Stream {
   idleMs(): number
   /** Adds a subscriber. On a live stream it continues from the current cursor, if need be on a replacement. */
   add(subscriber: Subscriber): void
-  remove(subscriber: Subscriber): void
   /** Requests a replacement, and continues until it takes over. */
   replace(nextNodes?: readonly string[]): void
   /** Drops the connection at once, and resumes from the cursor. */
@@ -266,12 +265,11 @@ export function openStream(
         subscriber.cursor = stream.positions.cursor
         subscriber.ready()
       } else {
-        subscriber.resumeAfter = stream.positions.cursor
+        subscriber.after = stream.positions.cursor
         // Without the cluster time, no other stream would begin closer to the call than a cursor that has just arrived.
         if (start && !start.estimate && !isHeldBack && stream.idleMs() <= TOLERANCE_MS) start.kind = 'exact'
       }
     },
-    remove: (subscriber) => dispatcher.remove(subscriber),
     replace(nextNodes = []) {
       stream.mustReplace = true
       stream.nextNodes = nextNodes
@@ -291,7 +289,7 @@ export function openStream(
         if (smaller.positions.all.size > stream.positions.all.size) [smaller, dispatcher] = [dispatcher, smaller]
         for (const subscriber of smaller.positions.all) {
           smaller.remove(subscriber)
-          subscriber.resumeAfter ??= smaller.positions.cursor
+          subscriber.after ??= smaller.positions.cursor
           stream.positions.add(subscriber)
         }
       }

@@ -1,6 +1,6 @@
 import {culpritsOf, halve, isObsolete, needsNewerToken, subscribersOf, suspectsOf} from './blame.js'
 import type {Context} from './context.js'
-import {isSameEpoch, type Cursor} from './cursor.js'
+import {isSameEpoch} from './cursor.js'
 import {createDenial} from './denial.js'
 import type {RefusedError, UnavailableError} from './error.js'
 import {HANDOVER_MS, MERGE_PAUSE_MS, STREAMS_MAX} from './limits.js'
@@ -39,6 +39,7 @@ export function createStreams(
   onChange: (before: readonly ConnectionState[], now: readonly ConnectionState[]) => void,
   onRefusal: (lost: readonly Subscriber[], error: RefusedError, isLast: boolean) => void,
 ): Streams {
+  const {clock} = context
   const streams = new Set<Stream>()
   /** The replacement that is about to take over. */
   let successor: Stream | undefined
@@ -51,7 +52,7 @@ export function createStreams(
   /** Callers of `renewed`. */
   const renewals: ((error?: RefusedError) => void)[] = []
   let states: readonly ConnectionState[] = []
-  const denial = createDenial(context.clock)
+  const denial = createDenial(clock)
   /** Set while streams are not merged. */
   let cancelMergePause: (() => void) | undefined
   let cancelHandover: (() => void) | undefined
@@ -66,11 +67,6 @@ export function createStreams(
       isScheduled = false
       reconcile()
     })
-  }
-
-  const onStreamChanged = (): void => {
-    hasStreamChanged = true
-    reconcileSoon()
   }
 
   /** Opens and closes streams to match the subscribers. */
@@ -95,7 +91,7 @@ export function createStreams(
       successor.nextNodes = replaced.flatMap(({nextNodes}) => nextNodes)
     }
     if (live[1] && successor?.state.kind === 'connecting') {
-      cancelHandover ??= context.clock.after(HANDOVER_MS, freeConnections)
+      cancelHandover ??= clock.after(HANDOVER_MS, freeConnections)
     } else {
       cancelHandover?.()
       cancelHandover = undefined
@@ -155,7 +151,7 @@ export function createStreams(
     const suspects = suspectsOf(stream)
     for (const subscriber of suspects) {
       detach(subscriber)
-      subscriber.resumeAfter ??= stream.positions.cursor
+      subscriber.after ??= stream.positions.cursor
     }
     stream.close()
     if (stream === successor) successor = undefined
@@ -164,12 +160,12 @@ export function createStreams(
     return suspects
   }
 
-  /** All subscribers were rejected, perhaps because of one. Retries each half on its own. */
+  /** The subscribers can't share a stream, perhaps because of one. Retries each half on its own. */
   const retryHalves = (from: StartPosition, subscribers: readonly Subscriber[], isRenewed?: boolean): void => {
     resumeMerging()
     for (const half of halve(subscribers)) {
       // A new subscriber must not join a stream that resumes from a cursor, which may be later than its call.
-      const after = half[0]?.resumeAfter
+      const after = half[0]?.after
       const stream = openStream(context, owner, after ? {after} : from, [], isRenewed)
       for (const subscriber of half) stream.add(subscriber)
       streams.add(stream)
@@ -185,7 +181,7 @@ export function createStreams(
     if (replaces[0] && suspectsOf(stream)[0]) return retryHalves(from, disband(stream))
     if (replaces[1]) {
       disband(stream)
-      cancelMergePause = context.clock.after(MERGE_PAUSE_MS, resumeMerging)
+      cancelMergePause = clock.after(MERGE_PAUSE_MS, resumeMerging)
       // Their replacements show whether one of them is rejected on its own.
       for (const replaced of replaces) replaced.replace()
       return
@@ -210,19 +206,6 @@ export function createStreams(
     successor = undefined
   }
 
-  /** Only a stream that resumes in a subscriber's own epoch tells it whether the cluster was restored. */
-  const separateEpochs = ({positions, from}: Stream): void => {
-    const isForeign = (own?: Cursor): boolean => !!own && !isSameEpoch(own, positions.cursor ?? own)
-    if (!positions.cursors().some(isForeign)) return
-
-    const foreign = [...positions.all].filter((subscriber) => {
-      positions.unsettle(subscriber)
-      return isForeign(subscriber.resumeAfter)
-    })
-    foreign.forEach(detach)
-    retryHalves(from, foreign)
-  }
-
   /** Retries at once during a denial, since the user may have signed in. */
   const wakeIfDenied = (): void => {
     if (denial.state) for (const stream of all()) stream.wake(false)
@@ -231,14 +214,16 @@ export function createStreams(
   const detach = (subscriber: Subscriber): void => {
     added.delete(subscriber)
     waiting.delete(subscriber)
-    for (const stream of all()) stream.remove(subscriber)
+    for (const stream of all()) stream.dispatcher.remove(subscriber)
     reconcileSoon()
   }
 
   const owner: StreamOwner = {
     opened(stream) {
       promote(stream)
-      separateEpochs(stream)
+      // Only a stream that resumes in a subscriber's own epoch tells it whether the cluster was restored.
+      const {cursor, cursors} = stream.positions
+      if (cursor && cursors().some((own) => own && !isSameEpoch(own, cursor))) retryHalves(stream.from, disband(stream))
       wakeIfDenied()
       denial.clear()
     },
@@ -246,7 +231,10 @@ export function createStreams(
       if (stream.isRejected) isolate(stream, error)
       return denial.record(diagnosis)
     },
-    changed: onStreamChanged,
+    changed() {
+      hasStreamChanged = true
+      reconcileSoon()
+    },
     restart(subscriber) {
       detach(subscriber)
       rewind(subscriber)

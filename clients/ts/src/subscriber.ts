@@ -14,8 +14,8 @@ export interface Subscriber {
   from: StartPosition
   /** The last cursor it has received by itself. See {@link cursorOf}. */
   cursor: Cursor | undefined
-  /** Everything up to here has been delivered. If unset, its stream's cursor applies. */
-  resumeAfter: Cursor | undefined
+  /** It resumes after this cursor: everything up to here has been delivered. If unset, its stream's cursor applies. */
+  after: Cursor | undefined
   /** Set while it shares its position with the other subscribers that are up to date. */
   shared?: Pick<Subscriber, 'cursor'> | undefined
   /** Set until its stream has passed the call of `subscribe`. */

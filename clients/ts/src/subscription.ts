@@ -73,10 +73,8 @@ export interface SubscriptionContext {
 
 /** The presence that a subscription watches, and its callbacks. */
 export interface PresenceWatch extends Pick<Selection, 'presence' | 'users'> {
-  /** Whether there is a callback. Without one, an error is reported through the iterator or `ready`. */
-  readonly hasCallback: boolean
   onChange(snapshot: PresenceSnapshot): void
-  onEnd(): void
+  onEnd?(): void
 }
 
 export interface EndState {
@@ -123,7 +121,7 @@ export function subscribe(
     },
     from,
     cursor: undefined,
-    resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
+    after: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
       if (endReason) return
       states.received(message.id)
@@ -167,7 +165,7 @@ export function subscribe(
       close(error ?? true)
       reject(error ?? new ReplError('closed', 'the client was closed'))
       // A `for await` loop throws the error itself.
-      if (error && (handler || watch?.hasCallback || options.onError)) onError(error)
+      if (error && (handler || options.onError)) onError(error)
     },
     drained() {
       if (queue.length < UNREAD_MAX || endReason) return undefined
@@ -182,7 +180,7 @@ export function subscribe(
     stopListening()
     wake()
     resume()
-    watch?.onEnd()
+    watch?.onEnd?.()
   }
   const unsubscribe = (): void => {
     if (endReason) return

@@ -85,7 +85,8 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
   /** Cancels the only timer: the limit of a fetch, or else the renewal. */
   let cancel = (): void => {}
 
-  const renew = (): Promise<string> => {
+  const renew = async (): Promise<string | undefined> => {
+    if (!isFetched) return token
     if (pending) return pending
     const fetched = (pending = new Promise((...settle) => ([resolve, reject] = settle)))
     void fetchToken()
@@ -143,8 +144,8 @@ export function createTokenProvider(source: TokenSource | undefined, clock: Cloc
         if (!tokens.holders || isFresh) forget()
       }
     },
-    get: async () => token ?? tokens.renew(),
-    renew: async () => (isFetched ? renew() : token),
+    get: async () => token ?? renew(),
+    renew,
     has: (other) => other === token,
     set(next) {
       const before = token

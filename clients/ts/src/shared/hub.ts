@@ -108,7 +108,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       selection,
       from,
       cursor: undefined,
-      resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
+      after: typeof from === 'object' && 'after' in from ? from.after : undefined,
       message: (message) => send('message', message),
       presence: (snapshot) => send('seen', snapshot),
       gap: (gap) => send('gap', gap),
