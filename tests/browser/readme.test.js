@@ -116,6 +116,7 @@ const ELSEWHERE = [
   ['docs/testing.md', undefined, 'ts', 'clients/ts/tests/server-guide.test.ts'],
   ['docs/testing.md', undefined, 'python', 'clients/python/tests/test_testing.py'],
   ['docs/rights.md', undefined, 'sh', 'rights.test.js'],
+  ['docs/documents.md', undefined, 'sh', 'documents.test.js'],
   ...['sh', 'diff'].map((language) => ['docs/first-application.md', undefined, language, 'tests/guides']),
   ['docs/answers.md', undefined, 'sh', 'tests/guides'],
   ['docs/cursors.md', undefined, 'sh', 'tests/guides'],

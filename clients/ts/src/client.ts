@@ -119,7 +119,7 @@ export function createClient(options: ClientOptions): Client {
 /** Assembles a client from its parts. */
 export function assembleClient({topics, onGap}: ClientOptions, context: Context, transport: Transport): Client {
   const {states} = context
-  const subscriptionContext = {transport: withResubscription(transport, states), states, schemas: topics, onGap}
+  const subscriptionContext = {...context, transport: withResubscription(transport, states), schemas: topics, onGap}
   const publish = createOutbox(context, (topic, value) => client.check(topic, value))
   const client: Client = {
     get state() {

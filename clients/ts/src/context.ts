@@ -1,10 +1,11 @@
 import {systemClock, type Clock} from './clock.js'
+import {tokenRequest, type Need, type Needs} from './needs.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import type {Buffering} from './polling.js'
 import type {UselessRenewal} from './renewal.js'
 import {createStateStore, type StateStore} from './state.js'
-import {createTokenProvider, type TokenProvider} from './token.js'
+import {createTokenProvider, type TokenProvider, type TokenReason} from './token.js'
 
 /** What all parts of a client share. */
 export interface Context {
@@ -12,6 +13,8 @@ export interface Context {
   readonly fetch: typeof globalThis.fetch
   readonly nodes: Nodes
   readonly tokens: TokenProvider
+  /** Set if the application has a `tokenFor` function. */
+  readonly needs: Needs | undefined
   /** The recent new tokens that didn't help. */
   readonly renewals: Set<UselessRenewal>
   /** The state of the connection, and its listeners. */
@@ -35,6 +38,7 @@ export interface Context {
 export function createContext({
   url,
   token,
+  tokenFor,
   clock = systemClock,
   // Wrapped, since browsers' `fetch` throws when called as a method of another object.
   fetch = (input, init) => globalThis.fetch(input, init),
@@ -47,11 +51,14 @@ export function createContext({
   transport,
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
+  const needs = tokenFor && {open: new Set<Need>(), recent: []}
+  const source = tokenFor && needs ? (reason: TokenReason) => tokenFor(tokenRequest(needs, reason)) : token
   return {
     clock,
     fetch,
     nodes: createNodes(url, clock, backoffMs),
-    tokens: createTokenProvider(token, clock, timeoutMs),
+    tokens: createTokenProvider(source, clock, timeoutMs),
+    needs,
     renewals: new Set(),
     states: createStateStore(clock),
     buffering: {isPolling: transport === 'polling', notBefore: 0},

@@ -21,6 +21,8 @@ export interface Request {
   readonly patienceMs?: number | undefined
   /** @internal A member that the broker's response has, or `''` if its status is 204. Any other is not the broker's. */
   readonly expects?: string
+  /** @internal The topics that its body publishes to. */
+  readonly topics?: readonly string[]
   /** @internal Called after a failure that the size may have caused. Returns what changes for the next attempts. */
   readonly shrink?: (origin: Origin) => Partial<Request>
   /**

@@ -7,6 +7,7 @@ export {InvalidValueError, RefusedError, ReplError, UnavailableError, type Unava
 export {getCursor, history, type HistoryOptions} from './history.js'
 export type {ApiResponse, Request} from './http.js'
 export type {Acknowledgement, Cluster, ClusterNode, Gap, Message, Retention, Topic} from './message.js'
+export type {TokenRequest} from './needs.js'
 export type {UrlSource} from './nodes.js'
 export type {ClientOptions, SchemalessOptions} from './options.js'
 export {pipe, type PipeOptions, type PipeResult} from './pipe.js'

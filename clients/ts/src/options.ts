@@ -1,5 +1,6 @@
 import type {Clock} from './clock.js'
 import type {Gap} from './message.js'
+import type {TokenRequest} from './needs.js'
 import type {UrlSource} from './nodes.js'
 import type {Schemas} from './topic-map.js'
 import type {TokenSource} from './token.js'
@@ -18,6 +19,11 @@ export interface ClientOptions {
    * client limits itself to a few calls of the function every five seconds.
    */
   readonly token?: TokenSource
+  /**
+   * Fetches a token for the topics that the client needs now. Use it instead of `token` if a user may access more topics
+   * than fit in a token. It is called at the same moments as a `token` function, and takes precedence over `token`.
+   */
+  readonly tokenFor?: (request: TokenRequest) => string | Promise<string>
   /**
    * The user's id, for brokers that require no token (in development). If the client has a token, the user's id comes
    * from the token instead. When the client subscribes to a topic by name, and the topic has presence, the user becomes

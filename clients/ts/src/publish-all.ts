@@ -50,6 +50,7 @@ export async function publishAll<Map extends TopicMap>(
       signal,
       patienceMs,
       expects: 'seq',
+      topics: messages.map(({topic}) => topic),
     })
     return (response.body as {messages: (Acknowledgement & {topic: string})[]}).messages
   } catch (error) {

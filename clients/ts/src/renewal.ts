@@ -43,7 +43,7 @@ export interface Renewal {
 }
 
 export function createRenewal(
-  {tokens, clock, renewals}: Context,
+  {tokens, needs, clock, renewals}: Context,
   {method = 'stream', key: keyOf, isRenewed, signal}: RenewalOptions,
 ): Renewal {
   const {generation} = tokens
@@ -82,9 +82,9 @@ export function createRenewal(
         tokensLeft = (tokensLeft ?? (tokens.has(token) ? 2 : 3)) - 1
         return !!tokensLeft && !isPaused
       }
-      // A rejection would end a subscription for good.
-      const mustWait = !!problem && method === 'stream' && !!forbiddenName(problem)
-      return !isRenewed && (!isPaused || mustWait)
+      // A subscription would end for good. And with `tokenFor`, the first rejection of each topic is expected.
+      const mustWait = problem && ((method === 'stream' && forbiddenName(problem)) || (needs && !isRepeated))
+      return !isRenewed && (!isPaused || !!mustWait)
     },
     async replace(token) {
       if (isPaused) await sleep(clock, RENEWAL_THROTTLE_MS, signal)

@@ -4,6 +4,7 @@ import type {Context} from './context.js'
 import {ReplError, type UnavailableError} from './error.js'
 import {send, type ApiResponse, type Request} from './http.js'
 import {UPLOAD_CHARS_PER_MS} from './limits.js'
+import {needOf, recordSuccess} from './needs.js'
 import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
 import {abortable, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
@@ -29,7 +30,7 @@ export function request(
   {patienceMs: retryTimeoutMs = 30_000, shrink, onContentRejected, origin, ...init}: Request,
   custom?: Attempts,
 ): Promise<ApiResponse> {
-  const {clock, states, tokens, timeoutMs} = context
+  const {clock, states, tokens, needs, timeoutMs} = context
   const {signal, method, path} = init
   const ageMs = origin?.[0] ?? stopwatch(clock)
   /** How long a rate limit has held it back, before any attempt may have taken effect. */
@@ -57,6 +58,8 @@ export function request(
   /** Once the request has had to wait, it is only sent in this user's name. */
   let sender = origin?.[1]
   const hasUserChanged = watchUser(tokens)
+  const need = needs ? needOf(init) : {}
+  needs?.open.add(need)
   const release = tokens.hold()
   const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
@@ -71,6 +74,7 @@ export function request(
       try {
         const response = await send(context, url, token, sent, uploadMs, () => isFirst && (receivingMs = ageMs()))
         markHealthy()
+        if (needs) recordSuccess(needs, need)
         return response
       } catch (error) {
         const {code, status, response} = error as UnavailableError
@@ -97,12 +101,15 @@ export function request(
     },
     kind: () => (onContentRejected && body.includes('\n') ? 'batch' : isPublish ? 'publish' : 'other'),
     method: method ?? 'GET',
-    key: () => path.replace(/\?.*/, ''),
+    key: () => need.publish?.join() ?? path.replace(/\?.*/, ''),
     onContentRejected: ({status}) => onContentRejected?.(isInDoubt || !status ? [sentMs, user] : undefined),
     signal,
   })
   // The application's functions for addresses and tokens may be slow, so abort without waiting for them.
-  return abortable(signal, response).finally(release)
+  return abortable(signal, response).finally(() => {
+    needs?.open.delete(need)
+    release()
+  })
 }
 
 export function userChanged(): ReplError {

@@ -110,7 +110,7 @@ export async function response(
  */
 async function copy(context: Context, topic: string, patienceMs: number, output: Output): Promise<void> {
   const {write, format, signal} = output
-  const {clock, nodes, tokens, backoffMs, user} = context
+  const {clock, nodes, tokens, needs, backoffMs, user} = context
   const join = createJoiner(String)
   let after = 'earliest'
   let hasEnded = false
@@ -175,6 +175,8 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
 
   const disconnect = (): void => connection?.close()
   signal.addEventListener('abort', disconnect)
+  const need = {topics: [topic]}
+  needs?.open.add(need)
   const release = tokens.hold()
   const stopListening = tokens.listen(disconnect)
   try {
@@ -186,6 +188,7 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
     }
   } finally {
     stopListening()
+    needs?.open.delete(need)
     release()
   }
 }

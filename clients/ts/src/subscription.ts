@@ -3,6 +3,7 @@ import {ReplError} from './error.js'
 import {UNREAD_MAX} from './limits.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
+import type {Needs} from './needs.js'
 import {createJoiner} from './parts.js'
 import {check} from './schema.js'
 import {checkStartOptions, streamPath, type Selection, type StartPosition} from './selection.js'
@@ -67,6 +68,7 @@ export interface MessageStream<M extends Message = Message> extends Subscription
 export interface SubscriptionContext {
   readonly transport: Pick<Transport, 'add' | 'remove'>
   readonly states: StateStore
+  readonly needs?: Needs | undefined
   readonly schemas: Schemas | undefined
   readonly onGap: ((gap: Gap) => void) | undefined
 }
@@ -83,7 +85,7 @@ export interface EndState {
 }
 
 export function subscribe(
-  {transport, states, schemas, onGap = warn}: SubscriptionContext,
+  {transport, states, needs, schemas, onGap = warn}: SubscriptionContext,
   target: TopicSelection,
   handler: ((message: Message) => void) | undefined,
   options: SubscribeOptions,
@@ -176,6 +178,7 @@ export function subscribe(
 
   const close = (why: ReplError | true): void => {
     endReason ??= why
+    needs?.open.delete(subscriber.selection)
     transport.remove(subscriber)
     stopListening()
     wake()
@@ -223,7 +226,10 @@ export function subscribe(
   else if (states.state.kind === 'closed') {
     console.warn("repl: the client is closed. In React, don't close it in an effect")
     subscriber.end()
-  } else transport.add(subscriber)
+  } else {
+    needs?.open.add(subscriber.selection)
+    transport.add(subscriber)
+  }
   return {
     ready,
     get cursor() {

@@ -3,7 +3,7 @@ import {readdirSync, readFileSync} from 'node:fs'
 import type {Browser, Page} from 'playwright-core'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
-import {createClient, getTopic, type ConnectionState, type Message} from '../src/index.js'
+import {createClient, getTopic, type ConnectionState, type Message, type TokenRequest} from '../src/index.js'
 import {Chromium, noBrowser} from './support/chromium.js'
 import {Balancer, currentTest, startNode, until} from './support/cluster.js'
 import {respond, message, open, ready, MockServer} from './support/mock-server.js'
@@ -371,3 +371,29 @@ test.skipIf(noBrowser).each([
   await waitFor(tabs, (await writer.publish('a', 1)).id)
   await until('one stream', async () => (await getTopic(writer, 'a'))?.subscribers === 1)
 })
+
+test.skipIf(noBrowser).each(Object.entries(MODES))(
+  'tokenFor gets the topics of all tabs through %s',
+  async (_, mode) => {
+    const node = await startNodeWithAuth()
+    const chromium = await Chromium.start({'/page': PAGE, ...distFiles()})
+    let asked: string[] = []
+    const openDocument = async (topic: string): Promise<Page> => {
+      const page = await chromium.open('/page')
+      await page.exposeFunction('tokenFor', ({subscribe}: TokenRequest) => sign({subscribe: (asked = subscribe)}))
+      await page.waitForFunction('globalThis.isLoaded')
+      await page.evaluate(`start({...${JSON.stringify({url: node.url, ...mode})}, tokenFor}, '${topic}')`)
+      return page
+    }
+    const first = await openDocument('doc:1')
+    const second = await openDocument('doc:2')
+    expect(asked.sort()).toEqual(['doc:1', 'doc:2'])
+
+    // This tab's own token lacks the topic of the other.
+    await first.evaluate('refreshToken(client)')
+    await waitFor([second], (await writer(node).publish('doc:2', 1)).id)
+
+    await second.evaluate("client.subscribe('doc:3'); subscription.unsubscribe(); client.subscribe('doc:4').ready")
+    expect(asked.sort()).toEqual(['doc:1', 'doc:3', 'doc:4'])
+  },
+)

@@ -57,6 +57,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("html", "HTML", "docs/html.md"),
             page!("access", "Authentication", "docs/access.md"),
             page!("rights", "Changing permissions", "docs/rights.md"),
+            page!("documents", "Permissions per document", "docs/documents.md"),
             page!("sessions", "Sessions", "docs/sessions.md"),
             page!("presence", "Presence", "docs/presence.md"),
             page!("outbox", "Outbox", "docs/outbox.md"),

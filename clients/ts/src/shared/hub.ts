@@ -2,6 +2,7 @@ import {createContext, type Context} from '../context.js'
 import {UnavailableError} from '../error.js'
 import {createTransport, type Transport} from '../transport.js'
 import {randomKey} from '../publish.js'
+import {union} from '../selection.js'
 import type {Subscriber} from '../subscriber.js'
 import {createPollableClock} from './pollable-clock.js'
 import {packError, packState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
@@ -34,13 +35,16 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   let context: Context | undefined
   let lastRequestId = 0
 
+  const allSubscribers = (): Subscriber[] => [...tabs.values()].flatMap(({subscribers}) => [...subscribers.values()])
+
   /** Asks the tab last heard from, since others may be frozen. The caller limits the wait, and retries. */
   const askTab = <T>(what: 'url' | 'token', reason?: string): Promise<T> =>
     new Promise((resolve, reject) => {
       const [name, tab] = [...tabs].at(-1) ?? []
       if (!name || !tab) throw tabUnavailable('there is no tab to ask')
       tab.pending.set(++lastRequestId, {resolve, reject})
-      post(name, {kind: 'ask', hub, id: lastRequestId, what, ...(reason ? {reason} : {})})
+      const selection = union(allSubscribers().map(({selection}) => selection))
+      post(name, {kind: 'ask', hub, id: lastRequestId, what, reason, selection})
     })
 
   /** Sends the connection state, and how far the broker's clock is ahead. */
@@ -85,8 +89,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
 
   /** The tab may have requested this token before any of the subscriptions began, so its rejection ends none. */
   const adoptToken = ({tokens}: Context, token: string): void => {
-    for (const {subscribers} of tabs.values())
-      for (const subscriber of subscribers.values()) subscriber.generation &&= tokens.generation
+    for (const subscriber of allSubscribers()) subscriber.generation &&= tokens.generation
     tokens.set(token)
   }
 

@@ -39,7 +39,9 @@ export function createSharedClient(options: ClientOptions & SharedOptions): Clie
   const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
   // The hub is the worker or tab that owns the shared stream. Each user has their own.
   const transport = createHubTransport(options, context, (user, closed) => {
-    const hubName = user ? `${name} ${user}` : name
+    // A tab with `token` can't fetch what a tab with `tokenFor` needs.
+    const group = options.tokenFor ? `tokenFor ${name}` : name
+    const hubName = user ? `${group} ${user}` : group
     connectToHub(transport, {name: hubName, worker: hasWorker ? () => worker(hubName) : undefined, closed})
   })
   return assembleClient(options, context, transport)

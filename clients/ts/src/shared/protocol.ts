@@ -45,7 +45,9 @@ export type ToTab =
       readonly hub: string
       readonly id: number
       readonly what: 'url' | 'token'
-      readonly reason?: string
+      readonly reason?: string | undefined
+      /** What all tabs read, for `tokenFor`. Older hubs don't send it. */
+      readonly selection?: Selection
     }
 
 /**

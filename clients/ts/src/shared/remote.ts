@@ -2,6 +2,7 @@ import type {Context} from '../context.js'
 import type {ReplError} from '../error.js'
 import type {Transport} from '../transport.js'
 import type {Gap, Message} from '../message.js'
+import type {Need} from '../needs.js'
 import type {ClientOptions} from '../options.js'
 import type {PresenceSnapshot} from '../presence-snapshot.js'
 import {retry} from '../retry.js'
@@ -30,7 +31,7 @@ export function createHubTransport(
   context: Context,
   connect: (user: string | undefined, left: AbortSignal) => void,
 ): HubTransport {
-  const {states, tokens, clock} = context
+  const {states, tokens, needs, clock} = context
   const subscribers = new Map<number, Subscriber>()
   const ids = new WeakMap<Subscriber, number>()
   /** The subscriptions that the hub doesn't know yet. */
@@ -118,19 +119,22 @@ export function createHubTransport(
     }
   }
 
-  const resolveOption = async (what: 'url' | 'token', reason?: string): Promise<unknown> => {
+  const resolveOption = async (what: 'url' | 'token', reason?: string, need: Need = {}): Promise<unknown> => {
     if (what === 'url') return typeof options.url === 'function' ? options.url() : options.url
     if (!subscribers.size) throw new Error('the tab is leaving')
     // Otherwise an application that names a new guest in each token would move from hub to hub for ever.
     if (reason === 'first' || untriedUsers > 1) return tokens.get()
-    if (reason === 'refused') tokens.discard(reason)
-    return tokens.renew()
+
+    needs?.open.add(need)
+    // With `tokenFor`, a fetch that this tab has begun by itself lacks the topics of the others.
+    if (reason === 'refused' || (reason === 'expiring' && needs)) tokens.discard(reason)
+    return tokens.renew().finally(() => needs?.open.delete(need))
   }
 
   const ping = (): number => {
     const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as: userId, compress} = options
     const sent: HubOptions = {
-      hasToken: token !== undefined,
+      hasToken: tokens.isFetched || token !== undefined,
       hasMetBroker: states.hasMetBroker,
       as: userId,
       compress,
@@ -206,10 +210,10 @@ export function createHubTransport(
       } else if (message.kind === 'refreshed') settleRenewals(message.error && unpackError(message.error))
       else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
       else if (message.kind === 'ask') {
-        const {id, what, reason} = message
+        const {id, what, reason, selection} = message
         // The token may be the next user's, which is not for this hub.
         const reply = (answer: object): unknown => message.hub === hub && post({kind: 'answer', to: id, ...answer})
-        resolveOption(what, reason).then(
+        resolveOption(what, reason, selection).then(
           (value) => reply({value}),
           (error) => reply({error: String(error)}),
         )
