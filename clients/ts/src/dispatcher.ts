@@ -73,6 +73,13 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
 
   /** Moves a subscriber to a position, and reports what was deferred until then. Returns `false` for a duplicate. */
   const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
+    const {cursor, start} = subscriber
+    // A tail continues at a time, which doesn't tell a restored broker that the subscriber knows another epoch.
+    if (start?.kind === 'after-tail' && cursor && !isSameEpoch(id, cursor)) {
+      subscriber.cursor = id
+      reportGap(subscriber, {requested: cursor, firstAvailable: id, reason: 'epoch', topics: []})
+    }
+
     const isNew = !subscriber.after || isAfter(id, subscriber.after)
     const held = deferred.get(subscriber)
     if (!isNew) held?.delete(topic)
