@@ -7,9 +7,9 @@ import type {Subscriber} from './subscriber.js'
 
 /** Whether the cause of a refusal may be a subscriber that has left since the request. */
 export function isObsolete(stream: Stream, refusal: Refusal): boolean {
-  const wanted = union(subscribersOf(stream).map((subscriber) => subscriber.selection))
+  const wanted = union(subscribersOf(stream).map(({selection}) => selection))
   const name = rejectedName(refusal)
-  return name ? !namesOf(wanted).includes(name) : !isClientWide(refusal.error) && !covers(wanted, refusal.selection)
+  return name ? !namesOf(wanted).includes(name) : !covers(wanted, refusal.selection)
 }
 
 /** The suspects that a refusal ends. The others have to try again. */

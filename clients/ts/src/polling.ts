@@ -112,8 +112,8 @@ async function checkBuffering(
   token: string | undefined,
   signal: AbortSignal,
 ): Promise<boolean> {
-  const {clock, buffering, timeoutMs: usualTimeoutMs} = context
-  const timeoutMs = usualTimeoutMs + 2 * CHECK_MS
+  const {clock, buffering} = context
+  const timeoutMs = context.timeoutMs + 2 * CHECK_MS
   const arrivals: number[] = []
   let cancelTimer: (() => void) | undefined
   // The events also arrive together after the event loop was blocked, so only the wait since then counts.

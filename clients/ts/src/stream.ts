@@ -162,7 +162,7 @@ export function openStream(
           // Spread over the first third of the time. In the second half, the node closes the remaining streams.
           cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
         }
-        if (type === 'repl.ready' && stream.state.kind !== 'live') {
+        if (type === 'repl.ready' && !isLive(stream)) {
           dispatcher.releasePresence()
           setState({kind: 'live', ...route})
         }
@@ -254,7 +254,7 @@ export function openStream(
     idleMs: () => connection?.idleMs() ?? 0,
     add(subscriber) {
       stream.positions.add(subscriber)
-      if (stream.state.kind !== 'live') return
+      if (!isLive(stream)) return
       const {start} = subscriber
       const isHeldBack = !!watchLoops()
       if (dispatcher.add(subscriber)) {
@@ -297,7 +297,7 @@ export function openStream(
       stream.replaces = []
     },
     wake(networkChanged) {
-      if (networkChanged && stream.state.kind !== 'live') connection?.close()
+      if (networkChanged && !isLive(stream)) connection?.close()
       wake()
     },
     close() {

@@ -73,7 +73,7 @@ export function createStreams(
   const reconcile = (): void => {
     for (const subscriber of added) assign(subscriber)
     for (const stream of streams) {
-      if (stream.positions.all.size > 0) continue
+      if (stream.positions.all.size) continue
       stream.close()
       streams.delete(stream)
       hasStreamChanged = true
@@ -109,7 +109,7 @@ export function createStreams(
     dropSuccessor()
     const [kept, ...others] = [...streams].filter(isLive)
     for (const subscriber of others.flatMap(disband)) kept?.positions.add(subscriber)
-    kept?.replace(kept.nextNodes)
+    reconcileSoon()
   }
 
   const dropSuccessor = (): void => {

@@ -95,7 +95,7 @@ export function subscribe(
   const {from = 'now', signal, onError = report} = options
   const {topics = [], match = []} =
     typeof target === 'object' && 'match' in target ? target : {topics: [target as string].flat()}
-  const isOneTopic = !watch && [topics].flat().length === 1 && !match.length
+  const isOneTopic = [topics].flat().length === 1 && !match.length
   /** Named topics whose final message was reported. Each connection repeats it. */
   const endedTopics = new Set<string>()
   const join = createJoiner()
