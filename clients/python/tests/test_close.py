@@ -167,7 +167,7 @@ def test_close_ends_a_connection_that_waits_for_a_response(quiet_node, topic, ki
 
 def test_close_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):
     with httpx.Client(verify=False, trust_env=False, timeout=WAIT) as http:
-        client = Client(node.url, http=http)
+        client = Client(node.url, http=http, close_http=False)
         client.publish(topic, 1)
         # This stream takes over the connection of the publish.
         with http.stream("GET", f"{node.url}/sse?topic={topic}") as stream:
@@ -183,7 +183,7 @@ def test_close_frees_its_connections_in_the_applications_http_client_and_no_othe
 def test_aclose_frees_its_connections_in_the_applications_http_client_and_no_others(node, topic):
     async def main():
         async with httpx.AsyncClient(verify=False, trust_env=False, timeout=WAIT) as http:
-            client = AsyncClient(node.url, http=http)
+            client = AsyncClient(node.url, http=http, close_http=False)
             await client.publish(topic, 1)
             async with http.stream("GET", f"{node.url}/sse?topic={topic}") as stream:
                 before = sockets()
@@ -195,3 +195,13 @@ def test_aclose_frees_its_connections_in_the_applications_http_client_and_no_oth
                 assert await anext(line async for line in stream.aiter_lines() if "afterwards" in line)
 
     asyncio.run(main())
+
+
+def test_close_closes_the_applications_http_client_by_default(node):
+    http = httpx.Client(verify=False, trust_env=False)
+    Client(node.url, http=http).close()
+    assert http.is_closed
+
+    async_http = httpx.AsyncClient(verify=False, trust_env=False)
+    asyncio.run(AsyncClient(node.url, http=async_http).aclose())
+    assert async_http.is_closed

@@ -33,11 +33,13 @@ class Client:
         timeout: How long to wait for a node that sends nothing, before trying the next node.
         keep_alive: The broker's heartbeat interval (`--keep-alive`). A stream that is silent for twice as long is
             reconnected.
-        http: Your own httpx client, for settings such as certificates. It stays usable after `close`. You can also
-            pass a function that creates an httpx client, which `close` then closes. The function is called again after
-            a fork, after gevent's monkey-patching, and (with `AsyncClient`) for each event loop.
+        http: Your own httpx client, for settings such as certificates. Closing this client closes it too. You can also
+            pass a function that creates the httpx client. The function is called again after a fork, after gevent's
+            monkey-patching, and (with `AsyncClient`) for each event loop.
         encoder: Converts values that JSON doesn't support, and takes precedence over the built-in conversions. Pass a
             function like the `default` argument of `json.dumps`, or a `JSONEncoder` class.
+        close_http: Pass `False` if other code shares the httpx client in `http`. `close` then leaves it usable, and
+            closes only this client's connections.
     """
 
     def __init__(
@@ -49,8 +51,10 @@ class Client:
         keep_alive: float = 15,
         http: httpx.Client | Callable[[], httpx.Client] | None = None,
         encoder: Encoder | None = None,
+        close_http: bool = True,
     ) -> None:
         self._io = BlockingIO(http)
+        self._close_http = close_http
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
 
@@ -218,7 +222,7 @@ class Client:
         Calls and subscriptions that are waiting in other threads raise a `ReplError` with the code `closed`.
         """
         self._io.closing.close()
-        self._io.pools.close()
+        self._io.pools.close(close_http=self._close_http)
 
     def __enter__(self) -> Self:
         return self
@@ -242,8 +246,10 @@ class AsyncClient:
         keep_alive: float = 15,
         http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None = None,
         encoder: Encoder | None = None,
+        close_http: bool = True,
     ) -> None:
         self._io = AsyncIO(http)
+        self._close_http = close_http
         self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
         self._queues = Queues(self._session)
 
@@ -329,7 +335,7 @@ class AsyncClient:
     async def aclose(self) -> None:
         """The async version of `Client.close`."""
         self._io.closing.close()
-        await self._io.finish(self._io.pools.close)
+        await self._io.finish(lambda: self._io.pools.close(close_http=self._close_http))
 
     async def __aenter__(self) -> Self:
         return self

@@ -40,13 +40,14 @@ class ProcessPools:
         self._is_used = True
         return self._http
 
-    def close(self) -> None:
+    def close(self, *, close_http: bool) -> None:
         # A forked process shares its parent's sockets, and must not shut them down.
         if self._era.process == os.getpid():
-            for stream in self.connections.unshared(self._http, id(self)):
+            streams = self.connections.streams() if close_http else self.connections.unshared(self._http, id(self))
+            for stream in streams:
                 shut_down(stream.get_extra_info("socket"))
                 stream.close()
-        if callable(self._source):
+        if close_http or callable(self._source):
             self._http.close()
 
 
@@ -86,13 +87,15 @@ class LoopPools:
         if pool := self._pools.get(asyncio.get_running_loop()):
             pool.connections.track(response)
 
-    async def close(self) -> None:
+    async def close(self, *, close_http: bool) -> None:
         self._is_closed = True
         self._leave_parent()
         pool = self._pools.get(asyncio.get_running_loop())
         self._pools.clear()
         if pool:
             await pool.keeper.aclose()
+        if close_http and not callable(self._source):
+            await self._source.aclose()
 
     def _leave_parent(self) -> None:
         if self._process != os.getpid():
@@ -118,7 +121,7 @@ class LoopPools:
         try:
             yield
         finally:
-            # The application's own `http` stays open.
+            # The application's own `http` stays open for the next loop.
             for resource in [http] if callable(self._source) else connections.unshared(http, id(self)):
                 await resource.aclose()
             self._pools.pop(loop, None)
