@@ -121,6 +121,7 @@ const ELSEWHERE = [
   ['docs/answers.md', undefined, 'sh', 'tests/guides'],
   ['docs/cursors.md', undefined, 'sh', 'tests/guides'],
   ['docs/html.md', undefined, 'sh', 'tests/guides'],
+  ['docs/lists.md', undefined, 'sh', 'tests/guides'],
   ['docs/offline.md', undefined, 'sh', 'tests/guides'],
   ['docs/outbox.md', undefined, 'sh', 'tests/guides'],
   ['docs/outbox.md', undefined, 'sql', 'tests/guides'],

@@ -53,6 +53,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("python", "Python client", "clients/python/README.md"),
             page!("server", "A TypeScript backend", "docs/server.md"),
             page!("backends", "Backends", "docs/backends.md"),
+            page!("lists", "Live lists", "docs/lists.md"),
             page!("model-answers", "Streaming LLM responses", "docs/answers.md"),
             page!("html", "HTML", "docs/html.md"),
             page!("access", "Authentication", "docs/access.md"),
