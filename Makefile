@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help run check test verify verify-rest repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help run check test verify verify-rest repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
@@ -123,6 +123,10 @@ client-chaos: ## Run all clients through random worlds of failing proxies, links
 	CLIENT_KILLS=100 CLIENT_SEED=$(or $(SEED),1) CLIENT_WORLDS="$(WORLDS)" CLIENT_NAMES="$(CLIENTS)" CLIENT_RELEASE="$(abspath $(RELEASE))" \
 		$(MAKE) test-client $(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) \
 		ARGS="tests/cluster.test.ts $(if $(WORLDS)$(CLIENTS)$(RELEASE),--testNamePattern=worlds)"
+
+# Other seeds: make client-model SEED=20001. One run with its trace: SEED=7 RUNS=1. Another build: CLIENT=path/to/dist/index.js.
+client-model: setup ## Run the TypeScript client through 20,000 simulated scenarios, and check its invariants
+	MODEL_SEED=$(SEED) MODEL_RUNS=$(or $(RUNS),20000) MODEL_CLIENT="$(abspath $(CLIENT))" clients/ts/run tests/model/model.test.ts
 
 client-crowd: ## Run 1,000 pages that poll, and 1,000 users with quotas, through failures of nodes
 	CLIENT_USERS=$(or $(USERS),1000) $(MAKE) test-client $(if $(PROGRAM),PROGRAM=$(abspath $(PROGRAM))) \

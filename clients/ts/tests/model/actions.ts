@@ -1,0 +1,167 @@
+// What the application, its backend and other users do.
+import type {StartPosition} from '../../src/index.js'
+import {ListWatch} from './page/list.js'
+import type {Page} from './page/page.js'
+import {MembersWatch, StatusWatch} from './page/presence.js'
+import {publish} from './page/publish.js'
+import {read} from './page/reader.js'
+import type {Random} from './random.js'
+import {
+  BLOCKED,
+  FORBIDDEN_PATTERN,
+  FORBIDDEN_TOPIC,
+  FORBIDDEN_USER,
+  FRIENDS,
+  LOBBY,
+  OPEN_PATTERN,
+  OPEN_TOPICS,
+  ROOMS,
+} from './topics.js'
+
+export type Action = (page: Page, random: Random) => void
+
+/** Every scenario has these. An action that is listed twice is twice as likely. */
+export const BASIC_ACTIONS: readonly Action[] = [
+  publishFromBackend,
+  publishFromBackend,
+  publishFromBackend,
+  subscribe,
+  unsubscribe,
+]
+
+/** A scenario has some of these features, since a few that meet often find more than all at once. */
+export const FEATURES: Readonly<Record<string, readonly Action[]>> = {
+  history: [subscribeWithHistory],
+  effects: [resubscribeAfterEachMessage],
+  publishes: [publishFromPage],
+  permissions: [enterRooms, loseRoom, (page) => page.refreshToken()],
+  rejections: [subscribeWithoutPermission, publishWithoutPermission],
+  firewall: [runIntoFirewall],
+  presence: [watchPresence, joinOrLeave, joinOrLeave],
+  deletions: [deleteTopic],
+  lists: [openOrReloadList, changeRow, changeRow],
+}
+
+/** Subscribes to some topics in one tick, as a page does when it loads. */
+export function load(page: Page, random: Random): void {
+  for (const name of [...OPEN_TOPICS, OPEN_PATTERN, LOBBY].slice(0, random.pick([0, 1, 2, 8]))) read(page, [name])
+}
+
+function publishFromBackend(page: Page, random: Random): void {
+  const topic = random.pick(random.oneIn(6) ? ROOMS : OPEN_TOPICS)
+  repeat(page, random.pick([1, 1, 3]), random.pick([0, 20]), () => page.world.publish(topic))
+}
+
+function subscribe(page: Page, random: Random): void {
+  read(page, drawNames(random))
+}
+
+function unsubscribe({watchers}: Page, random: Random): void {
+  if (watchers.size > 0) random.pick([...watchers]).stop()
+}
+
+function subscribeWithHistory(page: Page, random: Random): void {
+  const {broker, clock} = page.world
+  const from = random.pick<StartPosition>([
+    'earliest',
+    {last: random.between(1, 2)},
+    {after: broker.log.cursor(random.between(0, broker.log.position))},
+    {since: new Date(clock.date() - random.between(0, 3_000))},
+  ])
+  read(page, drawNames(random), from)
+}
+
+/** A React effect that depends on the last message does this. */
+function resubscribeAfterEachMessage(page: Page, random: Random): void {
+  const topic = random.pick(OPEN_TOPICS)
+  const runEffect = (rendersLeft: number): void => {
+    const reader = read(page, [topic], 'now', () => {
+      if (rendersLeft === 0) return
+      page.world.journal.record('effect runs again')
+      reader.stop()
+      runEffect(rendersLeft - 1)
+    })
+  }
+  runEffect(2)
+  repeat(page, 3, random.pick([30, 300]), () => page.world.publish(topic))
+}
+
+function publishFromPage(page: Page, random: Random): void {
+  const topic = random.pick(['chat', 'chat', 'jobs', 'none', 'room:1'])
+  repeat(page, random.pick([1, 3]), random.pick([0, 40]), () => publish(page, topic))
+}
+
+/** The user is added to one room after another, and the page opens each at once. */
+function enterRooms(page: Page, random: Random): void {
+  const {journal, tokenRoute} = page.world
+  repeat(page, random.pick([1, 2, 5]), random.pick([0, 40, 300]), () => {
+    const room = random.pick(ROOMS)
+    journal.record('grant', room)
+    tokenRoute.permissions.add(room)
+    read(page, [room])
+  })
+}
+
+function loseRoom({world}: Page, random: Random): void {
+  const room = random.pick(ROOMS)
+  world.journal.record('revoke', room)
+  world.tokenRoute.permissions.delete(room)
+}
+
+/** The page may give up while its request is in flight. */
+function subscribeWithoutPermission(page: Page, random: Random): void {
+  const {clock, roundTripMsMax} = page.world
+  const names = random.pick([[FORBIDDEN_TOPIC], [FORBIDDEN_PATTERN], [FORBIDDEN_TOPIC, 'chat'], [random.pick(ROOMS)]])
+  const watch = random.oneIn(8) ? new StatusWatch(page, FORBIDDEN_USER) : read(page, names)
+  if (random.oneIn(2)) clock.after(random.between(0, 3 * roundTripMsMax), () => watch.stop())
+}
+
+function publishWithoutPermission(page: Page, random: Random): void {
+  repeat(page, random.oneIn(10) ? 40 : 1, 50, () => publish(page, FORBIDDEN_TOPIC))
+}
+
+function runIntoFirewall(page: Page, random: Random): void {
+  page.world.recordFault('firewall')
+  if (random.oneIn(2)) read(page, [BLOCKED])
+  else for (const text of ['text', BLOCKED, 'text']) publish(page, 'chat', text)
+}
+
+function watchPresence(page: Page, random: Random): void {
+  if (random.oneIn(3)) new StatusWatch(page, random.pick(FRIENDS))
+  else new MembersWatch(page, random.pick([LOBBY, LOBBY, 'room:1']))
+}
+
+function joinOrLeave({world}: Page, random: Random): void {
+  const topic = random.pick([LOBBY, LOBBY, 'room:1'])
+  const user = random.pick(FRIENDS)
+  world.journal.record('join or leave', `${topic} ${user}`)
+  world.broker.toggleMember(topic, user)
+}
+
+function deleteTopic({world}: Page, random: Random): void {
+  const topic = random.pick(['news:2', 'news:2', 'few'])
+  world.journal.record('delete', topic)
+  world.broker.delete(topic)
+}
+
+function openOrReloadList(page: Page, random: Random): void {
+  const list = [...page.watchers].find((watcher) => watcher instanceof ListWatch)
+  if (list && !random.oneIn(4)) list.reload()
+  else new ListWatch(page)
+}
+
+function changeRow({world}: Page, random: Random): void {
+  world.database.commit(random.pick(['a', 'b']), random.pick(['update', 'update', 'update', 'removal', 'bulk update']))
+}
+
+function drawNames(random: Random): string[] {
+  const draw = (): string => random.pick([...OPEN_TOPICS, OPEN_PATTERN])
+  return random.oneIn(5) ? [...new Set([draw(), draw()])] : [draw()]
+}
+
+/** Acts now, and then at intervals until the client is closed. */
+function repeat(page: Page, times: number, intervalMs: number, act: () => void): void {
+  if (page.isClosed) return
+  act()
+  if (times > 1) page.world.clock.after(intervalMs, () => repeat(page, times - 1, intervalMs, act))
+}

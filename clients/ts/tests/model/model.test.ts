@@ -1,0 +1,47 @@
+// Runs the client through simulated scenarios. tests/README.md describes the model, and `make client-model` its options.
+import {expect, test} from 'vitest'
+
+import type {Library} from './page/page.js'
+import {describeFailures, search, trace} from './search.js'
+
+const FIXED_RUNS = 300
+
+const FIRST_SEED = Number(process.env['MODEL_SEED'] || 1)
+const RUNS = Number(process.env['MODEL_RUNS'] || FIXED_RUNS)
+const library = (await import(process.env['MODEL_CLIENT'] || '../../src/index.js')) as Library
+
+/** The events that show that each feature and each fault has taken effect. */
+const COVERAGE = {
+  starts: ['subscribe (now)', 'subscribe (earliest)', 'subscribe (last)', 'subscribe (after)', 'subscribe (since)'],
+  lifecycle: ['unsubscribe', 'effect runs again', 'close'],
+  deliveries: ['message', 'gap (retention)', 'gap (recreated)', 'gap (epoch)', 'deletion'],
+  publishes: ['acknowledged', 'acknowledged again', 'publish fails (topic-not-found)'],
+  presence: ['join or leave', 'members', 'status'],
+  lists: ['rows', 'removal', 'bulk update', 'reload', 'load fails'],
+  transports: ['live (stream)', 'live (polling)', 'live (buffered)'],
+  permissions: ['grant', 'revoke', 'refreshToken', 'subscription fails (forbidden)'],
+  tokens: ['tokenFor', 'token request (expiring)', 'token request (refused)'],
+  tokenRoute: ['token route throws', 'token route hangs', 'token route returns an error page'],
+  network: ['cut', 'silence', 'no free connection', 'unreadable response'],
+  proxy: ['rate limit on /sse', 'rate limit on /topics', 'rejected by rate limit', 'rejected by gateway error'],
+  firewall: ['rejected by firewall', 'subscription fails (status-403)', 'publish fails (unreachable)'],
+  broker: ['no leader', 'move', 'restore'],
+}
+
+test('the client keeps its invariants with every feature and fault', {timeout: 0}, async () => {
+  if (RUNS === 1) console.log(await trace(library, FIRST_SEED))
+
+  const findings = await search(library, FIRST_SEED, RUNS)
+
+  if (findings.failures.size > 0) expect.fail(await describeFailures(library, findings))
+  if (RUNS >= FIXED_RUNS)
+    expect(
+      Object.values(COVERAGE)
+        .flat()
+        .filter((event) => !findings.events.has(event)),
+    ).toEqual([])
+})
+
+test('a seed repeats its run exactly', async () => {
+  for (let seed = 1; seed <= 10; seed++) expect(await trace(library, seed)).toBe(await trace(library, seed))
+})
