@@ -159,6 +159,7 @@ export function openStream(
         if (type === 'repl.move') {
           const {nodes, withinMs} = body as {nodes: string[]; withinMs: number}
           if (nodes[0]) context.nodes.avoid(stream.url)
+          cancelMove()
           // Spread over the first third of the time. In the second half, the node closes the remaining streams.
           cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
         }

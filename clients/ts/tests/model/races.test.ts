@@ -1,0 +1,61 @@
+// Races that the model's search finds only once in thousands of runs. These tests force their order of events.
+import {expect, test} from 'vitest'
+
+import * as library from '../../src/index.js'
+import {Page} from './page/page.js'
+import {read} from './page/reader.js'
+import {Random} from './random.js'
+import type {Settings} from './settings.js'
+import {World} from './world/world.js'
+
+const SETTINGS: Settings = {
+  latencyMs: 100,
+  runtime: 'server',
+  hasCorsOnErrors: false,
+  connections: Infinity,
+  transport: 'stream',
+  streamPerSubscription: false,
+  token: 'constant',
+  tokenSeconds: 3_600,
+  skewMs: 0,
+  ending: 'close',
+}
+
+async function advanceUntil({clock, journal}: World, event: string): Promise<void> {
+  while (!journal.events.has(event) && clock.now() < 60_000) await clock.advance(1)
+  expect(journal.events).toContain(event)
+}
+
+test('a subscription that has received a part of its tail learns of a restore', async () => {
+  const world = new World(SETTINGS, new Random(1))
+  const page = new Page(world, library)
+  world.publish('chat')
+  await world.clock.advance(1_000)
+
+  // A message from after the call makes the tail continue on a stream that starts at a time, not at a cursor.
+  read(page, ['chat'], {last: 2})
+  world.publish('chat')
+  await advanceUntil(world, 'message')
+  world.broker.restore(0)
+  await world.clock.advance(10_000)
+
+  expect(world.journal.events).toContain('gap (epoch)')
+})
+
+test('no timer remains after two polls in a row were asked to move', async () => {
+  const world = new World({...SETTINGS, latencyMs: 1, transport: 'polling'}, new Random(1))
+  const page = new Page(world, library)
+  // The client waits as long as it may before it moves.
+  page.clock.random = () => 0.99
+  read(page, ['chat'])
+  await world.clock.advance(1_000)
+
+  for (let poll = 0; poll < 2; poll++) {
+    for (const stream of world.broker.streams) stream.move()
+    await world.clock.advance(100)
+  }
+  page.close()
+  await world.clock.advance(0)
+
+  expect([...page.clock.timers]).toEqual([])
+})
