@@ -1,6 +1,7 @@
 // The client's invariants of docs/guarantees.md, with a real node that is 80 ms away.
 import {describe, expect, onTestFinished, test, vi} from 'vitest'
 
+import {systemClock} from '../src/clock.js'
 import {createClient, history, refreshToken, type SchemalessOptions} from '../src/index.js'
 import {collect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'
@@ -79,9 +80,10 @@ describe('a 403', () => {
 
   test('ends no subscription because earlier tokens have not helped', async () => {
     const granted = ['user']
-    const {client} = await start(granted)
+    // The useless tokens never stop counting.
+    const {client} = await start(granted, {clock: {...systemClock, now: () => 0}})
     await client.subscribe('user').ready
-    for (const _ of [1, 2]) await expect(client.subscribe('room').ready).rejects.toMatchObject({code: 'forbidden'})
+    for (const topic of 'abcd') await expect(client.subscribe(topic).ready).rejects.toMatchObject({code: 'forbidden'})
     granted.push('room')
     await client.subscribe('room').ready
   })
