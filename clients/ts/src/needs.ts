@@ -40,7 +40,7 @@ export function recordSuccess(needs: Needs, {publish = []}: Need): void {
   needs.recent = [...new Set([...publish, ...needs.recent])].slice(0, RECENT_TOPICS_MAX)
 }
 
-/** Requests that manage a topic need a permission that the client never asks for. */
+/** @internal Requests that manage a topic need a permission that the client never asks for. */
 export function needOf({method = 'GET', path, topics = []}: Request): Need {
   const encoded = /^\/topics\/([^/?]+)/.exec(path)?.[1]
   const names = encoded ? [decodeURIComponent(encoded)] : topics
