@@ -63,7 +63,9 @@ impl Machine {
             self.adopt_members(first_event, dedup_window, events);
             outcome
         };
-        commands.into_iter().map(apply).collect()
+        let outcomes = commands.into_iter().map(apply).collect();
+        self.timeline.add(self.time, self.position);
+        outcomes
     }
 
     /// Marks a Raft-internal entry as applied. It doesn't change the state.

@@ -10,6 +10,7 @@ use super::log::Command;
 use super::persist::digest::RecentDigests;
 use super::persist::salvage::{LostTopic, StandIns};
 use super::presence::{LostChanges, Presence};
+use super::read::timeline::Timeline;
 use super::topics::deleted_messages::DeletedMessages;
 use super::topics::expiry::PACED_TOPICS_MIN;
 use super::topics::forgotten::Forgotten;
@@ -51,6 +52,7 @@ pub struct Machine {
     pub(super) lost_changes: LostChanges,
     pub(super) lost_keys: LostKeys,
     pub(super) deleted_messages: DeletedMessages,
+    pub(super) timeline: Timeline,
     /// The entry as of which it was restored, or 0.
     pub(super) restored: LogIndex,
     pub(super) stand_ins: BTreeMap<TopicId, StandIns>,
@@ -87,6 +89,7 @@ impl Machine {
             lost_changes: LostChanges::default(),
             lost_keys: LostKeys::default(),
             deleted_messages: DeletedMessages::default(),
+            timeline: Timeline::default(),
             restored: LogIndex::default(),
             stand_ins: BTreeMap::new(),
             lost_topics: Vec::new(),

@@ -12,6 +12,7 @@ use crate::domain::{Epoch, Position, Timestamp};
 use crate::state::access::Access;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::presence::{LostChanges, MemberRow, Presence, TopicRef};
+use crate::state::read::timeline::Timeline;
 use crate::state::topics::deleted_messages::DeletedMessages;
 use crate::state::topics::forgotten::Forgotten;
 use crate::state::topics::lost_keys::LostKeys;
@@ -271,6 +272,12 @@ impl MachineBuilder {
         check(access_matches, Inconsistency::Access)?;
         check(presence.rows.len() as u64 == meta.members, Inconsistency::Presence)?;
         check(policies.0.len() as u64 == policy_count, Inconsistency::Policies)?;
+
+        let mut timeline = Timeline::default();
+        for topic in topics.all() {
+            timeline.add(topic.published_at(), topic.last_position());
+        }
+
         let mut machine = Machine {
             format,
             applied: meta.applied,
@@ -291,6 +298,7 @@ impl MachineBuilder {
             lost_changes: LostChanges::default(),
             lost_keys: LostKeys::unknown_up_to(meta.time),
             deleted_messages: DeletedMessages::unknown_up_to(meta.time, meta.position),
+            timeline,
             restored: meta.applied,
             stand_ins: BTreeMap::new(),
             lost_topics: Vec::new(),

@@ -5,4 +5,5 @@ pub(super) mod gap;
 pub(super) mod history;
 pub(super) mod search;
 pub(super) mod survey;
+pub(super) mod timeline;
 pub(super) mod unread;

@@ -54,10 +54,11 @@ impl Search {
 
     /// Visits the next names. Returns the work done: how many names it has looked at.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
-        let Some(activity) = &mut self.activity else { return self.step_by_name(machine, visit) };
+        let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::STEP_NAMES, visit) };
         let budget = activity.expected_work(machine, self.patterns.len());
         if let Some(spent) = self.work_by_name.take().filter(|spent| *spent <= budget) {
-            let work = self.step_by_name(machine, visit);
+            let names_max = (budget - spent).clamp(Self::FREE_NAMES, Self::STEP_NAMES);
+            let work = self.step_by_name(machine, names_max, visit);
             self.work_by_name = Some(spent + work);
             return work;
         }
@@ -77,12 +78,17 @@ impl Search {
         work
     }
 
-    fn step_by_name(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
+    fn step_by_name(
+        &mut self,
+        machine: &Machine,
+        names_max: usize,
+        mut visit: impl FnMut(&TopicName) -> ControlFlow<()>,
+    ) -> usize {
         let indexes = [Some(machine.topics.names()), self.activity.is_some().then(|| machine.tombstones.names())];
         let pairs = indexes.into_iter().flatten().flat_map(|index| self.patterns.iter().map(move |one| (index, one)));
         let mut scans: Vec<_> =
             pairs.map(|(index, pattern)| index.candidates(pattern, &self.prefix, self.after.as_ref())).collect();
-        let (mut work, work_max) = (scans.len(), Self::STEP_NAMES + 3 * scans.len());
+        let (mut work, work_max) = (scans.len(), names_max + 3 * scans.len());
         let first = scans.iter_mut().enumerate().filter_map(|(at, scan)| Some(Reverse((scan.next()?, at))));
         let mut heads: BinaryHeap<_> = first.collect();
         let (mut last, mut visited) = (None, None);

@@ -162,7 +162,7 @@ impl Found {
         let search = match wanted {
             Wanted::After(cursor) | Wanted::Rest(cursor, _) => Search::resuming(patterns, cursor),
             Wanted::Since(time) => {
-                self.last_unwanted = machine.deleted_messages.last_before(time);
+                self.last_unwanted = machine.timeline.last_before(time).max(machine.deleted_messages.last_before(time));
                 Search::resuming(patterns, self.last_unwanted)
             }
             Wanted::Retained | Wanted::Tail(_) => Search::new(patterns),

@@ -149,6 +149,32 @@ fn a_resume_by_pattern_costs_what_it_has_missed_and_finds_it_whatever_happens_be
 }
 
 #[test]
+fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
+    let mut machine = Machine::new();
+    for number in 0..10_000 {
+        apply(&mut machine, number, [publish(&format!("t:{number}"), None)]);
+    }
+    let check = |machine: &Machine| {
+        for messages in [0, 1, 30] {
+            let since = Wanted::Since(Timestamp::from_millis(10_000 - messages));
+            let mut survey = Survey::new(Arc::new(matching("t:*")), since, machine.position());
+            let mut work = 0;
+            let found = loop {
+                match survey.step(machine) {
+                    ControlFlow::Break(found) => break found,
+                    ControlFlow::Continue(step) => work += step,
+                }
+            };
+            assert_eq!(locate_all(machine, found.unread, machine.position()).len() as u64, messages);
+            assert!(found.gaps.into_vec().is_empty() && !found.has_unnamed_gap);
+            assert!(work < Search::STEP_NAMES, "{work} names for {messages} messages");
+        }
+    };
+    check(&machine);
+    check(&restarted(machine));
+}
+
+#[test]
 fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first() {
     let keep = |topic: &str, messages| {
         let retention = RetentionChange { max_messages: Some(messages), max_bytes: None, max_age_seconds: None };
