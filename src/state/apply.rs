@@ -253,6 +253,8 @@ impl Machine {
         if let Some(id) = id {
             self.reset_presence(id, window, events);
         }
+        // A topic that was never created may have had members, too.
+        self.presence.hide_events_of(&name);
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
         let last_position = topic.last_position().max(topic.predecessor_offsets().last_position);
         if !topic.keys.retained().is_empty() {

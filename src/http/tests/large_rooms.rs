@@ -9,6 +9,7 @@ use serde_json::json;
 use super::presence::{ids, open, presence, with_room};
 use super::*;
 use crate::broker::Encoding;
+use crate::diagnosis::POLL_SERIES;
 use crate::domain::{Selection, TopicName};
 use crate::node::Start;
 use crate::node::stream::StreamRequest;
@@ -108,4 +109,25 @@ async fn a_stream_with_a_usable_version_gets_only_the_changes() {
 
     let _too_many = join(&api, 2..250).await;
     assert_eq!(ids(&first_events(&api, &resume).await[0]["members"]).len(), 250);
+}
+
+#[tokio::test]
+async fn no_version_reveals_the_members_of_a_deleted_topic() {
+    let api = with_room().await;
+    let earlier = join(&api, 0..1).await;
+    api.delete("/topics/room").await;
+    drop(earlier);
+    api.post("/topics", r#"{"name":"room","presence":true}"#).await;
+    let recreated = api.get("/topics/room/presence").await.at("/version").as_u64().expect("a version");
+    let _later = join(&api, 1..2).await;
+
+    let resume = format!("presence=room&after={}", api.app().node.cursor());
+    let series = POLL_SERIES.start;
+    for version in 0..=recreated {
+        for claim in [format!("presenceVersions={version}"), format!("wait=0s&poll={series}.{version}.0")] {
+            let [event] = first_events(&api, &format!("{resume}&{claim}")).await.try_into().expect("one event");
+            let is_change = version == recreated || event["members"].is_null();
+            assert_eq!(ids(&event[if is_change { "joined" } else { "members" }]), [format!("{:0255}", 1)], "{claim}");
+        }
+    }
 }

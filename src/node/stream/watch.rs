@@ -1,7 +1,8 @@
 //! What a stream tells its client about the presence that it watches, apart from the changes that the broker delivers.
 //!
 //! Presence versions are the same on all nodes. So any node can send only the changes to a client that says which versions it
-//! has, whether that client resumes a stream or polls. If the node has forgotten the changes, it sends the whole list.
+//! has, whether that client resumes a stream or polls. If the node has forgotten one of the changes, or must keep it private, it
+//! sends the whole list.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use serde_json::json;
 use super::Stream;
 use super::shared_list::SharedList;
 use crate::broker::frame::{self, Control};
-use crate::domain::TopicName;
+use crate::domain::{Timestamp, TopicName};
 use crate::node::PresenceTargets;
 use crate::state::{Event, Machine, Roster};
 
@@ -54,30 +55,36 @@ impl KnownVersions {
 }
 
 impl Watch {
-    fn update(&self, machine: &Machine) -> Update {
+    /// `now` is the cluster time. The state's own time stands still while nothing is written.
+    fn update(&self, machine: &Machine, now: Timestamp) -> Update {
         let usable = |topic: Option<&TopicName>| {
             self.known.of(topic).filter(|known| machine.remembers_presence_since(topic, *known))
         };
         let PresenceTargets { topics, users } = &self.targets;
-        let of_topics: BTreeMap<_, _> = topics.iter().filter_map(|topic| Some((topic, usable(Some(topic))?))).collect();
-        let of_users = usable(None);
-        let is_missed = |event: &&Event| match event {
-            Event::Presence { topic, version, .. } => of_topics.get(topic).is_some_and(|known| known < version),
-            Event::Status { user, version, .. } => {
-                of_users.is_some_and(|known| known < *version) && users.contains(user)
-            }
-            Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => false,
-        };
+        let mut of_topics: BTreeMap<_, _> =
+            topics.iter().filter_map(|topic| Some((topic, usable(Some(topic))?))).collect();
+        let mut of_users: BTreeMap<_, _> = users.iter().filter_map(|user| Some((user, usable(None)?))).collect();
         let version = machine.presence_version();
-        let oldest = of_topics.values().copied().chain(of_users).fold(version, u64::min);
-        Update {
-            version,
-            changes: machine.presence_events_since(oldest).filter(is_missed).cloned().collect(),
-            snapshots: PresenceTargets {
-                topics: topics.iter().filter(|topic| !of_topics.contains_key(topic)).cloned().collect(),
-                users: users.iter().filter(|_| of_users.is_none()).cloned().collect(),
-            },
+        let oldest = of_topics.values().chain(of_users.values()).copied().fold(version, u64::min);
+
+        let mut changes = Vec::new();
+        for (time, event) in machine.presence_events_since(oldest) {
+            let is_private = || machine.is_private(event, now.since(*time));
+            let is_sent = match event {
+                Event::Presence { topic, version, .. } => admit_change(&mut of_topics, topic, *version, is_private),
+                Event::Status { user, version, .. } => admit_change(&mut of_users, user, *version, is_private),
+                Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => false,
+            };
+            if is_sent {
+                changes.push(event.clone());
+            }
         }
+
+        let snapshots = PresenceTargets {
+            topics: topics.iter().filter(|topic| !of_topics.contains_key(topic)).cloned().collect(),
+            users: users.iter().filter(|user| !of_users.contains_key(user)).cloned().collect(),
+        };
+        Update { version, changes, snapshots }
     }
 }
 
@@ -85,7 +92,8 @@ impl Stream {
     /// Brings the client up to date. The broker may repeat some changes afterwards, which clients skip by their versions.
     pub(super) fn announce_presence(&mut self) {
         let Some(mut watch) = self.watch.take() else { return };
-        let update = self.node.inner.consensus.replica().read(|machine| watch.update(machine));
+        let now = self.node.leader_time();
+        let update = self.node.inner.consensus.replica().read(|machine| watch.update(machine, now));
         match self.encode_changes(&update.changes) {
             Some(changes) => {
                 if !changes.is_empty() {
@@ -147,10 +155,76 @@ impl Stream {
     }
 }
 
+/// Returns whether a client gets a change of a topic or a user. If it has missed a private change, its known version is
+/// discarded, so that it gets a snapshot in place of this change and all later ones.
+fn admit_change<T: Ord>(
+    known: &mut BTreeMap<&T, u64>,
+    target: &T,
+    version: u64,
+    is_private: impl FnOnce() -> bool,
+) -> bool {
+    let is_missed = known.get(target).is_some_and(|known| *known < version);
+    if is_missed && is_private() {
+        known.remove(target);
+        return false;
+    }
+    is_missed
+}
+
 fn control_of(event: &Event) -> Option<Control<'_>> {
     match event {
         Event::Presence { topic, version, change, .. } => Some(Control::presence(topic, *version, change)),
         Event::Status { user, version, since, .. } => Some(Control::status(user, *version, *since)),
         Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::{LogIndex, NodeId, UserId};
+    use crate::state::log::{Command, Entry};
+    use crate::state::{DedupWindow, PresenceEntry, Quotas};
+
+    fn room() -> TopicName {
+        TopicName::parse("room").expect("a name")
+    }
+
+    fn user(id: &str) -> UserId {
+        UserId::parse(id).expect("a user")
+    }
+
+    /// Returns the version after the join.
+    fn join(machine: &mut Machine, id: &str, millis: u64) -> u64 {
+        let joined = vec![PresenceEntry { topic: room(), user: user(id), data: None }];
+        let entry = Entry {
+            time: Timestamp::from_millis(millis),
+            key_window: DedupWindow::default(),
+            quotas: Quotas::default(),
+            commands: vec![Command::JoinMissing { node: NodeId::new(1), joined }],
+        };
+        machine.apply_entry(LogIndex::new(1), entry, &mut Vec::new());
+        machine.presence_version()
+    }
+
+    #[test]
+    fn only_a_client_that_has_missed_a_change_of_over_a_minute_ago_gets_a_snapshot() {
+        let mut machine = Machine::new();
+        let with_ada = join(&mut machine, "ada", 0);
+        let with_bob = join(&mut machine, "bob", 30_000);
+
+        // The numbers of changes, of member lists, and of snapshots of a user.
+        for (known, millis, expected) in [
+            (0, 60_000, (4, 0, 0)),
+            (0, 60_001, (1, 1, 1)),
+            (with_ada, 60_001, (2, 0, 0)),
+            (with_ada, 90_001, (0, 1, 1)),
+            (with_bob, 900_000, (0, 0, 0)),
+        ] {
+            let targets = PresenceTargets { topics: [room()].into(), users: ["ada", "bob"].map(user).into() };
+            let watch = Watch { targets, known: KnownVersions::All(known) };
+            let Update { changes, snapshots, .. } = watch.update(&machine, Timestamp::from_millis(millis));
+            assert_eq!((changes.len(), snapshots.topics.len(), snapshots.users.len()), expected, "{known} at {millis}");
+        }
     }
 }

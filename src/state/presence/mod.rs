@@ -415,8 +415,9 @@ impl Machine {
     fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
         self.log_presence(&changes.log, window, events);
         let position = self.position;
+        let now = self.time;
         let mut emit = |presence: &mut Presence, event: Event| {
-            presence.remember(event.clone());
+            presence.remember(event.clone(), now);
             events.push(event);
         };
         for (topic, change) in changes.topics {

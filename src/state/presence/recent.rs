@@ -1,36 +1,67 @@
 //! The latest presence events, for clients that resume or poll. They are not a part of the state: applying never reads them.
+//!
+//! A client can claim to have any version. So an event becomes *private* when it is old, or when its topic is deleted. A private
+//! event is never sent. It is kept to tell the clients that have missed it, and need the current list, from those that haven't.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use super::Presence;
-use crate::domain::TopicName;
+use crate::domain::{Timestamp, TopicName};
 use crate::state::{Event, Machine};
 
 /// The events name at most this many users, which takes 4 MiB if all have the largest data.
 const USERS_MAX: usize = 4_096;
 
+/// Older events are private. This is long enough for a client to reconnect after a failover.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
 /// One event for each of the latest versions.
 #[derive(Debug, Default)]
 pub(super) struct RecentEvents {
-    events: VecDeque<Event>,
+    events: VecDeque<(Timestamp, Event)>,
     users: usize,
+    /// The topics of the events.
+    topics: BTreeMap<TopicName, TopicVersions>,
+}
+
+#[derive(Debug, Default)]
+struct TopicVersions {
+    /// The version of the topic's newest event.
+    newest: u64,
+    /// The events up to this version belong to a deleted topic of the same name.
+    deleted: u64,
 }
 
 impl Presence {
     /// Adds the event of the current version, and forgets the oldest events.
-    pub(super) fn remember(&mut self, event: Event) {
-        let RecentEvents { events, users } = &mut self.recent;
+    pub(super) fn remember(&mut self, event: Event, now: Timestamp) {
+        let RecentEvents { events, users, topics } = &mut self.recent;
+        if let Event::Presence { topic, version, .. } = &event {
+            topics.entry(topic.clone()).or_default().newest = *version;
+        }
+
+        // Room is made first, or a full queue would double its capacity.
         *users += users_in(&event);
-        events.push_back(event);
         while *users > USERS_MAX
-            && let Some(oldest) = events.pop_front()
+            && let Some((_, oldest)) = events.pop_front()
         {
             *users -= users_in(&oldest);
-            if let Event::Presence { topic, version, .. } = oldest
-                && let Some(room) = self.large_rooms.get_mut(&topic)
-            {
+            let Event::Presence { topic, version, .. } = oldest else { continue };
+            if topics.get(&topic).is_some_and(|versions| versions.newest == version) {
+                topics.remove(&topic);
+            }
+            if let Some(room) = self.large_rooms.get_mut(&topic) {
                 room.remembered_after = version;
             }
+        }
+        events.push_back((now, event));
+    }
+
+    /// Makes the events of a topic private, because it is being deleted.
+    pub(in crate::state) fn hide_events_of(&mut self, topic: &TopicName) {
+        if let Some(versions) = self.recent.topics.get_mut(topic) {
+            versions.deleted = versions.newest;
         }
     }
 
@@ -48,10 +79,19 @@ impl Machine {
         (self.presence.remembered_after(topic)..=self.presence.version).contains(&version)
     }
 
-    /// The presence events after a version, as far as they are remembered.
-    pub(crate) fn presence_events_since(&self, version: u64) -> impl Iterator<Item = &Event> {
+    /// The presence events after a version, as far as they are remembered, each with its time.
+    pub(crate) fn presence_events_since(&self, version: u64) -> impl Iterator<Item = &(Timestamp, Event)> {
         let older = version.saturating_sub(self.presence.remembered_after(None));
         self.presence.recent.events.iter().skip(usize::try_from(older).unwrap_or(usize::MAX))
+    }
+
+    /// Whether a remembered presence event of this age must not be sent.
+    pub(crate) fn is_private(&self, event: &Event, age: Duration) -> bool {
+        if age > AGE_MAX {
+            return true;
+        }
+        let Event::Presence { topic, version, .. } = event else { return false };
+        self.presence.recent.topics.get(topic).is_some_and(|versions| *version <= versions.deleted)
     }
 }
 
