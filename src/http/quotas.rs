@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::access::Caller;
 use super::limits::{Limit, RateLimitKey};
 use super::requester::Requester;
 use super::{App, Code, Problem, ProblemType};
-use crate::domain::Timestamp;
-use crate::node::Addition;
+use crate::domain::{Timestamp, TopicName};
+use crate::node::{Addition, CreationLock, Stored};
 use crate::state::Part;
 
 /// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so it stays taken.
@@ -21,6 +23,20 @@ pub(super) struct Charge<'a> {
 }
 
 impl App {
+    /// Waits for other writes that are creating these missing topics, so that only one is charged for each. Call it before the
+    /// limits on creations are checked, and keep the result until the write has ended.
+    pub(super) async fn lock_creation(
+        &self,
+        requester: &Requester,
+        topics: Vec<TopicName>,
+    ) -> Option<CreationLock<'_>> {
+        if topics.is_empty() || requester.limit_key().is_none() {
+            return None;
+        }
+        // Without a leader, the writes would otherwise time out one after the other.
+        timeout(self.options.write_timeout / 2, self.node.lock_creation(topics)).await.ok()
+    }
+
     /// Call it just before the write.
     pub(super) fn charge(&self, requester: &Requester, parts: &[Part<'_>]) -> Result<Charge<'_>, Problem> {
         let addition = self.node.growth().addition(parts);
@@ -42,6 +58,15 @@ impl App {
 }
 
 impl Charge<'_> {
+    /// As [`Self::settle`]. It also gives back the bytes of duplicates whose originals were not yet stored when they were charged.
+    pub(super) fn settle_publish(self, outcome: Result<Vec<Stored>, Problem>) -> Result<Vec<Stored>, Problem> {
+        if let (Some(user), Ok(stored)) = (&self.user, &outcome) {
+            let new_bytes = stored.iter().filter(|one| !one.repeated).map(|one| one.message.size_bytes()).sum();
+            self.app.options.publish_rates.quota.give_back(user, self.addition.bytes().saturating_sub(new_bytes));
+        }
+        self.settle(outcome)
+    }
+
     /// Gives the charge back if the write has certainly failed, so that retries during an election cost nothing.
     pub(super) fn settle<T>(self, outcome: Result<T, Problem>) -> Result<T, Problem> {
         let Self { app, user, addition } = self;

@@ -18,6 +18,7 @@
 //! | `presence` | which users are online, and when they leave |
 //! | `users` | what lately happened to a user, on all nodes |
 //! | `webhook`, `read_ahead` | how far the webhook has delivered; what it delivers before a planned leader change |
+//! | `creation_locks` | which missing topics are being created |
 //! | `growth` | which users and topics have added the most |
 //! | `policies`, `policy_drift` | topic policies, and the topics that don't follow them |
 //! | `tickets`, `revocations` | stream tickets, and token revocations |
@@ -30,6 +31,7 @@
 
 mod cluster;
 mod consistent_reads;
+mod creation_locks;
 mod declared;
 mod growth;
 mod history;
@@ -78,6 +80,8 @@ pub use self::cluster::seeds::Seed;
 pub use self::cluster::status::{ClusterView, NodeView};
 pub use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
+pub(crate) use self::creation_locks::CreationLock;
+use self::creation_locks::CreationLocks;
 use self::declared::Declarations;
 pub(crate) use self::growth::Addition;
 use self::growth::GrowthTracker;
@@ -145,6 +149,7 @@ struct Inner {
     streams: Arc<StreamRegistry>,
     user_history: parking_lot::Mutex<UserHistory>,
     growth: GrowthTracker,
+    creation_locks: CreationLocks,
     refused_publishes: parking_lot::Mutex<RefusedPublishes>,
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,

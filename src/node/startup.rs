@@ -17,6 +17,7 @@ use super::cluster::full_disk::make_room_to_start;
 use super::cluster::join::join;
 use super::cluster::observer::{Observer, Sources};
 use super::cluster::seeds::resolve;
+use super::creation_locks::CreationLocks;
 use super::declared::Declarations;
 use super::growth::GrowthTracker;
 use super::migration::StreamMigrations;
@@ -301,6 +302,7 @@ impl Startup {
         });
         let inner = Inner {
             user_history: UserHistory::new(settings.user_history_bytes, Timestamp::now()).into(),
+            creation_locks: CreationLocks::default(),
             growth: GrowthTracker::new(consensus.clone()),
             refused_publishes: RefusedPublishes::new(settings.user_history_bytes > 0, Timestamp::now()).into(),
             declarations: Declarations::new(consensus.clone(), settings.clone()).into(),

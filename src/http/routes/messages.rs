@@ -141,6 +141,10 @@ async fn store(
         problem.at_line(numbered.get(index).expect("each line has a number").0).with("topic", topic.as_str())
     };
     let lines = app.node.lines(messages, app.write_deadline()).await?;
+    let missing =
+        app.node.creating_lines(&lines).into_iter().filter_map(|index| Some(lines.get(index)?.topic.clone())).collect();
+    let _lock = app.lock_creation(requester, missing).await;
+
     let (mut created, mut creations) = (BTreeSet::new(), Vec::new());
     for index in app.node.creating_lines(&lines) {
         let topic = &lines.get(index).expect("one of the lines").topic;
@@ -167,7 +171,7 @@ async fn store(
     let deadline = app.publish_deadline(&parts, age).await?;
     app.node.capacity().check_room(&parts)?;
     let charge = app.charge(requester, &parts)?;
-    charge.settle(app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
+    charge.settle_publish(app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
         LinesError::Refused(index, topic, refusal) => about(app.refuse_line(requester, index, refusal), index, &topic),
         LinesError::Write(error) => error.into(),
     }))

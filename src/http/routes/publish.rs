@@ -157,7 +157,9 @@ async fn store(
         Some(line) => problem.at_line(*line),
         None => problem,
     };
-    if app.is_rated_creation(&requester.caller, &topic) {
+    let is_creation = !app.node.knows_topic(&topic) && (app.is_inbox(&topic) || app.node.creates_topic(&topic));
+    let _lock = if is_creation { app.lock_creation(requester, vec![topic.clone()]).await } else { None };
+    if is_creation && app.is_rated_creation(&requester.caller, &topic) {
         app.check_topic_rate(requester, &topic)?;
     }
     if messages.iter().any(|message| message.end) {
@@ -174,7 +176,7 @@ async fn store(
     // Where senders don't share their keys, none may block the others by a number either.
     let first = first.filter(|_| !app.node.has_sender(&topic));
     let stored = app.node.publish_messages(topic, messages, first, deadline).await;
-    charge.settle(stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
+    charge.settle_publish(stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
             at_line(error.into(), line)
         }

@@ -102,6 +102,7 @@ pub(crate) async fn create(
         topic;
     let name = TopicName::parse(&name)?;
     requester.caller.check_creation(&name)?;
+    let _lock = app.lock_creation(&requester, vec![name.clone()]).await;
     app.check_topic_rate(&requester, &name)?;
     let settings =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }

@@ -1,5 +1,6 @@
 //! The daily quotas of a user.
 
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::access::{new_token, patterns, sign, token, token_of};
@@ -52,6 +53,39 @@ async fn every_way_to_create_a_topic_counts() {
     ] {
         assert_eq!(rejected.at("/setting"), "max-daily-topics-per-user");
     }
+}
+
+#[tokio::test]
+async fn concurrent_writes_are_charged_once_for_the_topic_that_they_create() {
+    for (creation_rates, code) in [
+        (RateLimiter::default().with_daily_quota(Some(1)), "quota-exceeded"),
+        (RateLimiter::for_creations(1), "creation-rate"),
+    ] {
+        let api = Api::with(Options { creation_rates, ..with_inboxes() }).await;
+        let ada = token(&[], &[], &["inbox:*"], false);
+        let ways = || {
+            [
+                json(Method::POST, "/topics/inbox:1", r#"{"value":1}"#),
+                json(Method::POST, "/topics", r#"{"name":"inbox:1"}"#),
+                ndjson("/messages", r#"{"topic":"inbox:1","value":1}"#),
+            ]
+        };
+        for response in join_all(ways().into_iter().chain(ways()).map(|request| api.send_as(&ada, request))).await {
+            assert_eq!(response.code(), "");
+        }
+        assert_eq!(api.post_as(&ada, "/topics", &json!({ "name": "inbox:2" })).await.code(), code);
+    }
+}
+
+#[tokio::test]
+async fn concurrent_duplicates_are_charged_once() {
+    let api = with_quotas().await;
+    let eve = token_of("eve", &[]);
+    api.post_as(&eve, "/topics/inbox:ada", &json!({ "value": 1 })).await;
+    let publish = async |key: &str| api.post_as(&eve, "/topics/inbox:ada", &message(key)).await;
+    join_all([publish("a"), publish("a")]).await;
+    assert_eq!(publish("b").await.code(), "");
+    assert_eq!(publish("c").await.code(), "quota-exceeded");
 }
 
 #[tokio::test]
