@@ -323,14 +323,20 @@ impl MessageBody<'_> {
                 return Err(Problem::new(Code::InvalidKey, "Send the key as `key` or as Idempotency-Key, not both."));
             }
         };
+        // PHP encodes an empty map as `[]`.
+        let headers = self.headers.filter(|headers| !is_empty_array(headers));
         let message = NewMessage::new(
             JsonText::from_raw(self.value)?,
-            self.headers.map(Headers::from_raw).transpose()?.unwrap_or_default(),
+            headers.map(Headers::from_raw).transpose()?.unwrap_or_default(),
             self.kind.map(|kind| EventType::parse(&kind)).transpose()?,
             key,
         );
         Ok(if self.end { message.closing_topic() } else { message })
     }
+}
+
+fn is_empty_array(json: &RawValue) -> bool {
+    json.get().strip_prefix('[').is_some_and(|rest| rest.trim_start() == "]")
 }
 
 pub(super) fn exceeds_retention_bytes(bytes_max: u64) -> Problem {

@@ -37,6 +37,14 @@ async fn null_is_a_value_and_a_missing_value_is_a_problem() {
 }
 
 #[tokio::test]
+async fn an_empty_array_means_no_headers() {
+    let api = Api::with_topics(&["t"]).await;
+    assert_eq!(api.post("/topics/t", r#"{"value":1,"headers":[]}"#).await.at("/headers"), json!({}));
+    assert_eq!(api.post_lines("/messages", r#"{"topic":"t","value":1,"headers": [ ]}"#).await.code(), "");
+    assert_eq!(api.post("/topics/t", r#"{"value":1,"headers":["a"]}"#).await.code(), "invalid-body");
+}
+
+#[tokio::test]
 async fn an_invalid_message_is_refused() {
     let api = Api::with_topics(&["t"]).await;
     let deep = format!(r#"{{"value":{}{}}}"#, "[".repeat(65), "]".repeat(65));
