@@ -10,8 +10,8 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Code, Problem};
@@ -40,8 +40,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
             return Err(unsupported(JSON));
         }
         let text = read(request.into_body(), SETTINGS_BYTES_MAX, || Ok(())).await?;
-        let Object(body) = serde_json::from_slice(&text)?;
-        Ok(Self(body))
+        parse(&text).map(Self)
     }
 }
 
@@ -52,6 +51,23 @@ impl<T: Serialize> IntoResponse for Json<T> {
         text.push(b'\n');
         ([(CONTENT_TYPE, JSON)], text).into_response()
     }
+}
+
+/// Parses a body, or a line of one, that holds a JSON object.
+pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem> {
+    let error = match serde_json::from_slice(text) {
+        Ok(Object(body)) => return Ok(body),
+        Err(error) => error,
+    };
+    if error.is_syntax()
+        && let Err(invalid) = str::from_utf8(text)
+    {
+        let byte = invalid.valid_up_to() + 1;
+        let detail =
+            format!("Byte {byte} is not valid UTF-8. Send the body as UTF-8, not in an encoding such as Windows-1252.");
+        return Err(Problem::new(Code::MalformedJson, detail));
+    }
+    Err(error.into())
 }
 
 /// The media type of a body, without parameters and in lower case; empty if there is none.

@@ -179,7 +179,7 @@ async fn store(
 
 pub(crate) fn line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, NewMessage), Problem> {
     publish::check_length(text, message_bytes_max)?;
-    let Object(LineBody { topic, value, headers, kind, end, key }) = serde_json::from_slice(text)?;
+    let LineBody { topic, value, headers, kind, end, key } = body::parse(text)?;
     Ok((TopicName::parse(&topic)?, MessageBody { value, headers, kind, end, key }.into_message(None)?))
 }
 

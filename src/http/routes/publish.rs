@@ -20,7 +20,6 @@ use utoipa::ToSchema;
 
 use super::history::Message;
 use super::unknown_parameters::is_similar;
-use crate::api::Object;
 use crate::api::messages::{BatchBody, BatchMessage};
 use crate::domain::{
     Cursor, EndPermission, EventType, Headers, IdempotencyKey, JsonText, NewMessage, Seq, TopicName, WriterSeq,
@@ -310,8 +309,7 @@ pub(crate) fn batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize,
 }
 
 pub(crate) fn message(text: &[u8], key: Option<IdempotencyKey>) -> Result<NewMessage, Problem> {
-    let Object(body): Object<MessageBody<'_>> = serde_json::from_slice(text)?;
-    body.into_message(key)
+    body::parse::<MessageBody<'_>>(text)?.into_message(key)
 }
 
 impl MessageBody<'_> {

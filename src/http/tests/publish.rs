@@ -45,6 +45,19 @@ async fn an_empty_array_means_no_headers() {
 }
 
 #[tokio::test]
+async fn the_error_for_a_body_in_another_encoding_names_the_encoding() {
+    let api = Api::with_topics(&["t"]).await;
+    for response in [
+        api.post("/topics/t", &b"{\"value\":\"caf\xe9\"}"[..]).await,
+        api.post("/topics", &b"{\"name\": \"caf\xe9\"}"[..]).await,
+        api.post_lines("/messages", &b"{\"topic\":\"caf\xe9\",\"value\":1}"[..]).await,
+    ] {
+        assert_eq!(response.code(), "malformed-json");
+        assert!(response.text().contains("Byte 14 is not valid UTF-8"), "{}", response.text());
+    }
+}
+
+#[tokio::test]
 async fn an_invalid_message_is_refused() {
     let api = Api::with_topics(&["t"]).await;
     let deep = format!(r#"{{"value":{}{}}}"#, "[".repeat(65), "]".repeat(65));
