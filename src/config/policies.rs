@@ -65,7 +65,7 @@ impl Config {
                 && !settings.presence.unwrap_or(!self.presence.is_empty());
             let warnings = [
                 pattern.wildcard_warning(),
-                retention.age_warning(settings.expiry.unwrap_or_default(), "max-age"),
+                retention.age_warning(self.retention(), settings.expiry.unwrap_or_default(), "max-age"),
                 is_log_idle.then(|| "`presence-log` gets nothing while `presence` is off.".to_owned()),
             ];
             warnings

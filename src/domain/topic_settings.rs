@@ -154,10 +154,10 @@ impl Retention {
     }
 
     /// Says so if messages age out while their topic is still there. Whoever sets an expiry usually expects them to stay until
-    /// then. `max_age` is the name by which they know that limit.
-    pub(crate) fn age_warning(self, expiry: Expiry, max_age: &str) -> Option<String> {
+    /// then, unless they have also chosen another age than the node's `default`. `max_age` is the name by which they know that limit.
+    pub(crate) fn age_warning(self, default: Self, expiry: Expiry, max_age: &str) -> Option<String> {
         let (kept, Expiry::AfterSeconds(expires)) = (self.max_age_seconds, expiry) else { return None };
-        (self.max_messages > 0 && (1..expires).contains(&kept)).then(|| {
+        (self.max_messages > 0 && kept == default.max_age_seconds && (1..expires).contains(&kept)).then(|| {
             format!("Messages are kept for {kept} s, but a topic expires after {expires} s. To keep them until then, raise `{max_age}`.")
         })
     }

@@ -131,7 +131,9 @@ impl App {
         let may_have_presence = presence.unwrap_or(!defaults.presence.is_empty());
         let warning = pattern
             .wildcard_warning()
-            .or_else(|| retention.applied_to(defaults.retention).age_warning(expiry, "maxAgeSeconds"))
+            .or_else(|| {
+                retention.applied_to(defaults.retention).age_warning(defaults.retention, expiry, "maxAgeSeconds")
+            })
             .or_else(|| self.log_warning(presence_log.as_ref(), may_have_presence));
         PolicyBody {
             declared: self.node.declared_policy(&pattern).is_some(),

@@ -216,7 +216,7 @@ impl App {
         let permission = if self.is_inbox(&info.name) { EndPermission::Manage } else { end.permission };
         TopicBody {
             warning: retention
-                .age_warning(expiry, "maxAgeSeconds")
+                .age_warning(self.node.topic_defaults().retention, expiry, "maxAgeSeconds")
                 .or_else(|| self.log_warning(presence_log.as_ref(), presence)),
             end_permission: EndPermissionBody::unless_default(permission).map(Open::Known),
             end_after_seconds: end.after_seconds,

@@ -79,3 +79,16 @@ async fn a_policy_that_existing_topics_do_not_follow_names_the_command_that_upda
          `repl topic set --match 'room:*' --max-age 5s --presence true`."
     );
 }
+
+#[tokio::test]
+async fn only_the_default_age_causes_a_warning_beside_a_later_expiry() {
+    let api = Api::start().await;
+    for (name, settings, has_warning) in [
+        ("default", r#"{"expireAfterSeconds":100000}"#, true),
+        ("chosen", r#"{"expireAfterSeconds":100000,"retention":{"maxAgeSeconds":5}}"#, false),
+    ] {
+        let policy = api.put(&format!("/policies/{name}"), settings).await;
+        let topic = api.post("/topics", format!(r#"{{"name":"{name}"}}"#)).await;
+        assert_eq!([policy, topic].map(|response| response.at("/warning").is_string()), [has_warning; 2], "{name}");
+    }
+}
