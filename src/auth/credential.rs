@@ -29,6 +29,13 @@ impl From<Arc<Principal>> for Credential {
 }
 
 impl Credential {
+    /// Whether both allow the same requests, as long as they are valid.
+    pub(crate) fn has_same_permissions(&self, other: &Self) -> bool {
+        self.principal.rights == other.principal.rights
+            && self.principal.bearer.subject == other.principal.bearer.subject
+            && (self.is_service, self.may_lift, self.implied) == (other.is_service, other.may_lift, other.implied)
+    }
+
     pub(crate) fn signed_with(self, key: Option<TokenKey>) -> Self {
         Self { key, ..self }
     }

@@ -17,6 +17,8 @@ pub(super) enum Attempt {
     First,
     /// A *hedged* call, in case the earlier ones are stuck. The time at which it was allowed identifies it.
     Hedged(Instant),
+    /// The only call of a [refresh](super::refresh).
+    Refresh,
 }
 
 /// Clones share their progress.

@@ -7,12 +7,14 @@
 //! - The cache key covers the credentials and the site: users never share a response.
 //! - Requests with the same key wait for one call. Only the first gets its `Set-Cookie`: strangers may send equal cookies.
 //! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
+//! - Before a request is rejected on a response that it has not caused, that response is [refreshed](refresh).
 //! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 
 mod concurrency;
 mod lookup;
 mod permits;
 mod pool;
+mod refresh;
 mod response;
 mod site;
 
@@ -29,6 +31,7 @@ use tokio::time::{Instant, timeout};
 use self::concurrency::Outcome;
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
+use self::refresh::Refresh;
 use self::response::StatusError;
 pub(crate) use self::site::Arrival;
 use crate::auth::{Cache, Credential, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
@@ -52,7 +55,7 @@ const ERROR_TTL: Duration = Duration::from_secs(60);
 /// The user, or `None` if they are not signed in.
 type AuthResult = Result<Option<Arc<Credential>>, Unavailable>;
 
-type CallResult = Result<Option<Arc<Cached>>, CallError>;
+type CallResult = Result<Arc<Cached>, CallError>;
 
 /// The application can't say who the user is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,15 +112,51 @@ pub struct ForwardAuth {
     state: Mutex<State>,
 }
 
+/// What the application is asked about one request.
+#[derive(Clone, Debug)]
+pub(crate) struct Session {
+    key: Fingerprint,
+    headers: HeaderMap,
+    /// When the request arrived.
+    arrived: Instant,
+}
+
+/// What the application says about a [`Session`].
+#[derive(Debug)]
+pub(crate) struct Identity {
+    pub(crate) user: AuthResult,
+    /// The cookies to set in the user's browser.
+    pub(crate) cookies: Vec<HeaderValue>,
+    /// Whether it comes from a call that this very request has caused.
+    pub(crate) is_fresh: bool,
+}
+
+impl Identity {
+    fn without_call(user: AuthResult) -> Self {
+        Self { user, cookies: Vec::new(), is_fresh: false }
+    }
+}
+
+/// A response of the application.
 #[derive(Debug)]
 struct Cached {
-    user: Arc<Credential>,
+    /// `None` if nobody is signed in. Such a response only displaces an earlier one, and serves no later request.
+    user: Option<Arc<Credential>>,
     until: Timestamp,
+    /// When its call began.
+    began: Instant,
+}
+
+impl Cached {
+    fn valid_user(&self) -> Option<Arc<Credential>> {
+        self.user.clone().filter(|_| self.until > Timestamp::now())
+    }
 }
 
 #[derive(Debug, Default)]
 struct State {
     pending: HashMap<Fingerprint, Lookup>,
+    refreshes: HashMap<Fingerprint, Refresh>,
     /// The last call that got no response, since a user was identified in time.
     outage: Option<(Instant, String)>,
     /// The last response that couldn't be used. It may concern only some users, so others who sign in don't clear it.
@@ -163,45 +202,47 @@ impl ForwardAuth {
         credentials
     }
 
-    /// The user with these [credentials](Self::credentials), and the cookies to set in their browser. The application is asked
-    /// again if its last response was revoked. `will_retry`: the client retries automatically if the application isn't asked now.
-    pub(crate) async fn identify(
-        self: &Arc<Self>,
-        mut headers: HeaderMap,
-        arrival: Arrival<'_>,
-        will_retry: bool,
-        is_revoked: impl Fn(&Principal) -> bool,
-    ) -> (AuthResult, Vec<HeaderValue>) {
+    /// The session of a request with these [credentials](Self::credentials).
+    pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>) -> Session {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
         let client = arrival.client.filter(|_| !site.is_empty()).and_then(|ip| ip.to_string().parse().ok());
         headers.extend(site);
         let lines = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let key = Fingerprint::of(&lines.collect::<String>());
         headers.extend(client.map(|client: HeaderValue| (HeaderName::from_static("x-forwarded-for"), client)));
+        Session { key, headers, arrived: Instant::now() }
+    }
+
+    /// Identifies a session, if possible by a cached response that wasn't revoked. `will_retry`: the client retries automatically
+    /// if the application isn't asked now.
+    pub(crate) async fn identify(
+        self: &Arc<Self>,
+        session: &Session,
+        will_retry: bool,
+        is_revoked: impl Fn(&Principal) -> bool,
+    ) -> Identity {
+        let key = session.key;
         let (lookup, own_attempt) = {
             // Under the lock, or a call could end between the cache lookup and that of `pending`, and be made again.
             let mut state = self.lock();
-            let is_valid =
-                |cached: &Arc<Cached>| cached.until > Timestamp::now() && !is_revoked(&cached.user.principal);
-            if let Some(cached) = self.cache.get(key).filter(is_valid) {
-                return (Ok(Some(Arc::clone(&cached.user))), Vec::new());
+            let cached = self.cache.get(key).and_then(|cached| cached.valid_user());
+            if let Some(user) = cached.filter(|user| !is_revoked(&user.principal)) {
+                return Identity::without_call(Ok(Some(user)));
             }
             match state.pending.get(&key) {
                 Some(lookup) if self.permits.has_spare() => (lookup.clone(), lookup.try_hedge()),
                 Some(lookup) => (lookup.clone(), None),
-                None if state.pending.len() >= PENDING_MAX => return (Err(Unavailable::Overloaded), Vec::new()),
+                None if state.pending.len() >= PENDING_MAX => {
+                    return Identity::without_call(Err(Unavailable::Overloaded));
+                }
                 None => (state.pending.entry(key).or_default().clone(), Some(Attempt::First)),
             }
         };
         if let Some(attempt) = own_attempt {
             // In its own task, since the request may be dropped.
-            tokio::spawn(Arc::clone(self).look_up(key, headers, lookup.clone(), attempt, will_retry));
+            tokio::spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
         }
-        let Some(Answer { attempt, user, cookies }) = lookup.answer().await else {
-            self.lock().outage = Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
-            return (Err(Unavailable::Failed), Vec::new());
-        };
-        (user, if own_attempt == Some(attempt) { cookies } else { Vec::new() })
+        self.wait_for(&lookup, own_attempt).await
     }
 
     pub(crate) fn errors(&self) -> Errors {
@@ -212,11 +253,25 @@ impl ForwardAuth {
         Errors { outage: recent(&state.outage), invalid: recent(&state.invalid) }
     }
 
+    /// `own_attempt` is the call that the waiting request has caused, if any.
+    async fn wait_for(&self, lookup: &Lookup, own_attempt: Option<Attempt>) -> Identity {
+        match lookup.answer().await {
+            Some(Answer { attempt, user, cookies }) if own_attempt == Some(attempt) => {
+                Identity { user, cookies, is_fresh: true }
+            }
+            Some(Answer { user, .. }) => Identity::without_call(user),
+            None => {
+                self.lock().outage =
+                    Some((Instant::now(), format!("no response within {RESPONSE_TIMEOUT:?}: timed out")));
+                Identity::without_call(Err(Unavailable::Failed))
+            }
+        }
+    }
+
     /// Makes one call, and ends the lookup with its result unless another call was faster.
     async fn look_up(
         self: Arc<Self>,
-        key: Fingerprint,
-        headers: HeaderMap,
+        Session { key, headers, .. }: Session,
         lookup: Lookup,
         attempt: Attempt,
         will_retry: bool,
@@ -235,24 +290,36 @@ impl ForwardAuth {
         };
         let mut state = self.lock();
         // If the application is too busy for a hedged call, the first may still succeed.
-        if lookup.is_finished() || attempt != Attempt::First && outcome(&result) == Outcome::Failed {
+        if lookup.is_finished() || matches!(attempt, Attempt::Hedged(_)) && outcome(&result) == Outcome::Failed {
             return;
         }
-        state.pending.remove(&key);
+        if attempt != Attempt::Refresh {
+            state.pending.remove(&key);
+        }
         match &result {
-            Ok(Some(cached)) => {
-                self.cache.insert(key, cached);
-                state.outage.take_if(|_| !lookup.is_overdue());
+            Ok(response) => {
+                self.store(key, response);
+                // Calls may still fail for signed-in users, even if they succeed for guests.
+                state.outage.take_if(|_| response.user.is_some() && !lookup.is_overdue());
             }
-            // Keep the error: calls may still fail for signed-in users.
-            Ok(None) => {}
             Err(error) => {
                 let kind = if error.is_outage() { &mut state.outage } else { &mut state.invalid };
                 *kind = Some((Instant::now(), text::with_causes(error)));
             }
         }
-        let user = result.map(|cached| cached.map(|cached| Arc::clone(&cached.user)));
+        let user = result.map(|response| response.user.clone());
         lookup.finish(Answer { attempt, user: user.map_err(|error| error.for_request()), cookies });
+    }
+
+    /// Calls for one session may overlap, and a slow response must not undo a later sign-out. Call it while the state is locked.
+    fn store(&self, key: Fingerprint, response: &Arc<Cached>) {
+        let is_stored = match self.cache.get(key) {
+            Some(cached) => cached.began <= response.began,
+            None => response.user.is_some(),
+        };
+        if is_stored {
+            self.cache.insert(key, response);
+        }
     }
 
     /// Adds to `cookies` whatever the result: the application may have replaced the session before it failed.
@@ -260,6 +327,7 @@ impl ForwardAuth {
         let client = self.client.get_or_try_init(async || self.build_client()).await?;
         // Before the call, so that a revocation during it covers the response.
         let asked_at = Timestamp::now();
+        let began = Instant::now();
         // So that frameworks answer 401, and don't take the URL for the last page that the user has visited.
         let request = client
             .get(self.url.expose().clone())
@@ -268,15 +336,13 @@ impl ForwardAuth {
         let response = request.headers(headers).send().await.map_err(RequestError::from)?;
         cookies.extend(response.headers().get_all(SET_COOKIE).iter().cloned());
         if !response::has_claims(response.status(), response.headers(), self.url.expose())? {
-            return Ok(None);
+            return Ok(Arc::new(Cached { user: None, until: asked_at, began }));
         }
         let fresh_until = response::max_age(response.headers()).map_or(Timestamp::MAX, |age| asked_at.plus(age));
         let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
         let user = self.verifier.accept_session(text::strip_bom(&body)?, asked_at, Timestamp::now())?;
-        Ok(user.map(|user| {
-            let until = fresh_until.min(user.principal.expires_at.unwrap_or(asked_at));
-            Arc::new(Cached { user: Arc::new(user), until })
-        }))
+        let expires_at = user.as_ref().and_then(|user| user.principal.expires_at).unwrap_or(asked_at);
+        Ok(Arc::new(Cached { user: user.map(Arc::new), until: fresh_until.min(expires_at), began }))
     }
 
     /// Neither a redirect nor a proxy may get to see a session.
@@ -293,8 +359,8 @@ impl ForwardAuth {
 
 fn outcome(result: &CallResult) -> Outcome {
     match result {
-        Ok(Some(_)) => Outcome::Identified,
+        Ok(response) if response.user.is_some() => Outcome::Identified,
         Err(error) if error.is_outage() => Outcome::Failed,
-        Ok(None) | Err(_) => Outcome::Answered,
+        Ok(_) | Err(_) => Outcome::Answered,
     }
 }

@@ -5,7 +5,7 @@
 
 use std::any::Any;
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -18,7 +18,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
 use futures_util::FutureExt;
-use futures_util::future::Either;
+use futures_util::future::{BoxFuture, Either};
 use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
@@ -29,8 +29,9 @@ use super::refused_origins::RefusedOrigins;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
-use super::session::NewCookies;
-use super::{App, Code, Problem, TRACEPARENT, console, credentials, hub, limits, manual, origin, path, retry_later};
+use super::{
+    App, Code, Problem, TRACEPARENT, console, credentials, hub, limits, manual, origin, path, retry_later, session,
+};
 use crate::domain::TraceContext;
 use crate::mercure;
 
@@ -96,10 +97,6 @@ impl Api {
         let (uri, page) =
             (request.uri().clone(), origin::page_among_all(&self.app.options.cors_origins, request.headers()));
         let foreign_page = origin::foreign_page(&uri, request.headers());
-        let new_cookies = self.app.options.forward_auth.as_ref().map(|_| NewCookies::default());
-        if let Some(new_cookies) = &new_cookies {
-            request.extensions_mut().insert(new_cookies.clone());
-        }
         let attribution = Attribution::default();
         request.extensions_mut().insert(attribution.clone());
         let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
@@ -119,9 +116,6 @@ impl Api {
         origin::allow_credentials(page, &mut response);
         if let Some(page) = &foreign_page {
             self.refused_origins.note(page, &response);
-        }
-        if let Some(new_cookies) = new_cookies {
-            new_cookies.add_to(&mut response);
         }
         default_to_no_store(&mut response);
         timer.finish(&response);
@@ -193,7 +187,7 @@ struct Entrance {
 impl Service<Request> for Entrance {
     type Response = Response;
     type Error = Infallible;
-    type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
+    type Future = Either<RouteFuture<Infallible>, BoxFuture<'static, Result<Response, Infallible>>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -201,7 +195,7 @@ impl Service<Request> for Entrance {
 
     fn call(&mut self, request: Request) -> Self::Future {
         if let Err(problem) = origin::check_host(&self.app.options, &request) {
-            return Either::Right(ready(Ok(problem.into_response())));
+            return Either::Right(ready(Ok(problem.into_response())).boxed());
         }
         let path = request.uri().path();
         if request.method() == Method::GET
@@ -212,7 +206,12 @@ impl Service<Request> for Entrance {
             // An `EventSource` keeps a delay until it gets another, and a hub stream sends none of its own.
             let response =
                 if path == mercure::PATH { retry_later::retry_later() } else { retry_later::retry_after(wait) };
-            return Either::Right(ready(Ok(response)));
+            return Either::Right(ready(Ok(response)).boxed());
+        }
+        if let Some(forward_auth) = &self.app.options.forward_auth {
+            let response =
+                session::route(Arc::clone(&self.app), Arc::clone(forward_auth), self.router.clone(), request);
+            return Either::Right(response.map(Ok).boxed());
         }
         Either::Left(self.router.call(request))
     }

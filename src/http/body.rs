@@ -127,14 +127,14 @@ pub(super) async fn read(
 /// Even a chunk of one byte keeps a whole read buffer of its connection alive, so chunks are copied and dropped as they arrive.
 /// A body that consists of a single chunk is not copied.
 #[derive(Default)]
-struct BodyBuffer {
+pub(super) struct BodyBuffer {
     /// The first chunk, until a second one arrives.
     single: Bytes,
     joined: Vec<u8>,
 }
 
 impl BodyBuffer {
-    fn push(&mut self, chunk: Bytes) {
+    pub(super) fn push(&mut self, chunk: Bytes) {
         if self.len() == 0 {
             self.single = chunk;
         } else if !chunk.is_empty() {
@@ -148,7 +148,7 @@ impl BodyBuffer {
         self.single.len() + self.joined.len()
     }
 
-    fn into_bytes(self) -> Bytes {
+    pub(super) fn into_bytes(self) -> Bytes {
         if self.joined.is_empty() { self.single } else { self.joined.into() }
     }
 }

@@ -35,6 +35,7 @@ mod query;
 mod quotas;
 mod refusal;
 mod refused_origins;
+mod replayable_body;
 mod requester;
 mod retry_later;
 mod routes;

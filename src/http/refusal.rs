@@ -37,6 +37,13 @@ impl Attribution {
     }
 }
 
+/// Whether a request of an authenticated client was refused for lack of a permission, even if it is told "not found".
+pub(super) fn lacks_permission(parts: &Parts, response: &Response) -> bool {
+    let Some(problem) = response.extensions().get::<Problem>() else { return false };
+    let is_hidden = |Attribution(slot): &Attribution| matches!(slot.lock().1, Some(RefusalReason::Forbidden(_)));
+    problem.code() == Code::Forbidden || parts.extensions.get().is_some_and(is_hidden)
+}
+
 /// A response extension: the topic of each line of a refused publish to many topics. `None` if a line names no valid one.
 #[derive(Clone, Debug)]
 pub(super) struct RefusedLines(pub(super) Vec<Option<TopicName>>);

@@ -1,37 +1,104 @@
 //! Requests that carry a session of the application, which [forward auth](crate::forward_auth) checks.
+//!
+//! A cached response of the application may lack a permission that the user has just been given. So if a route denies a request
+//! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
+//! checks permissions before any write that isn't idempotent.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
 use axum::http::request::Parts;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
+use tower::Service;
 
 use super::limits::Remote;
 use super::metrics::StreamResult;
+use super::refusal::{Attribution, lacks_permission};
+use super::replayable_body::ReplayableBody;
 use super::retry_later::is_raw_stream;
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin};
 use crate::auth::{Credential, Principal};
-use crate::forward_auth::{Arrival, Unavailable};
+use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
 
-/// A request extension that takes the application's `Set-Cookie` to the response, whatever that is.
-#[derive(Clone, Debug, Default)]
-pub(super) struct NewCookies(Arc<OnceLock<Vec<HeaderValue>>>);
+/// A request extension through which [`user`] reports to [`route`].
+struct SessionContext {
+    body: ReplayableBody,
+    /// The application's `Set-Cookie`, which goes into the response, whatever that is.
+    cookies: Mutex<Vec<HeaderValue>>,
+    /// The session and its user, if the application's response may be older than the request.
+    cached: OnceLock<(Session, Arc<Credential>)>,
+}
 
-impl NewCookies {
-    pub(super) fn add_to(&self, response: &mut Response) {
-        for cookie in self.0.get().into_iter().flatten() {
-            response.headers_mut().append(SET_COOKIE, cookie.clone());
+/// A request extension for the second pass: the user after the refresh, or `None` if they have signed out.
+#[derive(Clone)]
+struct RefreshedUser(Option<Arc<Credential>>);
+
+/// Routes a request that may carry a session.
+pub(super) async fn route(
+    app: Arc<App>,
+    forward_auth: Arc<ForwardAuth>,
+    mut router: Router,
+    request: Request,
+) -> Response {
+    let (parts, body) = request.into_parts();
+    let body = ReplayableBody::new(body);
+    let context = Arc::new(SessionContext { body: body.clone(), cookies: Mutex::default(), cached: OnceLock::new() });
+    let mut request = Request::from_parts(parts.clone(), Body::new(body));
+    request.extensions_mut().insert(Arc::clone(&context));
+    let mut response = router.call(request).await.into_response();
+
+    if lacks_permission(&parts, &response) {
+        match context.refresh(&app, &forward_auth, parts).await {
+            Ok(Some(request)) => response = router.call(request).await.into_response(),
+            Ok(None) => {}
+            Err(problem) => response = problem.into_response(),
         }
+    }
+
+    for cookie in context.cookies.lock().drain(..) {
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
+    response
+}
+
+impl SessionContext {
+    /// Asks the application again if a denial rests on a cached response. Returns the request to route again, or `None` if the
+    /// denial stands.
+    async fn refresh(
+        &self,
+        app: &App,
+        forward_auth: &Arc<ForwardAuth>,
+        mut parts: Parts,
+    ) -> Result<Option<Request>, Problem> {
+        let Some((session, cached)) = self.cached.get() else { return Ok(None) };
+        let _permit = if credentials::is_for_stream(&parts) { admit_pending_stream(app, &parts)? } else { None };
+        let Identity { user, cookies, .. } = forward_auth.refresh(session).await;
+        self.cookies.lock().extend(cookies);
+
+        let Ok(user) = user else { return Ok(None) };
+        if user.as_ref().is_some_and(|user| user.has_same_permissions(cached)) {
+            return Ok(None);
+        }
+        Attribution::set(&parts, None, None);
+        parts.extensions.insert(RefreshedUser(user));
+        Ok(Some(Request::from_parts(parts, self.body.replay())))
     }
 }
 
 /// Asks the application which user the request's session belongs to, if forward auth is configured.
 pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credential>>, Problem> {
     let Some(forward_auth) = &app.options.forward_auth else { return Ok(None) };
+    if let Some(RefreshedUser(user)) = parts.extensions.get() {
+        return Ok(user.clone());
+    }
     let credentials = forward_auth.credentials(&parts.headers);
     if credentials.is_empty() {
         return Ok(None);
@@ -49,11 +116,18 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
     let will_retry = overload.is_some() && !is_raw_stream(&parts.uri);
+    let session = forward_auth.session(credentials, arrival);
     // Boxed, so that it doesn't make the future of every request larger.
-    let (user, cookies) = Box::pin(forward_auth.identify(credentials, arrival, will_retry, is_revoked)).await;
-    if let Some(NewCookies(slot)) = parts.extensions.get() {
-        slot.get_or_init(|| cookies);
+    let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
+
+    if let Some(context) = parts.extensions.get::<Arc<SessionContext>>() {
+        context.cookies.lock().extend(cookies);
+        if !is_fresh && let Ok(Some(user)) = &user {
+            context.cached.get_or_init(|| (session, Arc::clone(user)));
+            context.body.record();
+        }
     }
+
     user.map_err(|unavailable| {
         let mut wait = Duration::ZERO;
         match (overload, unavailable) {

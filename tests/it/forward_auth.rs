@@ -1,5 +1,7 @@
 //! `--auth-url`: signing in with the session of an application.
 
+mod refresh;
+
 use std::sync::{Arc, Mutex};
 
 use axum::Router;

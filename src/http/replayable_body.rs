@@ -1,0 +1,66 @@
+//! A request body that can be read a second time.
+
+use std::mem;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Body, Bytes, HttpBody};
+use futures_util::{StreamExt, stream};
+use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
+
+use super::body::BodyBuffer;
+
+/// Clones share the body. It is never read ahead, so the limits of its reader also bound the recording.
+#[derive(Clone)]
+pub(super) struct ReplayableBody(Arc<Mutex<Progress>>);
+
+struct Progress {
+    unread: Body,
+    recorded: Option<BodyBuffer>,
+}
+
+impl ReplayableBody {
+    pub(super) fn new(body: Body) -> Self {
+        Self(Arc::new(Mutex::new(Progress { unread: body, recorded: None })))
+    }
+
+    /// Keeps what is read from now on.
+    pub(super) fn record(&self) {
+        self.0.lock().recorded.get_or_insert_default();
+    }
+
+    /// Takes what was recorded, followed by what is unread.
+    pub(super) fn replay(&self) -> Body {
+        let mut progress = self.0.lock();
+        let unread = mem::take(&mut progress.unread);
+        let recorded = progress.recorded.take().unwrap_or_default().into_bytes();
+        if recorded.is_empty() {
+            return unread;
+        }
+        Body::from_stream(stream::iter([Ok(recorded)]).chain(unread.into_data_stream()))
+    }
+}
+
+impl HttpBody for ReplayableBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let mut progress = self.0.lock();
+        let Some(frame) = ready!(Pin::new(&mut progress.unread).poll_frame(cx)?) else {
+            // A body must not be polled after its end.
+            progress.unread = Body::empty();
+            return Poll::Ready(None);
+        };
+        if let (Some(recorded), Some(chunk)) = (&mut progress.recorded, frame.data_ref()) {
+            recorded.push(chunk.clone());
+        }
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.lock().unread.size_hint()
+    }
+}
