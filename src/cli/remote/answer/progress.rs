@@ -245,7 +245,11 @@ impl ProviderData {
             _ if kind.starts_with("interaction.") => vec![outcome(&self.interaction).status, self.status.clone()],
             _ => choices.iter().map(|choice| choice.finish_reason.clone()).collect(),
         };
-        reasons.iter().find_map(|reason| FAILURE_REASONS.iter().copied().find(|failure| reason == failure))
+        reasons.iter().find_map(|reason| {
+            // Gemini's OpenAI-compatible endpoint adds a prefix, as in `function_call_filter: MALFORMED_FUNCTION_CALL`.
+            let reason = reason.as_str()?.rsplit(": ").next()?;
+            FAILURE_REASONS.iter().copied().find(|failure| reason == *failure)
+        })
     }
 
     /// Empty if they are an application's, such as those of a poll.
