@@ -14,7 +14,6 @@ use tokio::task::spawn_blocking;
 use crate::ca::TestCa;
 use crate::cli::{self, Running, run_command};
 use crate::cluster::{Cluster, ReservedAddress, Subscriber, wait_until, with_timeout};
-use crate::commands_behind_a_proxy::start_proxy_with_later_time;
 use crate::terminal::Terminal;
 
 pub(crate) fn repl(servers: &str, args: &[&str]) -> Command {
@@ -37,6 +36,12 @@ pub(crate) async fn run_with_input(mut command: Command, input: &str) -> (Option
     let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
     let output = spawn_blocking(|| child.wait_with_output()).await.expect("no panic").expect("it ends");
     (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
+}
+
+/// Waits until all messages are older than a slow round trip. `repl sub` may print younger ones as new.
+pub(crate) async fn wait_until_messages_are_old(cluster: &Cluster) {
+    let recent = async || cluster.client.get(cluster.url(0), "/sse?match=**&after=1500ms&wait=0s").await.expect(200);
+    wait_until("no message is recent", async || (!recent().await.text.contains("createdAt")).then_some(())).await;
 }
 
 #[tokio::test]
@@ -242,9 +247,9 @@ async fn pub_sub_and_topic_work_together() {
     let expected = "1 a  {} {\"n\":1.00000000000000000001}\n2 a line {\"by\":\"me\"} \"some text\"\n3 a  {} true\n\
                     4 a  {} []\n5 a  {} 5\n";
     assert_eq!(execute(&[&all[..], &[format]].concat()).await, (Some(0), expected.to_owned()));
-    let later = start_proxy_with_later_time(&cluster).await;
+    wait_until_messages_are_old(&cluster).await;
     assert_eq!(
-        run(repl(&later, &["sub", "--match", "*", "--tail", "2", "-n", "2", "--format", "{value}\\n"])).await.1,
+        execute(&["sub", "--match", "*", "--tail", "2", "-n", "2", "--format", "{value}\\n"]).await.1,
         "[]\n5\n"
     );
     let (code, nothing) = execute(&["sub", "b", "-n", "1", "--timeout", "100ms"]).await;
@@ -268,12 +273,13 @@ async fn pub_sub_and_topic_work_together() {
 #[tokio::test]
 async fn sub_exits_after_the_last_message_of_its_topic() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
-    let later = start_proxy_with_later_time(&cluster).await;
-    let sub =
-        async |args: &[&str]| run(repl(&later, &[&["sub", "answer", "--format", "{value}"], args].concat())).await;
+    let sub = async |args: &[&str]| {
+        run(repl(cluster.url(0), &[&["sub", "answer", "--format", "{value}"], args].concat())).await
+    };
     let lines = "{\"value\": 4}\n{\"value\": 2, \"end\": true}\n";
     assert_eq!(run_with_input(repl(cluster.url(0), &["pub", "answer", "--jsonl"]), lines).await.0, Some(0));
     assert_eq!(sub(&["--from", "earliest"]).await, (Some(0), "4\n2\n".to_owned()));
+    wait_until_messages_are_old(&cluster).await;
     assert_eq!(sub(&[]).await, (Some(0), String::new()), "the topic has already had its final message");
     assert_eq!(sub(&["--tail", "1", "-n", "2"]).await, (Some(1), "2\n".to_owned()), "another one won't come");
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
@@ -42,19 +42,6 @@ impl Proxy {
         let address = serve("127.0.0.1", Router::new().fallback(respond).with_state(proxy.clone())).await;
         (proxy, address.to_string())
     }
-}
-
-/// Starts a proxy that reports a much later cluster time, and returns its address. Through it, every stored message is
-/// older than the start of `repl sub`, which may otherwise print those of the last round trip as new.
-pub(crate) async fn start_proxy_with_later_time(cluster: &Cluster) -> String {
-    async fn respond_with_later_time(proxy: State<Arc<Proxy>>, request: Request) -> Response {
-        let mut response = respond(proxy, request).await;
-        response.headers_mut().insert("repl-time", HeaderValue::from_static("2200-01-01T00:00:00.000Z"));
-        response
-    }
-
-    let proxy = Arc::new(Proxy { node: cluster.url(0).to_owned(), ..Proxy::default() });
-    serve("127.0.0.1", Router::new().fallback(respond_with_later_time).with_state(proxy)).await.to_string()
 }
 
 async fn respond(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
