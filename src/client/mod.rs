@@ -18,6 +18,7 @@ mod start;
 mod status_stream;
 mod stream;
 mod subscription;
+mod tail_limit;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -12,6 +12,7 @@ use super::failover::Failover;
 use super::sse::SseEvent;
 use super::start::{Start, Verdict};
 use super::stream::Stream;
+use super::tail_limit::TailLimit;
 use super::{Client, ClientError, Server};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -76,6 +77,7 @@ pub struct Subscription<'a> {
     /// The event to resume after.
     cursor: Option<String>,
     start: Option<Start>,
+    tail_limit: Option<TailLimit>,
     stream: Option<Stream>,
     steps: VecDeque<Step>,
     failover: Failover<'a>,
@@ -92,6 +94,7 @@ impl Client {
             query,
             cursor: None,
             start: None,
+            tail_limit: None,
             stream: None,
             steps: VecDeque::new(),
             failover: Failover::new(self),
@@ -104,6 +107,11 @@ impl Subscription<'_> {
     /// Makes it resume after the cursor if there is one, and otherwise begin at the start. Without either, its parameters decide.
     pub(crate) fn starting(self, cursor: Option<String>, start: Option<Start>) -> Self {
         Self { start: start.filter(|_| cursor.is_none()), cursor, ..self }
+    }
+
+    /// Limits it to so many messages of each topic, even if it has to reconnect. It is of no use after [`Event::Ready`].
+    pub(crate) fn limit_tail(&mut self, length: u64) {
+        self.tail_limit = Some(TailLimit::new(length));
     }
 
     /// Replaces the parameters for the following connections.
@@ -148,6 +156,12 @@ impl Subscription<'_> {
     }
 
     async fn connect(&mut self) -> Result<(), ClientError> {
+        if self.cursor.is_some()
+            && let Some(limit) = &mut self.tail_limit
+        {
+            limit.resume();
+        }
+
         let start = self.start.as_mut().map(Start::parameter);
         let opened = self.failover.open("/sse", |mut request| {
             if let Some(cursor) = &self.cursor {
@@ -197,8 +211,10 @@ impl Subscription<'_> {
                         Event::Message(message) if message.end => Some(Event::Ended(message.topic.clone())),
                         _ => None,
                     };
-                    self.steps.push_back(Step { event: Some(event), cursor: id });
-                    self.steps.extend(ended.map(|ended| Step { event: Some(ended), cursor: None }));
+                    self.push(Step { event: Some(event), cursor: id });
+                    if ended.is_some() {
+                        self.push(Step { event: ended, cursor: None });
+                    }
                 }
                 Some(Action::Move(server)) => {
                     if let Some(server) = server {
@@ -207,9 +223,16 @@ impl Subscription<'_> {
                     self.stream = None;
                 }
                 Some(Action::End(reason)) => self.end = Some(ClientError::Ended(reason)),
-                Some(Action::Nothing) => self.steps.push_back(Step { event: None, cursor: id }),
+                Some(Action::Nothing) => self.push(Step { event: None, cursor: id }),
                 None => self.end = Some(ClientError::Garbled(server.clone())),
             }
+        }
+    }
+
+    fn push(&mut self, step: Step) {
+        match &mut self.tail_limit {
+            Some(limit) => limit.push(step, &mut self.steps),
+            None => self.steps.push_back(step),
         }
     }
 }

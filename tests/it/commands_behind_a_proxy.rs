@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -16,8 +16,8 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use crate::cli::{Running, run_command};
-use crate::client_commands::{repl, run, run_with_input};
-use crate::cluster::{Client, Cluster, serve, wait_until, with_timeout};
+use crate::client_commands::{repl, run, run_with_input, wait_until_messages_are_old};
+use crate::cluster::{Client, Cluster, serve, slow_link_to, wait_until, with_timeout};
 
 const BODY_BYTES_MAX: usize = 10_000;
 
@@ -33,6 +33,8 @@ struct Proxy {
     /// How many GETs and other requests have got that status, without probes.
     answered: [AtomicUsize; 2],
     ends_responses: Notify,
+    /// Whether it ends the next stream after its first message.
+    interrupts: AtomicBool,
 }
 
 impl Proxy {
@@ -41,6 +43,12 @@ impl Proxy {
         let proxy = Arc::new(Self { node: cluster.url(0).to_owned(), buffers, ..Self::default() });
         let address = serve("127.0.0.1", Router::new().fallback(respond).with_state(proxy.clone())).await;
         (proxy, address.to_string())
+    }
+
+    /// As [`Self::start`], behind a link of 80 ms.
+    async fn start_far_away(cluster: &Cluster) -> (Arc<Self>, String) {
+        let (proxy, address) = Self::start(cluster, false).await;
+        (proxy, slow_link_to(address).await)
     }
 }
 
@@ -64,8 +72,22 @@ async fn respond(State(proxy): State<Arc<Proxy>>, request: Request) -> Response 
     if proxy.buffers {
         return (head, body.collect().await.map(|body| body.to_bytes()).unwrap_or_default()).into_response();
     }
+    if proxy.interrupts.swap(false, Ordering::SeqCst) {
+        return ([("content-type", "text/event-stream")], up_to_first_message(body).await).into_response();
+    }
     let body = body.into_data_stream().take_until(async move { proxy.ends_responses.notified().await });
     (head, Body::from_stream(body)).into_response()
+}
+
+async fn up_to_first_message(stream: reqwest::Body) -> String {
+    let mut chunks = stream.into_data_stream();
+    let mut text = String::new();
+    loop {
+        text += &String::from_utf8_lossy(&chunks.next().await.expect("a message").expect("a chunk"));
+        if let Some((first, _)) = text.split_once("}\n\n") {
+            return format!("{first}}}\n\n");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,16 +174,41 @@ async fn pub_stops_at_the_message_that_a_firewall_rejects() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sub_gets_what_is_published_before_its_stream_opens() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
-    for (topic, start) in [("a", "--from=now"), ("b", "--tail=1")] {
-        let (proxy, address) = Proxy::start(&cluster, false).await;
+    cluster.client.ensure_topic_with_retention(cluster.url(0), "latest", 1).await;
+    let cases = [
+        (["new", "--from=now", "--exit-at-ready"], "1\n2\n3\n"),
+        (["followed", "--tail=1", "--count=3"], "1\n2\n3\n"),
+        (["once", "--tail=2", "--exit-at-ready"], "2\n3\n"),
+        (["latest", "--tail=1", "--exit-at-ready"], "3\n"),
+    ];
+    for ([topic, ..], _) in cases {
+        cluster.client.publish(cluster.url(0), topic, 0.into()).await;
+    }
+    wait_until_messages_are_old(&cluster).await;
+
+    for ([topic, start, end], expected) in cases {
+        let (proxy, address) = Proxy::start_far_away(&cluster).await;
         proxy.status.store(502, Ordering::SeqCst);
-        let read = ["sub", topic, start, "--exit-at-ready", "--format={value}", "--retry-timeout=1h"];
+        let read = ["sub", topic, start, end, "--exit-at-gap", "--format={value}", "--retry-timeout=1h"];
         let reader = tokio::spawn(run(repl(&address, &read)));
         wait_until("a request fails", async || (proxy.answered[0].load(Ordering::SeqCst) > 0).then_some(())).await;
-        for value in 1..=3 {
-            cluster.client.publish(cluster.url(0), topic, value.into()).await;
-        }
+        cluster.client.publish_all(cluster.url(0), topic, 1..=3).await;
         proxy.status.store(0, Ordering::SeqCst);
-        assert_eq!(reader.await.expect("no panic"), (Some(0), "1\n2\n3\n".to_owned()), "{start}");
+        assert_eq!(reader.await.expect("no panic"), (Some(0), expected.to_owned()), "{topic}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tail_that_is_read_once_keeps_its_length_when_its_stream_is_interrupted() {
+    let cluster = Cluster::with(1, &["--auto-create"]).await;
+    for topic in ["a", "b"] {
+        cluster.client.publish_all(cluster.url(0), topic, 1..=4).await;
+    }
+    let (proxy, address) = Proxy::start_far_away(&cluster).await;
+    proxy.interrupts.store(true, Ordering::SeqCst);
+    let read = ["sub", "a", "b", "--tail=2", "--exit-at-ready", "--format={topic}{value}"];
+    let reader = tokio::spawn(run(repl(&address, &read)));
+    wait_until("the stream opens", async || (!proxy.interrupts.load(Ordering::SeqCst)).then_some(())).await;
+    cluster.client.publish(cluster.url(0), "a", 5.into()).await;
+    assert_eq!(reader.await.expect("no panic"), (Some(0), "a3\na4\nb3\nb4\n".to_owned()));
 }

@@ -15,7 +15,7 @@ use super::{Gap, TimedOut};
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::output::is_json;
 use crate::cli::report::notice;
-use crate::client::{Client, Event, Message, Start, Step};
+use crate::client::{Client, Event, Message, Start, Step, Subscription};
 use crate::config;
 
 const TERMINAL_FORMAT: &str = "{time}  {topic}  {value}";
@@ -135,16 +135,8 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
         None if io::stdout().is_terminal() => TERMINAL_FORMAT,
         None => PIPE_FORMAT,
     };
-    let mut query = selection(matches);
-    let reads_one_topic = matches!(query.as_slice(), [("topic", _)]);
-    let from = matches.get_one::<String>("from").cloned().unwrap_or_default();
-    let start = match matches.get_one::<u64>("tail") {
-        Some(count) => Some(Start::tail(*count)),
-        None if from == "now" => Some(Start::ago(Duration::ZERO)),
-        None => config::duration(&from).map(Start::ago),
-    };
-    query.extend(start.is_none().then_some(("after", from)));
-    let mut subscription = client.subscribe(query).starting(file.and_then(CursorFile::cursor), start);
+    let reads_one_topic = matches!(selection(matches).as_slice(), [("topic", _)]);
+    let mut subscription = subscribe(matches, client, file);
     let mut connection = ConnectionNotice::new("sub");
     let mut is_done = false;
     while !is_done {
@@ -182,6 +174,34 @@ async fn follow(matches: &ArgMatches, client: &Client, file: Option<&CursorFile>
         }
     }
     Ok(())
+}
+
+fn subscribe<'a>(matches: &ArgMatches, client: &'a Client, file: Option<&CursorFile>) -> Subscription<'a> {
+    let mut query = selection(matches);
+    let cursor = file.and_then(CursorFile::cursor);
+    let tail = matches.get_one::<u64>("tail").copied();
+
+    // This reads the latest messages once, so it doesn't matter which of them were published after the command began.
+    if let Some(length) = tail
+        && matches.get_flag("exit-at-ready")
+    {
+        query.push(("tail", length.to_string()));
+        let mut subscription = client.subscribe(query).starting(cursor, None);
+        // A saved cursor must not pass a message that wasn't printed.
+        if file.is_none() {
+            subscription.limit_tail(length);
+        }
+        return subscription;
+    }
+
+    let from = matches.get_one::<String>("from").cloned().unwrap_or_default();
+    let start = match tail {
+        Some(count) => Some(Start::tail(count)),
+        None if from == "now" => Some(Start::ago(Duration::ZERO)),
+        None => config::duration(&from).map(Start::ago),
+    };
+    query.extend(start.is_none().then_some(("after", from)));
+    client.subscribe(query).starting(cursor, start)
 }
 
 /// The query parameters for the selected topics.
