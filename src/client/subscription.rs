@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::header::HeaderName;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::failover::Failover;
 use super::sse::SseEvent;
@@ -19,6 +19,9 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// A server that is silent for longer is considered dead. By default it sends a heartbeat every 15 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The shortest time from the opening of a stream to the next request, even if the stream says to reconnect at once.
+const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -79,6 +82,8 @@ pub struct Subscription<'a> {
     start: Option<Start>,
     tail_limit: Option<TailLimit>,
     stream: Option<Stream>,
+    /// When the latest stream opened.
+    opened_at: Option<Instant>,
     steps: VecDeque<Step>,
     failover: Failover<'a>,
     /// The final error, returned after the remaining events.
@@ -96,6 +101,7 @@ impl Client {
             start: None,
             tail_limit: None,
             stream: None,
+            opened_at: None,
             steps: VecDeque::new(),
             failover: Failover::new(self),
             end: None,
@@ -156,6 +162,9 @@ impl Subscription<'_> {
     }
 
     async fn connect(&mut self) -> Result<(), ClientError> {
+        if let Some(opened_at) = self.opened_at {
+            sleep_until(opened_at + REOPEN_AFTER).await;
+        }
         if self.cursor.is_some()
             && let Some(limit) = &mut self.tail_limit
         {
@@ -171,6 +180,7 @@ impl Subscription<'_> {
         });
         match opened.await {
             Ok(stream) => {
+                self.opened_at = Some(Instant::now());
                 let is_usable = self.start.as_mut().is_none_or(|start| start.accept_response(stream.cluster_time()));
                 self.stream = is_usable.then_some(stream);
                 Ok(())

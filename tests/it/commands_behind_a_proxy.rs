@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering};
+use std::time::Instant;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -12,7 +13,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
 
 use crate::cli::{Running, run_command};
@@ -211,4 +212,46 @@ async fn a_tail_that_is_read_once_keeps_its_length_when_its_stream_is_interrupte
     wait_until("the stream opens", async || (!proxy.interrupts.load(Ordering::SeqCst)).then_some(())).await;
     cluster.client.publish(cluster.url(0), "a", 5.into()).await;
     assert_eq!(reader.await.expect("no panic"), (Some(0), "a3\na4\nb3\nb4\n".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sub_sends_at_most_ten_requests_a_second_whatever_its_streams_say() {
+    for body in ["retry: 0\n\n", "event: repl.move\ndata: {\"nodes\":[]}\n\n"] {
+        let (arrived, mut arrivals) = mpsc::unbounded_channel();
+        let router = Router::new().fallback(async move || {
+            let _ = arrived.send(Instant::now());
+            ([("content-type", "text/event-stream")], body)
+        });
+        let address = serve("127.0.0.1", router).await.to_string();
+        let _reader = Running::start(&mut repl(&address, &["sub", "a", "--retry-timeout=1h"]));
+
+        // A slow machine can only make the pauses longer.
+        let mut times = Vec::new();
+        while times.len() < 5 {
+            times.extend(with_timeout("it reconnects", arrivals.recv()).await);
+        }
+        assert!(times.windows(2).all(|pair| (pair[1] - pair[0]).as_millis() >= 100), "{body:?}: {times:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rate_limit_on_a_slow_link_neither_loses_nor_repeats_a_message() {
+    let cluster = Cluster::with(1, &["--auto-create"]).await;
+    let (proxy, address) = Proxy::start_far_away(&cluster).await;
+    let reader = Running::start(&mut repl(&address, &["sub", "a", "--count=3", "--format={value}"]));
+    let streams = async || cluster.client.get(cluster.url(0), "/streams").await.json();
+    wait_until("the stream opens", async || streams().await["streams"].get(0).map(|_| ())).await;
+    cluster.client.publish(cluster.url(0), "a", 1.into()).await;
+    assert_eq!(reader.read_until("1"), "1\n");
+
+    proxy.status.store(429, Ordering::SeqCst);
+    proxy.ends_responses.notify_waiters();
+    let writer = tokio::spawn(run_with_input(repl(&address, &["pub", "a", "--lines"]), "2\n3\n"));
+    let have_retried = || proxy.answered.iter().all(|count| count.load(Ordering::SeqCst) > 3);
+    wait_until("both commands keep trying", async || have_retried().then_some(())).await;
+    proxy.status.store(0, Ordering::SeqCst);
+
+    assert_eq!(writer.await.expect("no panic").0, Some(0));
+    assert_eq!(reader.read_until("3"), "2\n3\n");
+    assert_eq!(reader.wait_for_exit(), Some(0));
 }
