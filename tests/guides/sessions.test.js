@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import {once} from 'node:events'
 import {createServer} from 'node:http'
 import test from 'node:test'
+import {runInNewContext} from 'node:vm'
 
 import {Broker, freePorts} from '../browser/support/broker.js'
 import {issuer} from '../browser/support/console.js'
@@ -18,6 +19,10 @@ const {NO_PACKAGES, NO_SDKS, NO_POSTGRES, NO_LARAVEL} = process.env
 const DJANGO = commandsOf('Django', 'serve')
 const LARAVEL = commandsOf('Laravel', 'serve')
 const EXPRESS = Document.of('docs/sessions.md').codeBlocks('Express', 'sh', 'create', 'serve', 'startWithSessions')
+const BY_URL = {
+  ...Document.of('docs/sessions.md').codeBlocks('A permission check for each URL', 'nginx', 'header'),
+  ...Document.of('docs/sessions.md').codeBlocks('A permission check for each URL', 'js', 'recipe'),
+}
 
 /**
  * The guides' applications in production, with the routes of projects/sessions: /test/in/ID and /test/out sign in and out.
@@ -140,6 +145,55 @@ for (const name of Object.keys(PROXIES)) {
     assert.deepEqual(told, [proxy.host, proxy.host, 'http'])
   })
 }
+
+test('behind nginx, the application checks the documents that a URL names', {skip: skipWithout('nginx')}, async (t) => {
+  const canRead = (_user, id) => id !== 'secret'
+  const canWrite = (_user, id) => id === 'own'
+  const permissionsFor = runInNewContext(`(${BY_URL.recipe})`, {URL, canRead, canWrite})
+  const asked = []
+  const app = createServer(async ({headers}, response) => {
+    const uri = headers['x-original-uri']
+    asked.push(uri)
+    if (!headers.cookie) return response.writeHead(401).end()
+    response.end(JSON.stringify({sub: 'secret', exp: Date.now() / 1000 + 300, repl: await permissionsFor('secret', uri)}))
+  })
+  await once(app.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => app.close().closeAllConnections())
+
+  const origin = 'https://app.example'
+  const auth = ['--auth-url', `http://127.0.0.1:${app.address().port}`, '--auth-header', 'X-Original-URI']
+  const node = await Broker.start(t, ...auth, '--cors-origin', origin, '--auto-create', '--anonymous-subscribe', 'news')
+  const {port, wrap} = PROXIES.nginx
+  const ports = {7375: node.port, 7385: node.port, 7395: node.port, [port]: await freePorts()}
+  const settings = configurationOf('nginx').replace('proxy_set_header', (first) => BY_URL.header + first)
+  const proxy = await startProxy(t, 'nginx', wrap(substitute(settings, ports)), ports[port])
+  const status = async (path, body, user = {Cookie: 'session=1'}) => {
+    const type = path === '/messages' ? 'application/x-ndjson' : 'application/json'
+    const headers = {...user, 'Origin': origin, 'Content-Type': type, 'X-Original-URI': '/forged'}
+    const response = await fetch(proxy + path, {method: body ? 'POST' : 'GET', headers, body: JSON.stringify(body)})
+    await response.body.cancel()
+    return response.status
+  }
+
+  for (const [path, expected, body] of [
+    ['/sse?topic=doc:1&topic=doc%3A5000&presence=doc:2', 200],
+    ['/topics/doc%3Aown', 201, {value: 1}],
+    ['/topics/doc:own/messages', 200],
+    ['/topics/doc:1', 403, {value: 1}],
+    ['/sse?topic=doc:secret', 403],
+    ['/sse?topic=doc:*&match=doc:*', 403],
+    ['/sse?topic=doc:{sub}&topic=doc:secret', 403],
+    ['/messages', 403, {topic: 'doc:own', value: 1}],
+  ]) {
+    assert.equal(await status(path, body), expected, path)
+  }
+  assert.equal((await permissionsFor('secret', '/sse?topic=doc:*&topic=doc:{sub}&topic=user:1')).subscribe.length, 0)
+
+  asked.length = 0
+  for (const topic of ['doc:1', 'doc:1', 'doc:2']) await status(`/sse?topic=${topic}`)
+  for (const topic of ['news', 'news']) await status(`/sse?topic=${topic}`, undefined, {})
+  assert.deepEqual(asked, ['doc:1', 'doc:2', 'news', 'news'].map((topic) => `/sse?topic=${topic}`))
+})
 
 /** Follows a guide, and opens a browser for its site. */
 async function startApplication(t, {database, start, create, serve, startWithSessions}) {
