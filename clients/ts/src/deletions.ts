@@ -12,10 +12,9 @@ export interface Deletions {
 /** Records the deletion that an event at `id` reports. Returns `false` if a new connection only repeats it. */
 export function recordDeletion(holder: {deletions?: Deletions}, topic: string, id: Cursor, isReplay: boolean): boolean {
   if (!mayRepeat(holder.deletions, id)) holder.deletions = {topics: new Set()}
-  const {deletions} = holder
-  if (isReplay && deletions.topics.has(topic)) return false
-  deletions.topics.add(topic)
-  deletions.upTo = isReplay ? undefined : id
+  if (isReplay && holder.deletions.topics.has(topic)) return false
+  holder.deletions.topics.add(topic)
+  holder.deletions.upTo = isReplay ? undefined : id
   return true
 }
 

@@ -106,10 +106,13 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   const deliver = (subscriber: Subscriber, message: Message, id: Cursor): void => {
-    if (!advance(subscriber, id, message.topic) || !admits(subscriber, message)) return
+    if (!advance(subscriber, id, message.topic)) return
+    // The topic exists again, so its next deletion is a new one.
+    subscriber.deletions?.topics.delete(message.topic)
+    if (!admits(subscriber, message)) return
+
     if (subscriber.start?.kind !== 'tail') subscriber.start = undefined
     subscriber.cursor = id
-    subscriber.deletions?.topics.delete(message.topic)
     runCallback(() => subscriber.message(message))
     if (subscriber.drained()) congested.add(subscriber)
   }
@@ -221,9 +224,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       if (!covers(selection, subscriber.selection)) return false
       attached.add(subscriber)
       if (subscriber.drained()) congested.add(subscriber)
-      const {deletions} = reported
-      if (isStarting(subscriber) && mayRepeat(deletions, positions.cursor))
-        subscriber.deletions ??= {...deletions, topics: new Set(deletions.topics)}
+      if (isStarting(subscriber) && mayRepeat(reported.deletions, positions.cursor))
+        subscriber.deletions ??= {...reported.deletions, topics: new Set(reported.deletions.topics)}
       // Replays what the other subscribers know already: presence, and topics that have ended.
       for (const snapshot of snapshots.all())
         if (isPresenceCurrent && watches(subscriber.selection, snapshot))
@@ -247,6 +249,7 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       const event = body as Message & Gap
       const isNew = positions.reach(id)
       if (!type.startsWith('repl.')) {
+        reported.deletions?.topics.delete(event.topic)
         if (!event.end) ended.delete(event.topic)
         else if (selection.topics.includes(event.topic)) ended.add(event.topic)
         for (const subscriber of attached.of(event.topic))

@@ -59,3 +59,25 @@ test('no timer remains after two polls in a row were asked to move', async () =>
 
   expect([...page.clock.timers]).toEqual([])
 })
+
+test.each(['starts', 'joins'])('a subscription that %s a stream after a deletion learns of the next', async (role) => {
+  const world = new World(SETTINGS, new Random(1))
+  const page = new Page(world, library)
+  world.publish('chat')
+  await world.clock.advance(10_000)
+  world.publish('jobs')
+  world.broker.delete('chat')
+  world.publish('chat')
+  await world.clock.advance(1_000)
+
+  // The stream replays the deletion and the topic's next message, which are both older than the subscription.
+  read(page, ['chat', 'jobs'], role === 'starts' ? 'now' : {after: world.broker.log.cursor(1)})
+  await advanceUntil(world, 'ready')
+  if (role === 'joins') read(page, ['chat'])
+  await world.clock.advance(1_000)
+  world.network.cut()
+  world.broker.delete('chat')
+  await world.clock.advance(10_000)
+
+  expect(page.pending()).toBeUndefined()
+})
