@@ -18,8 +18,6 @@ export interface Entry extends Content {
 export interface Deletion {
   readonly topic: string
   readonly position: number
-  /** The topic's own last message. */
-  readonly lastEntry: Entry
 }
 
 export function parseCursor(cursor: string): {epoch: string; position: number} | undefined {
@@ -77,10 +75,9 @@ export class Log {
   }
 
   delete(topic: string): void {
-    const entries = this.select([topic])
-    for (const entry of entries) this.losses.set(entry, 'recreated')
+    for (const entry of this.select([topic])) this.losses.set(entry, 'recreated')
     this.topics.delete(topic)
-    this.deletions.push({topic, position: this.position, lastEntry: entries.at(-1) as Entry})
+    this.deletions.push({topic, position: this.position})
   }
 
   /** The next epoch's log, restored from a backup that was taken at a position. */

@@ -55,9 +55,8 @@ function fromPosition(log: Log, names: readonly string[], start: number): Replay
 function positionAt(log: Log, names: readonly string[], time: number): number {
   const wanted = log.select(names).filter((entry) => entry.time >= time)
   if (wanted.some((entry) => log.losses.get(entry) === 'recreated')) {
-    // The node doesn't know where the deleted messages begin, so it starts after one that it knows to be older.
-    const known = [...log.retained(names), ...log.deletions.map(({lastEntry}) => lastEntry)]
-    return Math.max(0, ...known.filter((entry) => entry.time < time).map(({position}) => position))
+    // The node doesn't know where the deleted messages begin, so it starts after the last older message of any topic.
+    return log.entries.filter((entry) => entry.time < time).length
   }
 
   // Of a topic's evicted messages, a node remembers only the newest.
