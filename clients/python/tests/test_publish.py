@@ -197,6 +197,27 @@ def test_a_debt_that_outlasts_idempotency_keys_is_waited_out_by_default(node, to
             getattr(client, method)(topic + "-2", [1], patience=600)
 
 
+def test_the_wait_for_a_retry_ends_while_an_application_has_frozen_the_clocks(node, topic, monkeypatch):
+    slept = []
+
+    def sleep(seconds):
+        slept.append(seconds)
+        assert sum(slept) < 10
+
+    def limit(request):
+        if slept:
+            return httpx.request(request.method, request.url, headers=request.headers, content=request.content)
+        return httpx.Response(429, headers={"Retry-After": "1"}, json={"code": "publish-rate"})
+
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "sleep", sleep)
+        patch.setattr(time, "time", lambda: 0)
+        patch.setattr(time, "monotonic", lambda: 0)
+        with Client(node.url, http=httpx.Client(transport=httpx.MockTransport(limit))) as client:
+            client.publish(topic, 1)
+    assert node.values(topic) == [1]
+
+
 def answering(response):
     """A client of something that always gives this response."""
     return Client("http://broker.invalid", http=httpx.Client(transport=httpx.MockTransport(lambda _: response)))

@@ -22,7 +22,6 @@ from ._body import Body
 from ._cancel import Step, outlast
 from ._closing import Closing
 from ._connections import SENDER, shut_down
-from ._patience import Stopwatch
 from ._pools import LoopPools, ProcessPools
 
 # How often a thread that waits to retry checks whether the client is closed, in seconds.
@@ -221,11 +220,11 @@ class BlockingIO:
         time.sleep(seconds)  # noqa: ASYNC251
 
     async def pause(self, seconds: float) -> None:
-        # An application's tests can skip these waits by patching `time`, which would not work with an event.
-        stopwatch = Stopwatch()
-        while (left := seconds - stopwatch.age) > 0:
+        # An application's tests may patch `time.sleep` or freeze the clocks, so this uses no event and reads no clock.
+        while seconds > 0:
             self.closing.check()
-            await self.sleep(min(left, CLOSE_CHECK_INTERVAL))
+            await self.sleep(min(seconds, CLOSE_CHECK_INTERVAL))
+            seconds -= CLOSE_CHECK_INTERVAL
 
     def signal(self) -> Signal:
         return BlockingSignal()
