@@ -45,8 +45,9 @@ export function onAbort(signal: AbortSignal | undefined, listener: Listener): ()
   return () => listeners.delete(listener) && !listeners.size && signal.removeEventListener('abort', callListeners)
 }
 
-function callListeners(this: AbortSignal): void {
-  listenersOf.get(this)?.forEach((listener) => listener(reasonOf(this)))
+/** In Cloudflare Workers with an older compatibility date, a listener's `this` is not the signal. */
+function callListeners({target}: Event): void {
+  listenersOf.get(target as AbortSignal)?.forEach((listener) => listener(reasonOf(target as AbortSignal)))
 }
 
 function reasonOf({reason}: AbortSignal): unknown {

@@ -53,4 +53,11 @@ export async function runBackend({url, secret, privateKeys}: Setup): Promise<voi
 
   for (let n = 0; n < 2; n++) await server.deletePolicy(backend, 'user:*')
   assertEqual(await server.listPolicies(backend), [])
+
+  const abort = new AbortController()
+  const pending = backend.request({path: '/cursor', signal: abort.signal})
+  const queued = backend.publish(topic, 1, {signal: abort.signal})
+  abort.abort('stopped')
+  const reasons = await Promise.all([pending, queued].map((call) => call.catch((reason: unknown) => reason)))
+  assertEqual(reasons, ['stopped', 'stopped'])
 }
