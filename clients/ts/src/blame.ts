@@ -18,8 +18,10 @@ export function culpritsOf(stream: Stream, refusal: Refusal): Subscriber[] {
   const name = rejectedName(refusal)
   if (name) return suspects.filter((each) => namesOf(each.selection).includes(name) && !needsNewerToken(each, refusal))
 
-  // Under a new token, the existing subscribers may be the cause too.
-  const isInDoubt = halve(suspects)[1] || !stream.replaces.every(isCurrent)
+  // Under a new token, the existing subscribers may be the cause too. A suspect with a cursor has had a stream of its
+  // own, so the merge may be the cause.
+  const isInDoubt =
+    halve(suspects)[1] || stream.replaces.some((replaced) => !isCurrent(replaced) || suspects[0]?.cursor)
   return isInDoubt && !isClientWide(refusal.error) ? [] : suspects
 }
 

@@ -144,6 +144,25 @@ test('two streams that hold the last connections make room for a publish', async
   await untilEqual('both messages', () => seen, [1, 2])
 })
 
+test('a merge that is slow, and then rejected for its size, ends no subscription', async () => {
+  const {client, page, backend} = await start(['*'])
+  const topicsOf = (prefix: string): string[] => Array.from({length: 150}, (_, n) => `${prefix}${n}`)
+  let merges = 0
+  page.before = (url) => {
+    const isMerge = url.includes('topic=a0') && url.includes('topic=b0')
+    return isMerge && ++merges === 1 && new Promise(() => {})
+  }
+
+  const seen: unknown[] = []
+  const onError = (error: Error): unknown => seen.push(error)
+  await client.subscribe(topicsOf('a')).ready
+  client.subscribe(topicsOf('b'), ({value}) => seen.push(value), {from: 'earliest', onError})
+  await until('another merge', () => merges > 1)
+  await backend.publish('b0', 1)
+  await until('a result', () => seen[0])
+  expect(seen).toEqual([1])
+})
+
 test('closing the client during refreshToken leaves no timer', async () => {
   const clock = new FakeClock()
   const {client, token} = await start(['news'], {clock})
