@@ -18,7 +18,7 @@ export interface ConnectionSink {
   /** May return the `createdAt` of a message, which shows whether it was delayed. */
   event(event: StreamEvent): unknown
   /** Called after the events of each chunk. Returns a promise if the reader has to pause until it settles. */
-  afterChunk?(): Promise<unknown> | undefined
+  drained?(): Promise<unknown> | undefined
 }
 
 /** One HTTP stream from one node, until it breaks. */
@@ -122,7 +122,7 @@ export function connect(
       parseChunk(value)
       // Back-pressure: while this waits, buffers fill up and the broker stops sending.
       isPaused = true
-      await sink.afterChunk?.()
+      await sink.drained?.()
       isPaused = false
       lastReadAt = clock.now()
     }

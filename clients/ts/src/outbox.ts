@@ -31,7 +31,7 @@ interface Destination {
   /** The last backoff, and its cause. */
   wait?: {readonly endsAt: number; readonly error: UnavailableError}
   /** The end of the last wait that a rate limit has asked for. The default retry timeout begins anew then. */
-  limitedUntil?: number
+  notBefore?: number
 }
 
 /**
@@ -78,7 +78,7 @@ export function createOutbox(
       isLate: (waitMs) =>
         ageMs() + waitMs > patienceMs &&
         (patienceMs !== PUBLISH_RETRY_TIMEOUT_MS ||
-          clock.now() + waitMs > (destination.limitedUntil ?? -Infinity) + patienceMs),
+          clock.now() + waitMs > (destination.notBefore ?? -Infinity) + patienceMs),
       hasUserChanged: watchUser(tokens),
       onSettled() {
         destination.latest.delete(line)
@@ -122,7 +122,7 @@ async function post(context: Context, destination: Destination, batch: Batch<Pub
       if (ms > LATEST_BACKOFF_MS_MAX && !error.retryMs && [...open].every((line) => line.latest))
         ms = LATEST_BACKOFF_MS_MAX
       destination.wait = {endsAt: context.clock.now() + ms, error}
-      if (error.status === 429 && error.retryMs) destination.limitedUntil = destination.wait.endsAt
+      if (error.status === 429 && error.retryMs) destination.notBefore = destination.wait.endsAt
       for (const line of queue.lines) if (line.isLate(ms)) line.reject(error)
       return ms
     },

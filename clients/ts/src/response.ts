@@ -147,7 +147,7 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
         connection?.close()
       }
     }
-    const afterChunk = (): Promise<void> | undefined => {
+    const drained = (): Promise<void> | undefined => {
       if (text === undefined || signal.aborted) return undefined
       markHealthy()
       failedAt = undefined
@@ -158,7 +158,7 @@ async function copy(context: Context, topic: string, patienceMs: number, output:
       return drained
     }
     const path = `${topicPath(topic)}/sse?${new URLSearchParams({after, ...(user && {as: user})})}`
-    connection = connect(context, url, path, token, {event, afterChunk})
+    connection = connect(context, url, path, token, {event, drained})
     if (after === 'earliest')
       stopWatching = watchForWriter(context, url, path, token, () => {
         failure = incomplete('idle', 'Nothing was published.')
@@ -216,7 +216,7 @@ function watchForWriter(
     stop()
   }
   const cancel = context.clock.after(WRITER_WAIT_MS, () => {
-    raw = connect(context, url, `${path}&format=raw`, token, {event, afterChunk: () => undefined})
+    raw = connect(context, url, `${path}&format=raw`, token, {event, drained: () => undefined})
     raw.ended.catch(() => {})
   })
   return stop

@@ -28,7 +28,7 @@ export interface Start {
   readonly calledAt: number
   ageMs(): number
   /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
-  isDelayed: boolean
+  isLate: boolean
   /** Messages up to this cursor are older than the call, whatever their time. */
   readonly newest: Cursor | undefined
   /** The client's count of publishes at the call. */
@@ -66,7 +66,7 @@ export function createStart(
     kind: isTail ? 'tail' : 'early',
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
-    isDelayed: !!remote,
+    isLate: !!remote,
     newest: remote ? remote.acknowledged : states.newest,
     publishes: states.publishes,
     time: 0,

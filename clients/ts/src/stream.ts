@@ -171,7 +171,7 @@ export function openStream(
         if (type === 'repl.auth') onTokenEnded()
         return (body as Partial<Message>).createdAt
       },
-      afterChunk() {
+      drained() {
         if (hasOpened) markHealthy()
         return watchLoops()
       },

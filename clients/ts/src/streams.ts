@@ -130,14 +130,14 @@ export function createStreams(
     const same = usable.filter((stream) => startKey(stream.from) === key)
     const live = from === 'now' ? usable.filter(isCurrent) : []
     const connecting = from === 'now' ? same.filter(({positions}) => !positions.cursor) : []
-    const isBeforeCall = (stream: Stream): boolean => !start?.isDelayed || start.ageMs() < stream.idleMs()
+    const isBeforeCall = (stream: Stream): boolean => !start?.isLate || start.ageMs() < stream.idleMs()
     const stream =
       live.find(isBeforeCall) ??
       same.find((stream) => stream.isFresh()) ??
       connecting.find((stream) => !stream.mustReplace && isBeforeCall(stream) && stream.dispatcher.add(subscriber))
     // A connecting stream will be live soon. And not every new subscriber can have a stream of its own.
     const mustWait = connecting[0] || usable.length >= STREAMS_MAX + (live[0] ? 1 : 0)
-    if (start) start.isDelayed = true
+    if (start) start.isLate = true
     added.delete(subscriber)
     if (!stream && mustWait) return void waiting.add(subscriber)
     waiting.delete(subscriber)
