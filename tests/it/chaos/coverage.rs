@@ -117,8 +117,13 @@ impl CoveragePoint {
             Self::EphemeralLeft,
             Self::EphemeralRejoined,
         ];
+        Self::faults_and_features().chain(Protocol::ALL.map(Self::Stream)).chain(others)
+    }
+
+    /// The points that a scenario reaches by its parameters alone, whatever the timing.
+    pub(super) fn faults_and_features() -> impl Iterator<Item = Self> {
         let faults = Fault::ALL.into_iter().chain([Fault::DiskWatermark, Fault::DamageTopics]).map(Self::Fault);
-        faults.chain(Feature::ALL.map(Self::Feature)).chain(Protocol::ALL.map(Self::Stream)).chain(others)
+        faults.chain(Feature::ALL.map(Self::Feature))
     }
 
     /// Whether the scenario has what a rare coverage point needs. The common ones are reachable in any scenario.

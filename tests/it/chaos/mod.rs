@@ -6,7 +6,7 @@
 //!
 //! | Part | Modules |
 //! |---|---|
-//! | Generating and running scenarios | [scenario], [runner], [run], [testbed], [coverage] |
+//! | Generating and running scenarios | [scenario], [fixed], [runner], [run], [testbed], [coverage] |
 //! | Faults | [fault], [nemesis], [ephemerals], [small_topics] |
 //! | The main workload | [load], [publisher], [subscribers], [topics] |
 //! | Workloads of single features | [backup], [churn], [competing_writers], [hub], [keys], [limits], [many_topics], [outbox], [pattern_fanout], [presence], [revocations], [streamed_responses], [webhook] |
@@ -20,7 +20,7 @@
 //! | Variable | Meaning |
 //! |---|---|
 //! | `REPL_CHAOS_WORLDS` | The seeds of the scenarios to run instead of the fixed ones. |
-//! | `REPL_CHAOS_SEED` | The seed of one more scenario, or of the search. |
+//! | `REPL_CHAOS_SEED` | The seed of the search, or of the rolling upgrade. |
 //! | `REPL_CHAOS_SEARCH` | Runs at least this many scenarios, and more until every [coverage] point has been reached. |
 //! | `REPL_CHAOS_PROGRAM` | Another build of `repl` to test. |
 
@@ -35,6 +35,7 @@ mod coverage;
 mod ephemerals;
 mod event_source;
 mod fault;
+mod fixed;
 pub(crate) mod history;
 mod hub;
 mod injected_bugs;
@@ -72,10 +73,6 @@ use std::path::PathBuf;
 
 use self::runner::{Plan, run_all};
 
-/// The scenarios of `make verify`. 2 and 1006 have many topics, and 110 has competing writers. Only 14 never forgets a key,
-/// which some invariants require.
-const FIXED_SEEDS: [u64; 6] = [2, 3, 4, 14, 110, 1006];
-
 #[test]
 #[ignore = "slow, and needs root and PostgreSQL"]
 fn a_cluster_keeps_its_guarantees_under_faults() {
@@ -84,7 +81,7 @@ fn a_cluster_keeps_its_guarantees_under_faults() {
     let plan = match (numbers("REPL_CHAOS_WORLDS"), numbers("REPL_CHAOS_SEARCH").pop()) {
         (chosen, _) if !chosen.is_empty() => Plan::Seeds(chosen),
         (_, Some(scenarios_min)) => Plan::Search { seed, scenarios_min },
-        (_, None) => Plan::Seeds(FIXED_SEEDS.into()),
+        (_, None) => Plan::Fixed,
     };
     let report = run_all(&plan, &program);
     print_progress(&report.summary);

@@ -17,7 +17,7 @@ use super::recorder::Recording;
 use super::scenario::Scenario;
 use super::testbed::Testbed;
 use super::violation::Violation;
-use super::{logs, print_progress, run};
+use super::{fixed, logs, print_progress, run};
 
 /// How long a search starts new scenarios: normally, and while a coverage point is missing.
 const SEARCH_TIME: Duration = Duration::from_secs(12 * 60);
@@ -25,6 +25,9 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(20 * 60);
 
 /// A scenario with 24,000 topics takes six minutes on a small share of a core.
 const SCENARIO_TIME_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// A scenario waits about half of the time. With more of them at once, the nodes would starve.
+const SCENARIOS_PER_CORE: usize = 2;
 
 /// The scenario seeds of a search start at the search's seed times this number.
 const SCENARIOS_PER_SEARCH: u64 = 1000;
@@ -34,16 +37,18 @@ const VIOLATIONS_SHOWN: usize = 3;
 const VIOLATION_CHARS_SHOWN: usize = 300;
 
 pub(super) enum Plan {
+    Fixed,
     Seeds(Vec<u64>),
     Search { seed: u64, scenarios_min: u64 },
 }
 
 impl Plan {
-    /// Most scenarios spend their time waiting. But a search may run only those with many topics, and each of them can use a core.
-    fn scenarios_per_core(&self) -> usize {
+    /// The run fails unless it reaches these coverage points.
+    fn required_coverage(&self) -> Vec<CoveragePoint> {
         match self {
-            Self::Seeds(_) => 3,
-            Self::Search { .. } => 2,
+            Self::Fixed => CoveragePoint::faults_and_features().collect(),
+            Self::Seeds(_) => Vec::new(),
+            Self::Search { .. } => CoveragePoint::all().collect(),
         }
     }
 }
@@ -74,13 +79,14 @@ pub(super) fn run_all(plan: &Plan, program: &Path) -> Report {
         }
     };
     thread::scope(|scope| {
-        for _ in 0..plan.scenarios_per_core() * thread::available_parallelism().map_or(1, usize::from).min(4) {
+        for _ in 0..SCENARIOS_PER_CORE * thread::available_parallelism().map_or(1, usize::from).min(4) {
             scope.spawn(work);
         }
     });
     let mut totals = totals.into_inner().expect("no panic");
-    let missing = totals.missing();
-    if matches!(plan, Plan::Search { .. }) && !missing.is_empty() {
+    let mut missing = plan.required_coverage();
+    missing.retain(|point| !totals.coverage.contains_key(point));
+    if !missing.is_empty() {
         totals.failures.push(format!("these coverage points were never reached: {missing:?}"));
     }
     Report { summary: totals.summary(plan, begun.elapsed()), failures: totals.failures }
@@ -127,6 +133,7 @@ impl Totals {
     /// The next scenario, and its number.
     fn next(&mut self, plan: &Plan, elapsed: Duration) -> Option<(usize, Scenario)> {
         let scenario = match plan {
+            Plan::Fixed => Scenario::draw(*fixed::SEEDS.get(self.begun.len())?),
             Plan::Seeds(seeds) => Scenario::draw(*seeds.get(self.begun.len())?),
             Plan::Search { seed, scenarios_min } => {
                 let has_searched = self.begun.len() as u64 >= *scenarios_min || elapsed >= SEARCH_TIME;
