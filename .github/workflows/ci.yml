@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 jobs:
-  verify:
+  core:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
@@ -22,5 +22,4 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/toolchain
-      - run: make test
-      - run: make verify-rest STRICT=1
+      - run: .ci/run

@@ -1,5 +1,5 @@
 name: Toolchain
-description: Adds the tools that `make setup` expects to Rust's Debian image.
+description: Adds the tools that `make setup` expects to Rust's Debian image, and caches the dependencies.
 
 runs:
   using: composite
@@ -12,3 +12,14 @@ runs:
       run: |
         rustup component add clippy rustfmt
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    # Each job has a cache of its own, with the downloaded and the compiled crates.
+    - uses: Swatinem/rust-cache@v2
+    - uses: actions/cache@v4
+      with:
+        path: |
+          ~/.npm
+          ~/.cache/pip
+          ~/.cache/go-build
+          ~/go/pkg/mod
+        key: packages-${{ github.job }}-${{ hashFiles('**/package-lock.json', '**/requirements.txt', '**/go.sum') }}
+        restore-keys: packages-${{ github.job }}-

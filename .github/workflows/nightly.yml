@@ -1,4 +1,4 @@
-name: Chaos
+name: Nightly
 
 on:
   schedule:
@@ -9,6 +9,21 @@ permissions:
   contents: read
 
 jobs:
+  verify:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.95-bookworm
+      # For loop devices and network namespaces.
+      options: --init --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/toolchain
+      - run: make verify STRICT=1 SEED="$GITHUB_RUN_NUMBER"
+
   chaos:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
