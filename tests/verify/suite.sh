@@ -36,6 +36,10 @@ wants() { "${@:3}" &>/dev/null || export "NO_$1=needs $2"; }
 
 needs_node() { needs "Node.js $NODE_MIN or newer" has_node; }
 
+needs_commit() {
+  [ "$(git rev-parse --is-shallow-repository)" = false ] || needs "commit $1, which this shallow clone lacks" git cat-file -e "$1^{commit}"
+}
+
 wants_browser() { wants BROWSER "Chromium at $CHROMIUM (set CHROMIUM), and the packages of tests/browser" has_browser; }
 
 # node_test ARGUMENT… runs `node --test`, and reports its skips, failures and durations.
