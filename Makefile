@@ -6,7 +6,7 @@ CARGO ?= cargo
 ARGS ?=
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-# The revision that the test of an upgrade starts from: the last release.
+# The last release. The test of an upgrade starts from it, and `make test-released` runs its tests.
 FROM ?= eeb29e85
 
 # Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
@@ -19,7 +19,7 @@ include tests/verify/steps.mk
 RELEASE_TEST = tests/verify/require-tests $(CARGO) test --release --locked
 
 .DEFAULT_GOAL := help
-.PHONY: help run check test verify verify-rest repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
+.PHONY: help run check test verify verify-core test-released repeat fix macos arm64 newest cargo-install packages chaos scaling simulate upgrade failover soak soak-topics fuzz slowloris client-chaos client-model client-crowd golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-crowd bench-batteries
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
@@ -28,22 +28,27 @@ run: ## Start a broker on this machine (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
 
 check: ## Check format, lints and text, without running the program: for use before each commit
-	@tests/verify/all setup client $(CRATE_CHECKS) $(QUICK_CHECKS)
+	@CORE_ONLY=1 tests/verify/all setup client $(CHECKS)
 
+# The library is compiled twice, with and without its unit tests. Doing that in turn needs half of the memory.
 test: ## Run the tests that need only Rust and a C compiler: the same as `cargo test`
+	env $(BUILD) $(CARGO) test --locked --no-run --test '*'
 	env $(BUILD) $(SEEDS) UPDATE_GOLDENFILES= $(CARGO) test --locked
 
 # Incremental compilation would only slow down lints that run once.
 verify: ## Install what tests need, and run every check and test. With STRICT=1, as in CI, a skip fails
 	@CARGO_INCREMENTAL=0 tests/verify/all $(STEPS)
 
-verify-rest: ## Run `make verify` without the tests of `make test`
-	@CARGO_INCREMENTAL=0 ONLY_IGNORED=1 tests/verify/all $(filter-out test-doc,$(STEPS))
+verify-core: ## Run what CI runs after `make check` and `make test`: the other tests of the broker and the clients
+	@CORE_ONLY=1 tests/verify/all setup client build $(CORE_TESTS) test-chaos
 
-# Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-balance, which needs idle cores.
+test-released: ## Run the tests of the last release, unedited, against today's binary and clients
+	@tests/verify/all setup client build old-build $(RELEASED_TESTS)
+
+# Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-chaos or test-balance, which need idle cores.
 TIMES ?= 3
 
-repeat: STEPS = $(filter-out old-build test-doc,$(TESTS))
+repeat: STEPS = $(filter-out old-build test-doc $(RELEASED_TESTS),$(TESTS))
 repeat: ## Run each suite three times on busy cores, and count failures by test (STEPS="…" and TIMES=… choose)
 	@tests/verify/repeat "$(TIMES)" $(STEPS)
 

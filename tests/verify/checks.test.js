@@ -12,7 +12,7 @@ import {until} from '../browser/support/until.js'
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
 /** Without the variables of the make, the step and the `node --test` that run this file. */
-const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|ONLY_IGNORED|FAILURES|DURATIONS|.*SEED)$/
+const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|CORE_ONLY|FAILURES|DURATIONS|.*SEED)$/
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !OUTER.test(name)))
 
 /** Results go to the new repository, but suites find what is installed for this one. */
@@ -272,6 +272,22 @@ test('every test binary and every suite has a step, or is part of make macos or 
   const commands = make('macos', 'arm64', ...make('verify').match(/tests\/verify\/all (.*)/)[1].split(/ +/))
   const expected = [...binaries.map(({name}) => `--test ${name} `), ...suites.map((name) => `tests/${name}/run`)]
   assert.deepEqual(expected.filter((text) => !commands.includes(text)), [])
+})
+
+test("a release's suite passes only if each of its failures is accepted, for a valid reason", (t) => {
+  const passes = (records, status, {suite = 'it', reason = 'prose'} = {}) => {
+    const accepted = `[[${suite}]]\ntests = ["a"]\nreason = "${reason}"\nexplanation = "It pins a text."\n`
+    const cwd = repository(t, {accepted, records})
+    const args = [join(ROOT, 'tests/released/verdict.py'), 'accepted', 'it', 'records', String(status)]
+    return spawnSync('python3', args, {cwd, env: ENV}).status === 0
+  }
+  assert.ok(passes('', 0))
+  assert.ok(passes('a\t--exact\ta\n', 101))
+  assert.ok(!passes('a\nab\n', 101), 'another test has failed')
+  assert.ok(!passes('', 101), 'the suite has not compiled')
+  assert.ok(!passes('a\n', 139), 'the suite has crashed in an accepted test')
+  assert.ok(!passes('a\n', 101, {suite: 'python'}), 'the entry is for another suite')
+  assert.ok(!passes('a\n', 101, {reason: 'flaky'}), 'the reason does not count')
 })
 
 const FAULTY = {

@@ -4,21 +4,30 @@
 QUICK_CHECKS := check-format check-text check-pages check-scripts check-client check-python
 CRATE_CHECKS := check-lints check-docs
 CHECKS := $(QUICK_CHECKS) $(CRATE_CHECKS)
-TESTS := test-it test-browser test-durability test-unit test-bench test-doc test-client old-build test-guides test-openapi \
-	test-h2spec test-mercure test-python test-packages test-upgrade test-leaks test-checks
-STEPS := setup client $(CHECKS) build $(TESTS) test-balance
+CORE_TESTS := test-it test-client old-build test-python test-browser test-guides test-durability test-upgrade test-mercure \
+	test-leaks test-openapi test-unit test-h2spec
+RELEASED_TESTS := test-released-client test-released-it test-released-python
+TESTS := $(CORE_TESTS) $(RELEASED_TESTS) test-bench test-packages test-doc test-checks
+STEPS := setup client $(CHECKS) build $(TESTS) test-chaos test-balance
 .PHONY: $(STEPS)
 
 # `all` and `repeat` set it to a wrapper that records the step.
 STEP :=
 
-# Only in `make check` and `make verify`. Steps that compile go in turn, since cargo locks its folder.
+# Only when `all` runs the steps. Steps that compile go in turn, since cargo locks its folder.
 ifdef IN_ORDER
-check-lints: $(if $(filter build,$(MAKECMDGOALS)),$(QUICK_CHECKS),check-text)
+check-lints: check-format check-text check-pages
 check-docs: check-lints
-build: check-docs
-$(TESTS): $(CHECKS)
-test-balance: $(filter $(MAKECMDGOALS),$(TESTS))
+build $(TESTS): $(filter $(MAKECMDGOALS),$(CHECKS))
+# These two need the cores for themselves.
+test-chaos: $(filter $(MAKECMDGOALS),$(TESTS))
+test-balance: test-chaos
+endif
+
+# `make verify-core` leaves out the console, the examples, and the guides for other frameworks and languages.
+ifdef CORE_ONLY
+test-browser: ARGS = $(addsuffix .test.js,readme proxies cookie documents failover http2 origins rights stalled streams)
+test-guides: ARGS = $(addsuffix .test.js,first-application production proxies webhook)
 endif
 
 # One build for `make test` and all steps, so that a test that has failed runs again without compiling. Incremental compilation and line
@@ -28,8 +37,8 @@ CARGO_TEST = env $(BUILD) UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked
 SELECTED_TEST = tests/verify/require-tests $(CARGO_TEST)
 TIMED_TEST = $(SELECTED_TEST) --config 'target."cfg(unix)".runner = "tests/verify/timed"'
 
-# Which tests of the broker a step runs: all, or in `make verify-rest` those that `make test` ignores.
-BROKER_TESTS = $(if $(ONLY_IGNORED),--ignored,--include-ignored) --skip child_process_main
+# Which tests of the broker a step runs: all, or in `make verify-core` those that `make test` ignores.
+BROKER_TESTS = $(if $(CORE_ONLY),--ignored,--include-ignored) --skip child_process_main
 
 SEEDS = $(if $(SEED),REPL_SIMULATION_SEED=$(SEED) REPL_FUZZ_SEED=$(SEED))
 
@@ -69,7 +78,7 @@ client: setup
 
 # All programs and tests at once: the suites run the program that is built for tests/it.
 build:
-	$(STEP) $(CARGO_TEST) --no-run
+	$(STEP) $(CARGO_TEST) --no-run $(if $(CORE_ONLY),--test it)
 
 old-build: build
 	$(STEP) env $(BUILD) RUSTC_WORKSPACE_WRAPPER= tests/verify/build-revision $(FROM) $(TARGET)/upgrade
@@ -81,10 +90,14 @@ test-doc: build
 	$(STEP) $(SELECTED_TEST) --doc -- $(ARGS)
 
 # These tests wait for timers and other processes about half of the time.
-test test-it: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN))))
+test test-it test-released-it: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN))))
 
 test-it: setup build
-	$(STEP) tests/verify/own-network $(TIMED_TEST) --test it -- $(BROKER_TESTS) --skip rolling_upgrade --skip soak:: $(ARGS)
+	$(STEP) tests/verify/own-network $(TIMED_TEST) --test it -- $(BROKER_TESTS) \
+		--skip guarantees_under_faults --skip rolling_upgrade --skip soak:: $(ARGS)
+
+test-chaos: setup build
+	$(STEP) tests/verify/own-network $(TIMED_TEST) --test it -- --include-ignored $(or $(ARGS),guarantees_under_faults)
 
 test-durability: setup build
 	$(STEP) $(TIMED_TEST) --test durability -- $(BROKER_TESTS) $(ARGS)
@@ -99,6 +112,12 @@ test-upgrade: old-build
 	$(STEP) env REPL_UPGRADE_FROM=$(abspath $(TARGET))/upgrade/debug/repl \
 		$(TIMED_TEST) --test it -- --include-ignored $(or $(ARGS),rolling_upgrade)
 
+test-released-it: old-build
+	$(STEP) env $(BUILD) RUSTC_WORKSPACE_WRAPPER= tests/released/run $(FROM) it $(ARGS)
+
+test-released-client test-released-python: test-released-%: client build
+	$(STEP) tests/released/run $(FROM) $* $(ARGS)
+
 test-checks: setup
 	$(STEP) tests/verify/run $(ARGS)
 
@@ -108,7 +127,6 @@ test-client: client build
 test-python: setup build
 	$(STEP) clients/python/run $(ARGS)
 
-# It needs idle cores, so it runs alone.
 test-balance: client build
 	$(STEP) tests/browser/run balance.test.js
 
