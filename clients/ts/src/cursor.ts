@@ -23,6 +23,18 @@ export function isAfter(id: Cursor, cursor: Cursor): boolean {
   return id.length === cursor.length ? id > cursor : id.length > cursor.length
 }
 
+/** A message's place in the cluster's order. The acknowledgements of a batch have no time. */
+export interface Place {
+  readonly id: Cursor
+  readonly createdAt?: string | undefined
+}
+
+/** Whether a message comes after another. A rolled-back volume reuses cursors, which only the times tell apart. */
+export function isNewer(message: Place, other: Place | undefined): boolean {
+  // A comparison with a missing time is false.
+  return !other || isAfter(message.id, other.id) || (message.createdAt as string) > (other.createdAt as string)
+}
+
 /** The oldest of some cursors, if there is any. */
 export function oldestOf(cursors: readonly (Cursor | undefined)[]): Cursor | undefined {
   return cursors.reduce(

@@ -1,4 +1,4 @@
-import {isAfter, isRollback, isSameEpoch, type Cursor} from './cursor.js'
+import {isAfter, isNewer, isRollback, isSameEpoch, type Cursor} from './cursor.js'
 import {mayRepeat, recordDeletion, type Deletions} from './deletions.js'
 import {UnavailableError} from './error.js'
 import {GAP_TOPICS_MAX} from './limits.js'
@@ -106,6 +106,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   }
 
   const deliver = (subscriber: Subscriber, message: Message, id: Cursor): void => {
+    // A node that seemed to lag behind may have been rolled back.
+    if (subscriber.after === subscriber.newest?.id && isNewer(message, subscriber.newest)) subscriber.after = undefined
     if (!advance(subscriber, id, message.topic)) return
     // The topic exists again, so its next deletion is a new one.
     subscriber.deletions?.topics.delete(message.topic)
@@ -136,8 +138,10 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
   const markReady = (subscriber: Subscriber, id: Cursor): void => {
     const newest = subscriber.from === 'now' && subscriber.start?.newest
     // This node may lag behind the one from which the client knows that message.
-    if (newest && isSameEpoch(newest, id) && isAfter(newest, subscriber.after ?? id))
-      subscriber.cursor = subscriber.after = newest
+    if (newest && isSameEpoch(newest.id, id) && isAfter(newest.id, subscriber.after ?? id)) {
+      subscriber.cursor = subscriber.after = newest.id
+      subscriber.newest = newest
+    }
     subscriber.start = undefined
     subscriber.cursor ??= subscriber.after
     if (subscriber.deletions) subscriber.deletions.upTo ??= id

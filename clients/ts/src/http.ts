@@ -87,7 +87,7 @@ export async function send(
     if (expects) states.hasMetBroker = true
     if (expects === 'seq') states.publishes++
     if (expects === 'seq' || expects === 'messages')
-      for (const message of [json, Object(json).messages].flat()) states.received(message?.id)
+      for (const message of [json, Object(json).messages].flat()) states.received(Object(message))
     return {status, body: json}
   }
   try {

@@ -2,7 +2,7 @@
 // little earlier, and the client skips what is older than the call in cluster time: see docs/protocol.md.
 import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
-import {isAfter, type Cursor} from './cursor.js'
+import {isNewer, type Cursor, type Place} from './cursor.js'
 import {CONNECTIONS_MAX, DRIFT_MAX, MARGIN_MS_MAX, MARGIN_MS_MIN, SKEW_MS_MAX, TOLERANCE_MS} from './limits.js'
 import type {Message} from './message.js'
 import type {StartPosition} from './selection.js'
@@ -29,8 +29,8 @@ export interface Start {
   ageMs(): number
   /** Whether the call was in an earlier tick or in another tab, so that a stream may have moved past it. */
   isLate: boolean
-  /** Messages up to this cursor are older than the call, whatever their time. */
-  readonly newest: Cursor | undefined
+  /** Messages up to this one are older than the call, even if `time` can't tell. */
+  readonly newest: Place | undefined
   /** The client's count of publishes at the call. */
   readonly publishes: number
   /** A lower bound for the cluster time of the call, or 0. */
@@ -48,6 +48,8 @@ export interface RemoteCall {
   readonly calledAt: number
   /** The newest message that the tab had published or received. */
   readonly acknowledged: Cursor | undefined
+  /** When that message was created. Older tabs don't send it. */
+  readonly createdAt?: string | undefined
 }
 
 /** Returns `undefined` if the time of the call doesn't affect what a subscriber gets. */
@@ -67,7 +69,7 @@ export function createStart(
     calledAt,
     ageMs: () => delayMs + elapsedMs(),
     isLate: !!remote,
-    newest: remote ? remote.acknowledged : states.newest,
+    newest: remote ? {...remote, id: remote.acknowledged ?? ''} : states.newest,
     publishes: states.publishes,
     time: 0,
     estimate: sample?.time ? sample.time + (calledAt - sample.receivedAt) * (1 - DRIFT_MAX) - SKEW_MS_MAX : 0,
@@ -126,7 +128,7 @@ export function locateStarts(
  */
 export function classify({kind, time, newest}: Start, message?: Message): 'deliver' | 'skip' | 'restart' {
   if (!message) return kind === 'early' ? 'restart' : 'deliver'
-  const isOld = (newest && !isAfter(message.id, newest)) || Date.parse(message.createdAt) < time
+  const isOld = !isNewer(message, newest) || Date.parse(message.createdAt) < time
   // A message from after the call may have pushed another such message out of the tail.
   if (kind === 'tail') return isOld || !time ? 'deliver' : 'restart'
   if (isOld) return 'skip'

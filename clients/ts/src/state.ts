@@ -1,5 +1,5 @@
 import type {Clock} from './clock.js'
-import {isAfter, type Cursor} from './cursor.js'
+import {isNewer, type Place} from './cursor.js'
 import type {ReplError} from './error.js'
 import {WARN_AFTER_MS} from './limits.js'
 import type {TimeSample} from './start.js'
@@ -43,13 +43,13 @@ export interface StateStore {
   /** The error of a gateway's last denial, until the client is connected again. */
   denial?: ReplError | undefined
   /** The newest message that the client has published or received. It is older than every later subscription. */
-  newest?: Cursor | undefined
+  newest?: Place | undefined
   /** How many of the client's publish requests have been acknowledged. */
   publishes: number
   /** From the latest response to a stream request. */
   sample?: TimeSample
   /** Call this before the application gets the message, since its handler may subscribe. */
-  received(id: unknown): void
+  received(message: Place): void
   set(next: ConnectionState): void
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
@@ -86,8 +86,8 @@ export function createStateStore(clock: Clock): StateStore {
         states.failed(clock.now() + next.retryMs - offlineAt, next.error)
       } else if (next.kind !== 'connecting') offlineAt = undefined
     },
-    received(id) {
-      if (typeof id === 'string' && isAfter(id, states.newest ?? '')) states.newest = id
+    received({id, createdAt}) {
+      if (typeof id === 'string' && isNewer({id, createdAt}, states.newest)) states.newest = {id, createdAt}
     },
     listen(listener) {
       listeners.add(listener)

@@ -1,4 +1,4 @@
-import {isAfter, type Cursor} from './cursor.js'
+import {isAfter, type Cursor, type Place} from './cursor.js'
 import type {Deletions} from './deletions.js'
 import type {ReplError} from './error.js'
 import type {Gap, Message} from './message.js'
@@ -16,6 +16,8 @@ export interface Subscriber {
   cursor: Cursor | undefined
   /** It resumes after this cursor: everything up to here has been delivered. If unset, its stream's cursor applies. */
   after: Cursor | undefined
+  /** A message from before its call that its node didn't have yet, so that `after` was moved ahead to it. */
+  newest?: Place
   /** Set while it shares its position with the other subscribers that are up to date. */
   shared?: Pick<Subscriber, 'cursor'> | undefined
   /** Set until its stream has passed the call of `subscribe`. */

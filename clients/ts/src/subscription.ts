@@ -126,7 +126,7 @@ export function subscribe(
     after: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
       if (endReason) return
-      states.received(message.id)
+      states.received(message)
       try {
         const whole = join(message)
         const schema = schemaOf(schemas, message.topic)

@@ -1,6 +1,6 @@
 // What a client shows after the broker has gone back to a backup, while the application's database has not.
 import {execFile} from 'node:child_process'
-import {rmSync} from 'node:fs'
+import {cpSync, renameSync, rmSync, statSync} from 'node:fs'
 import {promisify} from 'node:util'
 
 import {expect, onTestFinished, test} from 'vitest'
@@ -47,6 +47,36 @@ test.for(['stream', 'polling'] as const)('a live list never shows the replay of 
   await untilEqual('the rows', () => shown.at(-1), 'b,c')
   await untilEqual('the replay', () => values(plain), [{id: 'spam'}, {id: 'c'}])
   expect(plain.gaps).toMatchObject([{reason: 'epoch'}])
+})
+
+test('a client that was idle while a volume was rolled back gets the messages that reuse its cursors', async () => {
+  const node = await startNode('--auto-create')
+  const client = createClient({url: node.url})
+  onTestFinished(client.close)
+  const snapshot = `${node.dataDir}.snapshot`
+  await node.publish('jobs', {value: 'saved'})
+  await node.kill()
+  cpSync(node.dataDir, snapshot, {recursive: true, filter: (path) => !statSync(path).isSocket()})
+  await node.run()
+
+  await node.publish('jobs', {value: 'lost'})
+  const earlier = client.subscribe('jobs', {from: 'earliest'})
+  await earlier.ready
+  earlier.unsubscribe()
+
+  await node.kill()
+  rmSync(node.dataDir, {recursive: true})
+  renameSync(snapshot, node.dataDir)
+  await node.run()
+
+  const opening = collect(client, 'jobs')
+  await until('a live stream', () => client.state.kind === 'live')
+  const joining = collect(client, 'jobs')
+  for (const value of [1, 2]) await node.publish('jobs', {value})
+  for (const jobs of [opening, joining]) {
+    await until('the last job', () => values(jobs).includes(2))
+    expect(values(jobs)).toEqual([1, 2])
+  }
 })
 
 test.skipIf(noBrowser).for([false, true])(

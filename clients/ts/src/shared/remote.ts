@@ -64,7 +64,11 @@ export function createHubTransport(
       mustRefresh = false
       // From the cursor, if there is one. `ends` asks to be told of a topic's final message.
       for (const [at, {selection, from, cursor, start}] of unsent) {
-        const call = start && {calledAt: clock.now() + hubAheadMs - start.ageMs(), acknowledged: start.newest}
+        const call = start && {
+          calledAt: clock.now() + hubAheadMs - start.ageMs(),
+          ...start.newest,
+          acknowledged: start.newest?.id,
+        }
         post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, call, ends: true})
       }
       unsent.clear()
