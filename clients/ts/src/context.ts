@@ -1,11 +1,11 @@
 import {systemClock, type Clock} from './clock.js'
-import {tokenRequest, type Need, type Needs} from './needs.js'
+import {createNeeds, type Needs} from './needs.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import type {Buffering} from './polling.js'
 import type {UselessRenewal} from './renewal.js'
 import {createStateStore, type StateStore} from './state.js'
-import {createTokenProvider, type TokenProvider, type TokenReason} from './token.js'
+import {createTokenProvider, type TokenProvider} from './token.js'
 
 /** What all parts of a client share. */
 export interface Context {
@@ -51,13 +51,12 @@ export function createContext({
   transport,
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
-  const needs = tokenFor && {open: new Set<Need>(), recent: []}
-  const source = tokenFor && needs ? (reason: TokenReason) => tokenFor(tokenRequest(needs, reason)) : token
+  const needs = tokenFor && createNeeds(tokenFor)
   return {
     clock,
     fetch,
     nodes: createNodes(url, clock, backoffMs),
-    tokens: createTokenProvider(source, clock, timeoutMs),
+    tokens: createTokenProvider(needs?.fetch ?? token, clock, timeoutMs),
     needs,
     renewals: new Set(),
     states: createStateStore(clock),

@@ -23,21 +23,29 @@ export type Need = Partial<Record<'topics' | 'presence' | 'publish', readonly st
 export interface Needs {
   /** Those of the open subscriptions and pending requests. */
   readonly open: Set<Need>
+  /** Records a successful request. */
+  succeeded(need: Need): void
+  /** Asks the application for a token that allows these topics. */
+  fetch(reason: TokenReason): string | Promise<string>
+}
+
+export function createNeeds(tokenFor: (request: TokenRequest) => string | Promise<string>): Needs {
+  const open = new Set<Need>()
   /** The topics of the last successful publishes, newest first. */
-  recent: string[]
-}
+  let recent: string[] = []
 
-export function tokenRequest({open, recent}: Needs, reason: TokenReason): TokenRequest {
-  const all: Need[] = [...open, {publish: recent}]
   return {
-    reason,
-    subscribe: [...new Set(all.flatMap(({topics = [], presence = []}) => [...topics, ...presence]))],
-    publish: [...new Set(all.flatMap(({publish = []}) => publish))],
+    open,
+    succeeded({publish = []}) {
+      recent = [...new Set([...publish, ...recent])].slice(0, RECENT_TOPICS_MAX)
+    },
+    fetch: (reason) =>
+      tokenFor({
+        reason,
+        subscribe: [...new Set([...open].flatMap(({topics = [], presence = []}) => [...topics, ...presence]))],
+        publish: [...new Set([...open, {publish: recent}].flatMap(({publish = []}) => publish))],
+      }),
   }
-}
-
-export function recordSuccess(needs: Needs, {publish = []}: Need): void {
-  needs.recent = [...new Set([...publish, ...needs.recent])].slice(0, RECENT_TOPICS_MAX)
 }
 
 /** @internal Requests that manage a topic need a permission that the client never asks for. */

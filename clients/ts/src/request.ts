@@ -4,7 +4,7 @@ import type {Context} from './context.js'
 import {ReplError, type UnavailableError} from './error.js'
 import {send, type ApiResponse, type Request} from './http.js'
 import {UPLOAD_CHARS_PER_MS} from './limits.js'
-import {needOf, recordSuccess} from './needs.js'
+import {needOf} from './needs.js'
 import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
 import {abortable, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
@@ -74,7 +74,7 @@ export function request(
       try {
         const response = await send(context, url, token, sent, uploadMs, () => isFirst && (receivingMs = ageMs()))
         markHealthy()
-        if (needs) recordSuccess(needs, need)
+        needs?.succeeded(need)
         return response
       } catch (error) {
         const {code, status, response} = error as UnavailableError
