@@ -17,8 +17,6 @@ export interface Node {
   notBefore: number
   /** Whether a check of its health is in progress. */
   isChecking?: boolean
-  /** Whether it was started with `--learner`, and is not configured. It may be far away. */
-  isLastResort?: boolean
   /** Last known load, see {@link loadOf}. */
   load: number
   /** Whether the cluster last reported it as up, and it accepts new clients. */
@@ -72,6 +70,8 @@ export interface Nodes {
 export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failures: number) => number): Nodes {
   let known: Node[] = []
   let seeds: string[] = []
+  /** The nodes that were started with `--learner`, and are not configured. They may be far away. */
+  let lastResorts: Node[] = []
   let isResolved = false
   let resolving: Promise<void> | undefined
   /** When the list of nodes becomes out of date. */
@@ -106,6 +106,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
 
   const isAvailable = ({notBefore}: Node): boolean => notBefore <= clock.now()
   const isConfigured = ({url}: Node): boolean => seeds.includes(url)
+  const isRegular = (node: Node): boolean => !lastResorts.includes(node)
   const waitMsAt = ({url}: Node, tried?: TriedNodes): number => Math.max(0, (tried?.get(url) ?? 0) - clock.now())
   const waitMs = (tried?: TriedNodes): number => Math.min(...known.map((node) => waitMsAt(node, tried)))
 
@@ -124,7 +125,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       const seemsToWork = (node: Node): boolean => node.isUp && isUntried(node) && !(isRequest && node.failures)
       const shortestWaitMs = waitMs(tried)
       prefer((node) => waitMsAt(node, tried) <= shortestWaitMs)
-      if (nodes.some((node) => !node.isLastResort && seemsToWork(node))) prefer((node) => !node.isLastResort)
+      if (nodes.some((node) => isRegular(node) && seemsToWork(node))) prefer(isRegular)
       if (isRequest) {
         prefer((node) => isConfigured(node) && seemsToWork(node))
         prefer(seemsToWork)
@@ -173,9 +174,9 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       const members = new Map(nodes.map((node) => [normalizeUrl(node.clientUrl), node]))
       if (!known.some(({url}) => members.has(url))) return
       setKnown([...seeds, ...members.keys()])
+      lastResorts = known.filter((node) => members.get(node.url)?.learner && !isConfigured(node))
       for (const node of known) {
         const member = members.get(node.url)
-        node.isLastResort = !!member?.learner && !isConfigured(node)
         node.load = member ? loadOf(member) : 0
         node.isUp = member?.state === 'up'
         if (node.isUp && distrust(node)) node.failures = 1
