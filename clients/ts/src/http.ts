@@ -103,21 +103,6 @@ export async function send(
   }
 }
 
-/** Whether a request for this path with these credentials reaches the broker through this address. */
-export function probe(
-  context: Context,
-  url: string,
-  path: string,
-  token: string | undefined,
-  signal: AbortSignal | undefined,
-): Promise<boolean> {
-  const request = {path, expects: 'cursor', cache: 'no-store', signal}
-  return send(context, url, token, request).then(
-    () => true,
-    (error?: UnavailableError) => !!error?.response?.problem['type'],
-  )
-}
-
 /** The error for a request or stream that `url` did not respond to. Node.js says why only in the cause. */
 export function unavailable(code: UnavailableCode, url: string, error: unknown): UnavailableError {
   const reason = (error as {cause?: {code?: string}} | undefined)?.cause?.code ?? error

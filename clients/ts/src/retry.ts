@@ -1,6 +1,6 @@
 import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError} from './error.js'
-import {probe, send, unavailable} from './http.js'
+import {send, unavailable} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 import {isCrossOrigin, pageOrigin} from './origin.js'
@@ -102,9 +102,14 @@ export async function retry<T>(context: Context, operation: Operation<T>): Promi
     // Gateways often let health checks pass without credentials, so the probe is none. An unreadable error may be a rate
     // limit on all streams, which only their own route shows. There, the broker answers that a topic is missing.
     const probePath = !kind && situation.isUnreadable ? '/sse' : '/cursor'
+    const probe = {path: probePath, expects: 'cursor', cache: 'no-store', signal}
     let decision: Decision
     while ((decision = decide(error, situation)).action === 'probe') {
-      probes.push(await probe(context, url, probePath, token, signal))
+      const hasReachedBroker = await send(context, url, token, probe).then(
+        () => true,
+        (error?: UnavailableError) => !!error?.response?.problem['type'],
+      )
+      probes.push(hasReachedBroker)
       throwIfAborted(signal)
       situation.hasMetBroker = states.hasMetBroker
     }
