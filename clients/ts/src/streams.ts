@@ -172,13 +172,15 @@ export function createStreams(
     }
   }
 
+  const split = (stream: Stream): void => retryHalves(stream.from, disband(stream))
+
   /** Narrows down what an intermediary rejects, so that the other subscribers don't wait for it. */
   const isolate = (stream: Stream, {status}: UnavailableError): void => {
-    const {replaces, from} = stream
+    const {replaces} = stream
     // Other errors never end a subscription. If they hit every stream, splitting would only multiply the attempts.
     const willEnd = status && status !== 401
     const hasEvidence = willEnd || all().some((other) => isLive(other) && !replaces.includes(other))
-    if (replaces[0] && suspectsOf(stream)[0]) return retryHalves(from, disband(stream))
+    if (replaces[0] && suspectsOf(stream)[0]) return split(stream)
     if (replaces[1]) {
       disband(stream)
       cancelMergePause = clock.after(MERGE_PAUSE_MS, resumeMerging)
@@ -188,7 +190,7 @@ export function createStreams(
     }
     if (!hasEvidence && (replaces[0] || streams.size > STREAMS_MAX)) return
     promote(stream)
-    if (halve(subscribersOf(stream))[1]) retryHalves(from, disband(stream))
+    if (halve(subscribersOf(stream))[1]) split(stream)
   }
 
   const resumeMerging = (): void => {
@@ -223,7 +225,7 @@ export function createStreams(
       promote(stream)
       // Only a stream that resumes in a subscriber's own epoch tells it whether the cluster was restored.
       const {cursor, cursors} = stream.positions
-      if (cursor && cursors().some((own) => own && !isSameEpoch(own, cursor))) retryHalves(stream.from, disband(stream))
+      if (cursor && cursors().some((own) => own && !isSameEpoch(own, cursor))) split(stream)
       wakeIfDenied()
       denial.clear()
     },
@@ -243,7 +245,7 @@ export function createStreams(
     refused(stream, refusal) {
       const {error} = refusal
       denial.clear()
-      if (isObsolete(stream, refusal)) return retryHalves(stream.from, disband(stream))
+      if (isObsolete(stream, refusal)) return split(stream)
 
       if (!suspectsOf(stream)[0]) {
         for (const replaced of stream.replaces) replaced.mustReplace = false
