@@ -56,14 +56,11 @@ export function createPresenceSnapshots(kept: KeptLists = []): PresenceSnapshots
   const known = new Map<string, PresenceSnapshot>()
   for (const list of kept) if (list) known.set(keyOf(list), list)
 
-  const next = (
-    before: PresenceSnapshot | undefined,
-    event: PresenceEvent,
-    at: Cursor,
-  ): PresenceSnapshot | undefined => {
+  const next = (event: PresenceEvent, at: Cursor): PresenceSnapshot | undefined => {
     if ('user' in event) return {...event, at}
     const {topic, version} = event
     if ('members' in event) return {...event, at, members: new Map(event.members.map((one) => [one.id, one]))}
+    const before = known.get(keyOf(event))
     // Skip changes that the list already contains. Without a list there is nothing to change.
     if (!before || !('members' in before) || version <= before.version) return undefined
     const members = new Map(before.members)
@@ -74,9 +71,8 @@ export function createPresenceSnapshots(kept: KeptLists = []): PresenceSnapshots
 
   return {
     apply(event, at) {
-      const key = keyOf(event)
-      const snapshot = next(known.get(key), event, at)
-      if (snapshot) known.set(key, snapshot)
+      const snapshot = next(event, at)
+      if (snapshot) known.set(keyOf(event), snapshot)
       return snapshot
     },
     all: () => known.values(),
