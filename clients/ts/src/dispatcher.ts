@@ -87,9 +87,8 @@ export function createDispatcher(restart: (subscriber: Subscriber) => void): Dis
       deferred.delete(subscriber)
       for (const reports of held.values()) reports.forEach(runCallback)
     }
-    if (!isNew) return false
-    subscriber.after = undefined
-    return true
+    if (isNew) subscriber.after = undefined
+    return isNew
   }
 
   /** Whether a subscriber gets this message, or without one, a gap. Either may be older than its start. */

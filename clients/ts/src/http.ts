@@ -120,7 +120,7 @@ export async function responseError(
   response: Response,
   sent: string,
 ): Promise<UnavailableError> {
-  const {status, headers} = response
+  const {status} = response
   const body = Object(parseJson(await readBody(response, ERROR_BYTES_MAX))) as Record<string, unknown>
   const {type, code} = body
   const isBusy = isTemporary(status)
@@ -130,7 +130,7 @@ export async function responseError(
   states.hasMetBroker ||= isBroker
   const detail = isBroker ? `${body['detail'] ?? status}` : foreignDetail(url, status)
   // Seconds, or a date.
-  const value = headers.get('Retry-After') ?? ''
+  const value = response.headers.get('Retry-After') ?? ''
   const askedMs = Number(value) * 1_000 || Math.max(0, Date.parse(value) - clock.date()) || 0
   const retryMs = isBroker ? askedMs : Math.min(askedMs, FOREIGN_RETRY_MS_MAX)
   const error = new UnavailableError(isBusy ? 'busy' : 'not-a-broker', detail, undefined, retryMs, status)

@@ -63,14 +63,12 @@ export function createStreams(
   const reconcileSoon = (): void => {
     if (isScheduled) return
     isScheduled = true
-    queueMicrotask(() => {
-      isScheduled = false
-      reconcile()
-    })
+    queueMicrotask(reconcile)
   }
 
   /** Opens and closes streams to match the subscribers. */
   const reconcile = (): void => {
+    isScheduled = false
     for (const subscriber of added) assign(subscriber)
     for (const stream of streams) {
       if (stream.positions.all.size) continue
