@@ -19,6 +19,8 @@ ifdef IN_ORDER
 check-lints: check-format check-text check-pages
 check-docs: check-lints
 build $(TESTS): $(filter $(MAKECMDGOALS),$(CHECKS))
+# Otherwise make would pass over test-client, the longest step, and run it last.
+build: client
 # These two need the cores for themselves.
 test-chaos: $(filter $(MAKECMDGOALS),$(TESTS))
 test-balance: test-chaos
