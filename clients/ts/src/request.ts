@@ -113,5 +113,5 @@ export function request(
 }
 
 export function userChanged(): ReplError {
-  return new ReplError('user-changed', "the request is another user's")
+  return new ReplError('user-changed', 'the request was made by the previous user')
 }

@@ -224,7 +224,9 @@ export function subscribe(
   const stopListening = onAbort(signal, unsubscribe)
   if (signal?.aborted) unsubscribe()
   else if (states.state.kind === 'closed') {
-    console.warn("repl: the client is closed. In React, don't close it in an effect")
+    console.warn(
+      "repl: the client is closed. In React, don't close it in the cleanup of an effect: unsubscribing is enough",
+    )
     subscriber.end()
   } else {
     needs?.open.add(subscriber.selection)
