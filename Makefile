@@ -43,7 +43,7 @@ verify-core: ## Run what CI runs after `make check` and `make test`: the other t
 	@CORE_ONLY=1 tests/verify/all setup client build $(CORE_TESTS) test-chaos
 
 test-released: ## Run the tests of the last release, unedited, against today's binary and clients
-	@tests/verify/all setup client build old-build $(RELEASED_TESTS)
+	@CORE_ONLY=1 tests/verify/all setup client build old-build $(RELEASED_TESTS)
 
 # Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-chaos or test-balance, which need idle cores.
 TIMES ?= 3
