@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::sources::{Violations, check_all, check_sample, root, tests_at, tracked_files, without_comments, words};
 
-/// Longer files have more than one subject.
+/// Longer files have more than one subject. Blank lines and comments don't count.
 const LINES_MAX: usize = 600;
 
 /// Larger files are probably build products. The reference's openapi.json has 200 kB.
@@ -53,10 +53,17 @@ fn check_text(file: &str, text: &str) -> Violations {
     let tags = TAGS
         .iter()
         .flat_map(|tag| words(text, tag).map(move |at| (at, format!("{tag} is not allowed: open an issue"))));
-    let lines = text.lines().count();
+    let lines = text.lines().filter(|line| is_code(line)).count();
     let is_long = (file.ends_with(".rs") || file.ends_with(".ts")) && lines > LINES_MAX;
-    let long = is_long.then(|| (0, format!("{lines} lines, the limit is {LINES_MAX}")));
+    let long = is_long.then(|| (0, format!("{lines} lines of code, the limit is {LINES_MAX}")));
     tags.chain(long).collect()
+}
+
+/// Whether a line is neither blank nor a comment. The inner lines of a block comment are recognized by their asterisk.
+fn is_code(line: &str) -> bool {
+    let line = line.trim();
+    let is_comment = line == "*" || ["//", "/*", "* ", "*/"].iter().any(|start| line.starts_with(start));
+    !line.is_empty() && !is_comment
 }
 
 fn check_sleeps(file: &str, code: &str) -> Violations {
@@ -115,8 +122,15 @@ fn planning_notes_and_overlong_files_are_found() {
     check_sample(
         check,
         "clients/ts/src/a.ts",
-        &"\n".repeat(601),
-        &["clients/ts/src/a.ts:1: 601 lines, the limit is 600"],
+        &"f()\n".repeat(601),
+        &["clients/ts/src/a.ts:1: 601 lines of code, the limit is 600"],
     );
-    check_sample(check, "docs/a.md", &"\n".repeat(601), &[]);
+    check_sample(check, "docs/a.md", &"a\n".repeat(601), &[]);
+}
+
+#[test]
+fn blank_lines_and_comments_do_not_make_a_file_overlong() {
+    let statement = "\n    // a\n/**\n * b\n *\n */\n*c = 1; // d\n";
+    check_sample(check, "src/a.rs", &statement.repeat(600), &[]);
+    check_sample(check, "src/a.rs", &statement.repeat(601), &["src/a.rs:1: 601 lines of code, the limit is 600"]);
 }
