@@ -130,7 +130,7 @@ spec:
             - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
             # Every pod can reach it, unless a NetworkPolicy says otherwise.
             - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
-            # 40 % of the volume. In messages of 500 bytes or more, it also fits the memory below: docs/production.md.
+            # 40 % of the volume. In messages of 500 bytes or more, it also fits the memory below: docs/sizing.md.
             - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
             # Change this together with the memory limit: allow 1 GiB, plus 300 KiB for each connection (docs/security.md).
             - {name: REPL_MAX_CONNECTIONS, value: "10000"}

@@ -98,6 +98,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("configuration", "Configuration", "docs/configuration.md"),
             page!("production", "Production", "docs/production.md"),
             page!("cluster", "Cluster", "docs/cluster.md"),
+            page!("sizing", "Size and scale", "docs/sizing.md"),
             page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),
             page!("security", "Security", "docs/security.md"),
         ],
