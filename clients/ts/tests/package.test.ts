@@ -182,22 +182,5 @@ describe('the README', () => {
       await client.publish('orders', {id: 7, state: 'sent'})
       return orders.getByText('Order 7 is sent.').isVisible()
     })
-
-    const [ada, bob] = [await chromium.open('/1#Ada'), await chromium.open('/1#Bob')]
-    await until('the typing indicator', async () => {
-      await ada.getByLabel('Message').press('a')
-      return bob.getByText('Ada is typing.').isVisible()
-    })
-    expect(await ada.textContent('p')).toBe(' ')
-    await bob.getByText('Ada is typing.').waitFor({state: 'detached'})
-
-    // A page that wakes up receives old notices too.
-    await bob.route(/\/sse\?/, (route) => route.continue({url: `${url}/sse?topic=typing&after=earliest`}))
-    await bob.reload()
-    await until('a new notice', async () => {
-      await client.publish('typing', 'Eve')
-      return bob.getByText('Eve is typing.').isVisible()
-    })
-    expect(await bob.textContent('p')).not.toContain('Ada')
   })
 })

@@ -123,6 +123,8 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("commands", "Commands", "docs/reference/commands.md"),
             page!("output", "JSON output", "docs/reference/output.md"),
             page!("metrics", "Metrics", "docs/reference/metrics.md"),
+            page!("pipe", "pipe and response", "docs/reference/pipe.md"),
+            page!("database-url", "Database URL", "docs/reference/database-url.md"),
         ],
     },
     Chapter {

@@ -1,5 +1,5 @@
 //! How far an answer has come. A pipe doesn't say why it ends, but the formats of Anthropic, OpenAI, Google and the AI SDK mark
-//! where an answer begins and where it is finished. docs/answers.md has their table.
+//! where an answer begins and where it is finished. docs/reference/pipe.md has their table.
 
 use std::collections::BTreeSet;
 use std::mem;
