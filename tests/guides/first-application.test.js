@@ -44,7 +44,7 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
     return broker
   }
 
-  await t.test('users see the tickets of their company, their own notifications, and nothing after a sign-out', async (t) => {
+  await t.test('users see the cases of their company, their own notifications, and nothing after a sign-out', async (t) => {
     const broker = await start(t, DEVELOPMENT)
     const [ada, bob, eve] = await Promise.all(['ada', 'bob', 'eve'].map((name) => signIn(t, workspace.pageUrl, name)))
     await ada.getByText('Online: ada, bob', {exact: true}).waitFor()
@@ -74,7 +74,7 @@ test('the first application works as pasted', {skip: missing, timeout}, async (t
     // This variable would make that test report to this one's runner.
     const run = (commands) => workspace.runInTerminal(inProject(`unset NODE_TEST_CONTEXT\n${commands}`)).waitForSuccess()
     await run(ownTest)
-    await run(`sed -i.good "s/ticketsTopic(user.org), userTopic(user)/'org:**'/" app.js`)
+    await run(`sed -i.good "s/casesTopic(user.org), userTopic(user)/'org:**'/" app.js`)
     await assert.rejects(run(ownTest), /Missing expected rejection/)
     await run('mv app.js.good app.js')
   })
@@ -108,6 +108,6 @@ async function add(page, title) {
   await Promise.all([page.waitForResponse((response) => response.status() === 204), page.getByRole('button', {name: 'Add'}).click()])
 }
 
-function shows(page, tickets) {
-  return until(`the tickets ${tickets}`, async () => (await page.getByRole('listitem').allTextContents()).join() === tickets.join())
+function shows(page, cases) {
+  return until(`the cases ${cases}`, async () => (await page.getByRole('listitem').allTextContents()).join() === cases.join())
 }
