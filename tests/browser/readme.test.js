@@ -115,6 +115,7 @@ const ELSEWHERE = [
   ...['nginx', 'js'].map((language) => ['docs/sessions.md', 'A permission check for each URL', language, 'tests/guides']),
   ['docs/server.md', undefined, 'ts', 'clients/ts/tests/server-guide.test.ts'],
   ['docs/testing.md', undefined, 'ts', 'clients/ts/tests/server-guide.test.ts'],
+  ['docs/testing.md', 'TypeScript', 'js', 'needs Jest, which no suite installs'],
   ['docs/testing.md', undefined, 'python', 'clients/python/tests/test_testing.py'],
   ['docs/rights.md', undefined, 'sh', 'rights.test.js'],
   ['docs/documents.md', undefined, 'sh', 'documents.test.js'],
@@ -186,16 +187,31 @@ test("a page is signed in by its application's session, also after it is revalid
   assert.equal((await fetch(`http://127.0.0.1:${port}/sse?topic=news:ada`)).status, 401)
 })
 
-test('the README starts three nodes in one terminal, and a keypress stops them', async (t) => {
-  const port = await freePorts(3)
-  const command = substitute(DEV.run, {'target/release/repl dev': `exec '${REPL_BINARY}' dev --port ${port}`})
+test('the live page of the README outlasts the leader of three nodes', {skip: skip || skipWithout('python3')}, async (t) => {
+  const firstPort = await freePorts(3)
+  const pagePort = await freePorts()
+  const adapt = (commands) => substitute(commands, {7365: firstPort, 7375: firstPort + 10, 8000: pagePort, '/tmp/live': 'live'})
+  const command = substitute(adapt(DEV.run), {'target/release/repl': `exec '${REPL_BINARY}'`})
   const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => cluster.kill())
   const closed = once(cluster, 'close')
   let output = ''
   cluster.stdout.setEncoding('utf8').on('data', (text) => (output += text))
-  await until('three voters', () => output.includes('node 3 is a voter'))
-  assert.match(await shell(t).run(substitute(LIVE_PAGE.publish, {7375: port})), /"value":"Hello, world"/)
+  await until('three voters', () => output.includes('node 2 is a voter') && output.includes('node 3 is a voter'))
+  assert.match(output, /node 1 is the leader/)
+
+  shell(t).start(adapt(LIVE_PAGE.serve))
+  const url = `http://localhost:${pagePort}`
+  await until('a server', async () => (await fetch(url).catch(() => undefined))?.ok)
+  const page = await browse(t, url)
+  await shell(t).run(adapt(LIVE_PAGE.publish))
+  await page.getByText('Hello, world').waitFor()
+
+  cluster.stdin.write('1')
+  await until('a new leader', () => output.includes('node 1 is down') && /node [23] is the leader/.test(output))
+  await shell(t).run(adapt(LIVE_PAGE.publish))
+  await page.getByText('Hello, world Hello, world', {exact: true}).waitFor()
+
   cluster.stdin.write('q')
   assert.deepEqual(await closed, [0, null])
 })
