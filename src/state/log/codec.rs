@@ -31,9 +31,9 @@ pub(crate) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T
     }
 }
 
-/// For the records of a checkpoint, which stores its version only once.
+/// Encodes a value without a version byte. A checkpoint's rows use this, because it stores its version only once.
 pub(crate) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
-    // Enough for most rows. Growing to that in steps takes longer than encoding them.
+    // 128 bytes are enough for most rows. Growing the buffer in steps would take longer than the encoding itself.
     append(Vec::with_capacity(128), value)
 }
 
@@ -57,7 +57,7 @@ pub(in crate::state) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned
     Ok((value, if rest.is_empty() { U::default() } else { decode_unversioned(rest)? }))
 }
 
-/// As [`extend`], for the fields of two format versions.
+/// Like [`extend`], but appends the fields that two successive format versions added.
 pub(in crate::state) fn extend_twice<T, U>(bytes: Vec<u8>, earlier: &T, later: &U) -> Vec<u8>
 where
     T: Serialize + Default + PartialEq,

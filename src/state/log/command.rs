@@ -10,7 +10,7 @@ use crate::domain::{
 };
 use crate::state::{Limits, Line, OutboxRow, Part, PresenceEntry, Ticket};
 
-/// A change of the state. [`super::encoding`] has its bytes.
+/// A change of the state. [`super::encoding`] defines how it is serialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
     /// Creates a topic. An existing one stays as it is.
@@ -18,7 +18,7 @@ pub(crate) enum Command {
         name: TopicName,
         /// The requested settings. An existing topic must match them.
         settings: SettingsChange,
-        /// For settings that the request and the policy leave out.
+        /// The values of the settings that neither the request nor the policy specifies.
         default: DefaultSettings,
     },
     /// Changes the settings of a topic, and evicts messages beyond the new limits.
@@ -46,12 +46,13 @@ pub(crate) enum Command {
         /// Settings to create the topic with if it doesn't exist. With `None`, a missing topic is an error.
         create: Option<DefaultSettings>,
     },
-    /// As `Publish`, for messages that their writer has numbered. A topic stores a number only after lower ones.
+    /// Like `Publish`, but the messages have writer seqs. A topic accepts only a writer seq above the highest that it
+    /// has stored.
     PublishNumbered {
         topic: TopicName,
         messages: Vec<NewMessage>,
         create: Option<DefaultSettings>,
-        /// The number of the first message.
+        /// The writer seq of the first message.
         first: WriterSeq,
     },
     /// Publishes messages to any topics, in order, all or none of them.
@@ -61,7 +62,8 @@ pub(crate) enum Command {
         after_batch: u64,
         rows: Vec<(OutboxRow, Line)>,
     },
-    /// Records that the webhook needs no message up to this position any more, and knows this epoch. It never moves back.
+    /// Advances the webhook's cursor: the webhook no longer needs the messages up to `to`. The position never
+    /// decreases.
     Advance {
         epoch: Epoch,
         to: Position,
@@ -86,7 +88,7 @@ pub(crate) enum Command {
     /// Reports which users have begun and stopped reading topics through a node.
     UpdatePresence {
         node: NodeId,
-        /// Users who are new there, or whose data has changed.
+        /// Users who are new on this node, or whose data has changed.
         joined: Vec<PresenceEntry>,
         left: Vec<(TopicName, UserId)>,
     },
@@ -106,9 +108,9 @@ pub(crate) enum Command {
     Tick,
     /// Records a [hash of the state](crate::state::DigestCheckpoint) on each node, to compare the nodes at this entry.
     Mark,
-    /// Only raises the format version of the state, to 9 or higher, and so puts its rules into force.
+    /// Raises the data format to version 9 or higher, which enables that version's rules.
     Upgrade(FormatVersion),
-    /// Forgets some idempotency keys, if all topics together have more than this.
+    /// Evicts some idempotency keys if all topics together have more than `total_max`.
     ForgetKeys {
         total_max: u64,
     },
@@ -121,7 +123,7 @@ impl Command {
         EncodedCommand(self.append_to(vec![self.format().get()]).into())
     }
 
-    /// Whether it may be sent again after an unknown outcome.
+    /// Whether the command may be sent again after an unknown outcome.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
             Self::Publish { .. } | Self::PublishNumbered { .. } | Self::PublishLines(_) => {
@@ -145,12 +147,12 @@ impl Command {
             | Self::Lift(_)
             | Self::ClearPresence { .. }
             | Self::AllotNode => false,
-            // The leader looks anew whether they are needed.
+            // Instead of retrying these commands, the leader checks again whether they are needed.
             Self::Upgrade(_) | Self::ForgetKeys { .. } | Self::SetLimits(_) => false,
         }
     }
 
-    /// The messages that only their idempotency keys keep from being stored twice.
+    /// The messages of a publish, which rely on idempotency keys for deduplication. Empty for all other commands.
     pub(crate) fn parts(&self) -> Vec<Part<'_>> {
         if let Self::Publish { topic, messages, .. } | Self::PublishNumbered { topic, messages, .. } = self {
             vec![(topic, messages)]
@@ -171,11 +173,12 @@ impl EncodedCommand {
     /// Checks bytes from another node.
     ///
     /// # Errors
-    /// They are not a command, or one that this program doesn't know.
+    /// The bytes are not a command that this program knows.
     pub fn parse(bytes: Bytes) -> Result<Self, CodecError> {
         let (found, body) = FormatVersion::take(&bytes)?;
         let (command, rest) = Command::take(body)?;
         codec::end(rest)?;
+
         let expected = command.format();
         if found == expected {
             Ok(Self(bytes))

@@ -1,7 +1,8 @@
-//! The bytes of commands and outcomes, in all format versions. They are in logs and between nodes, and never change.
+//! The encoding of commands and outcomes in all format versions. These bytes are stored in logs and sent between nodes,
+//! so they must never change.
 //!
-//! A command is a tag and its fields, in postcard, which writes a tuple as it writes a struct. It has the lowest format that can
-//! express it. So the settings of a topic are spread out:
+//! A command is encoded in postcard as a tag followed by its fields. Postcard encodes tuples and structs alike. Each
+//! command uses the lowest format that can express it, so a topic's settings are spread over three locations:
 //!
 //! | format | settings | where |
 //! |---|---|---|
@@ -60,23 +61,30 @@ enum Tag9 {
 type Change9 = (EndingChange, Option<Option<TopicName>>);
 
 impl Command {
-    /// The lowest format version that can express it.
+    /// The lowest format version that can express this command.
     pub(crate) fn format(&self) -> FormatVersion {
         self.cause().map_or(FormatVersion::FIRST, Cause::format)
     }
 
-    /// Why it needs more than the first version, if it does.
+    /// Why this command needs a newer format than [`FormatVersion::FIRST`], if it does.
     pub(crate) fn cause(&self) -> Option<Cause> {
-        let of_name = |name: &TopicName| {
-            name.is_hub().then(|| if *name == TopicName::hub() { Cause::Hub } else { Cause::HubSubscriptions })
+        let hub_cause = |name: &TopicName| {
+            if !name.is_hub() {
+                None
+            } else if *name == TopicName::hub() {
+                Some(Cause::Hub)
+            } else {
+                Some(Cause::HubSubscriptions)
+            }
         };
+
         match self {
             _ if self.change_9().is_some() => Some(Cause::Settings),
             Self::CreateTopic { name, settings: change, .. } | Self::ChangeTopic { name, change } => {
-                change.expiry.map_or_else(|| of_name(name), |_| Some(Cause::Expiry))
+                if change.expiry.is_some() { Some(Cause::Expiry) } else { hub_cause(name) }
             }
             Self::Publish { topic, messages, .. } => {
-                of_name(topic).or_else(|| messages.iter().any(|message| message.end).then_some(Cause::FinalMessage))
+                hub_cause(topic).or_else(|| messages.iter().any(|message| message.end).then_some(Cause::FinalMessage))
             }
             Self::DeleteTopic { .. }
             | Self::CreateTicket { .. }
@@ -104,7 +112,11 @@ impl Command {
 
     pub(super) fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
         match self.change_9() {
-            Some(change) => append(self.append_fields(append(bytes, &Tag::Of9(Tag9::WithSettings))), &change),
+            Some(change) => {
+                let bytes = append(bytes, &Tag::Of9(Tag9::WithSettings));
+                let bytes = self.append_fields(bytes);
+                append(bytes, &change)
+            }
             None => self.append_fields(bytes),
         }
     }
@@ -151,10 +163,11 @@ impl Command {
         }
     }
 
-    /// Its settings that need format 9, if it has any.
+    /// The command's settings that need format 9, if it has any.
     fn change_9(&self) -> Option<Change9> {
         if let Self::CreateTopic { settings: change, .. } | Self::ChangeTopic { change, .. } = self {
-            Some((change.end, change.presence_log.clone())).filter(|change| *change != Change9::default())
+            let change = (change.end, change.presence_log.clone());
+            (change != Change9::default()).then_some(change)
         } else if let Self::SetPolicy { policy, .. } = self {
             Settings9::after(&policy.settings).into_change()
         } else {
@@ -178,8 +191,8 @@ struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
     fn next<T: DeserializeOwned>(&mut self) -> Result<T, CodecError> {
-        let value;
-        (value, self.0) = codec::take(self.0)?;
+        let (value, rest) = codec::take(self.0)?;
+        self.0 = rest;
         Ok(value)
     }
 
@@ -187,13 +200,13 @@ impl Fields<'_> {
         Ok(match tag {
             Tag::CreateTopic | Tag::CreateTopicWithExpiry => {
                 let (name, retention, presence, default) = self.next()?;
-                let expiry = (tag == Tag::CreateTopicWithExpiry).then(|| self.next()).transpose()?;
+                let expiry = if tag == Tag::CreateTopicWithExpiry { Some(self.next()?) } else { None };
                 let settings = SettingsChange { retention, presence, expiry, ..SettingsChange::default() };
                 Command::CreateTopic { name, settings, default }
             }
             Tag::ChangeTopic | Tag::ChangeTopicWithExpiry => {
                 let (name, retention, presence) = self.next()?;
-                let expiry = (tag == Tag::ChangeTopicWithExpiry).then(|| self.next()).transpose()?;
+                let expiry = if tag == Tag::ChangeTopicWithExpiry { Some(self.next()?) } else { None };
                 Command::ChangeTopic {
                     name,
                     change: SettingsChange { retention, presence, expiry, ..SettingsChange::default() },
@@ -203,10 +216,12 @@ impl Fields<'_> {
             Tag::SetPolicy => Command::SetPolicy { pattern: self.next()?, policy: self.next::<Policy7>()?.into() },
             Tag::DeletePolicy => Command::DeletePolicy { pattern: self.next()? },
             Tag::Publish => Command::Publish { topic: self.next()?, messages: self.next()?, create: self.next()? },
-            Tag::PublishNumbered => {
-                let (topic, messages, create) = (self.next()?, self.next()?, self.next()?);
-                Command::PublishNumbered { topic, messages, create, first: self.next()? }
-            }
+            Tag::PublishNumbered => Command::PublishNumbered {
+                topic: self.next()?,
+                messages: self.next()?,
+                create: self.next()?,
+                first: self.next()?,
+            },
             Tag::Of9(Tag9::PublishLines) => Command::PublishLines(self.next()?),
             Tag::Of9(Tag9::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
             Tag::Of9(Tag9::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
@@ -235,20 +250,24 @@ impl Fields<'_> {
     fn command_with_settings(&mut self) -> Result<Command, CodecError> {
         let tag = self.next()?;
         let mut command = self.command(tag)?;
+
         let (Command::CreateTopic { settings, .. }
         | Command::ChangeTopic { change: settings, .. }
         | Command::SetPolicy { policy: TopicPolicy { settings, .. }, .. }) = &mut command
         else {
             return Err(UNKNOWN_TAG);
         };
-        (settings.end, settings.presence_log) = self.next::<Change9>()?;
+
+        let (end, presence_log) = self.next::<Change9>()?;
+        settings.end = end;
+        settings.presence_log = presence_log;
         Ok(command)
     }
 }
 
 const UNKNOWN_TAG: CodecError = CodecError::Malformed(postcard::Error::DeserializeBadEnum);
 
-/// The part of a policy that format 7 has, in commands and in rows.
+/// The fields of a policy that exist in format 7, as commands and rows encode them.
 #[derive(Serialize, Deserialize)]
 pub(in crate::state) struct Policy7 {
     retention: RetentionChange,
@@ -266,12 +285,12 @@ impl Policy7 {
 
 impl From<Policy7> for TopicPolicy {
     fn from(Policy7 { retention, presence, auto_create, expiry }: Policy7) -> Self {
-        let expiry = Some(expiry).filter(|expiry| *expiry != Expiry::Never);
+        let expiry = if expiry == Expiry::Never { None } else { Some(expiry) };
         Self { settings: SettingsChange { retention, presence, expiry, ..SettingsChange::default() }, auto_create }
     }
 }
 
-/// The settings that need format 9, as rows have them.
+/// The settings that need format 9, as rows encode them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::state) struct Settings9 {
     pub(in crate::state) end: Ending,
@@ -279,33 +298,39 @@ pub(in crate::state) struct Settings9 {
 }
 
 impl Settings9 {
-    /// Those of a new topic with this change.
+    /// The settings that result from applying `change` to the defaults.
     pub(in crate::state) fn after(change: &SettingsChange) -> Self {
         let TopicSettings { end, presence_log, .. } = change.applied_to(&TopicSettings::default());
         Self { end, presence_log }
     }
 
-    /// The change that sets all of them. `None` if they are the defaults.
+    /// The change that sets all of these settings, or `None` if they are the defaults.
     pub(in crate::state) fn into_change(self) -> Option<Change9> {
-        let Self { end: Ending { permission, after_seconds }, presence_log } =
-            Some(self).filter(|it| *it != Self::default())?;
+        if self == Self::default() {
+            return None;
+        }
+
+        let Self { end: Ending { permission, after_seconds }, presence_log } = self;
         Some((EndingChange { permission: Some(permission), after_seconds: Some(after_seconds) }, Some(presence_log)))
     }
 }
 
 impl FormatVersion {
-    /// Leaves out of a change the defaults from which no topic can differ in this version. Asking for them would raise the version
-    /// for nothing.
+    /// Removes from `change` the settings that this format lacks, if they only request default values. Every topic
+    /// already has those values, so requesting them would raise the format needlessly.
     pub(crate) fn without_needless(self, mut change: SettingsChange) -> SettingsChange {
-        change.expiry.take_if(|expiry| self < Self::POLICIES && *expiry == Expiry::Never);
+        if self < Self::POLICIES && change.expiry == Some(Expiry::Never) {
+            change.expiry = None;
+        }
         if self < Self::ADDED && Settings9::after(&change) == Settings9::default() {
-            (change.end, change.presence_log) = Change9::default();
+            change.end = EndingChange::default();
+            change.presence_log = None;
         }
         change
     }
 }
 
-/// A topic's settings in an outcome for another node, which has only those of format 6.
+/// Encodes a topic's settings in an outcome that is sent to another node. Only the settings of format 6 are included.
 pub(in crate::state) mod settings_in_outcome {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -320,15 +345,17 @@ pub(in crate::state) mod settings_in_outcome {
     }
 }
 
-/// Writes outcomes for the node that has forwarded their commands. The protocol says that lines were refused by listing none as
-/// stored, and has no place for the reason. [`EncodedCommand::outcome_of`] is the way back.
+/// Encodes outcomes for the node that forwarded their commands. The protocol represents a refused batch item as an
+/// empty list of stored messages, and has no field for the reason. [`EncodedCommand::outcome_of`] restores the refusal.
 pub(crate) fn serialize_outcomes<S: Serializer>(outcomes: &[Outcome], to: S) -> Result<S::Ok, S::Error> {
     let none_stored = Ok(Reply::Published(Vec::new()));
-    to.collect_seq(outcomes.iter().map(|one| if let Err(Refusal::Lines(_)) = one { &none_stored } else { one }))
+    to.collect_seq(
+        outcomes.iter().map(|outcome| if let Err(Refusal::Lines(_)) = outcome { &none_stored } else { outcome }),
+    )
 }
 
 impl EncodedCommand {
-    /// What the leader's reply to this command means.
+    /// Interprets the leader's reply to this command. See [`serialize_outcomes`].
     pub(crate) fn outcome_of(&self, received: Outcome) -> Outcome {
         let has_lines = || matches!(codec::take(self.parts().1), Ok(((Tag::Of9(Tag9::PublishLines), 1_u64..), _)));
         match received {

@@ -40,6 +40,7 @@ impl Entry {
         let header = Header { time, dedup_window, quotas, commands: commands.len() as u64 };
         let commands = || commands.iter().map(EncodedCommand::parts);
         let format = commands().map(|(format, _)| format).fold(FormatVersion::FIRST, FormatVersion::max);
+
         let mut bytes = codec::encode(format.get(), &header);
         bytes.reserve_exact(commands().map(|(_, body)| body.len()).sum());
         for (_, body) in commands() {
@@ -59,12 +60,14 @@ impl Entry {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let (_, body) = FormatVersion::take(bytes)?;
         let (Header { time, dedup_window, quotas, commands: count }, mut rest) = codec::take(body)?;
+
         let mut commands = Vec::new();
         for _ in 0..count {
             let (command, remaining) = Command::take(rest)?;
             commands.push(command);
             rest = remaining;
         }
+
         codec::end(rest)?;
         Ok(Self { time, key_window: dedup_window, quotas, commands })
     }
@@ -74,9 +77,9 @@ impl Entry {
 /// entry, so that all nodes use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DedupWindow {
-    /// By the leader's clock, since the message was published.
+    /// How long a key is kept after its message was published, in cluster time.
     pub max_age_ms: u64,
-    /// For each topic.
+    /// The maximum number of keys per topic.
     pub max_keys: u64,
 }
 

@@ -20,26 +20,27 @@ impl FormatVersion {
     /// Adds the topic of the Mercure hub.
     pub const HUB: Self = Self(8);
 
-    /// Adds publishes to many topics, the outbox, the webhook, lifting, the limit for all keys, how topics end, presence logs,
-    /// summaries of deleted topics, and the hub's topic for subscriptions.
+    /// Adds publishes to many topics, the outbox, the webhook, lifting of revocations, the cluster-wide limit on
+    /// idempotency keys, settings for ending topics, presence logs, summaries of deleted topics, and the hub's topic
+    /// for subscriptions.
     pub(crate) const ADDED: Self = Self(9);
 
     /// Adds members of topics that don't exist, and paces the expiry of many topics.
     pub(crate) const MISSING_TOPICS: Self = Self(10);
 
-    /// Adds messages that their writer has numbered.
+    /// Adds writer seqs.
     pub(crate) const WRITER_SEQ: Self = Self(11);
 
-    /// The same version adds limits that the leader sets, and lets whoever holds the most give way at them.
+    /// Version 11 also adds limits that the leader sets, and fair eviction when they are reached.
     pub(crate) const LIMITS: Self = Self::WRITER_SEQ;
 
     /// The version to which a new cluster moves before it serves.
     pub(crate) const INITIAL: Self = Self::WRITER_SEQ;
 
-    /// The newest one that this program can read.
+    /// The newest version that this program can read.
     pub const NEWEST: Self = Self::WRITER_SEQ;
 
-    /// `None` if this program can't read it.
+    /// Returns `None` if this program can't read the version.
     #[must_use]
     pub fn new(version: u8) -> Option<Self> {
         (Self::FIRST.0..=Self::NEWEST.0).contains(&version).then_some(Self(version))
@@ -50,7 +51,8 @@ impl FormatVersion {
         self.0
     }
 
-    /// The oldest release that can read it. The first and the last commit of 0.1.0 differ in that.
+    /// The oldest release that can read this version. Early commits of 0.1.0 can't read versions 7 and 8, so a commit
+    /// is named.
     pub(crate) fn oldest_release(self) -> &'static str {
         match self {
             Self::FIRST => "0.1.0",
@@ -72,7 +74,8 @@ impl FormatVersion {
 /// Declares [`Cause`] from rows of `Name: FORMAT, "words for operators";`.
 macro_rules! causes {
     ($($name:ident: $format:ident, $text:literal;)+) => {
-        /// Why a command needs more than the first version. Its format follows from this, and so does the manual's table.
+        /// Why a command needs a newer format than the first. The command's format and the manual's table of formats
+        /// are derived from this.
         #[derive(Clone, Copy, Debug)]
         pub(crate) enum Cause {
             $($name,)+
@@ -88,7 +91,7 @@ macro_rules! causes {
                 }
             }
 
-            /// In the words of the manual and the log.
+            /// The description that appears in the manual and in log messages.
             pub(crate) fn text(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)+

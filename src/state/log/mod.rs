@@ -1,4 +1,4 @@
-//! What travels in the log and back: entries, commands, their outcomes, and the encodings of all formats.
+//! Log entries, their commands, the outcomes of commands, and their encodings in all formats.
 
 pub(crate) mod codec;
 mod command;

@@ -23,7 +23,7 @@ pub(crate) enum Reply {
     TopicExists(TopicInfo),
     TopicChanged(TopicInfo),
     TopicDeleted,
-    /// One for each message, in order.
+    /// The result for each message, in order.
     Published(Vec<Published>),
     /// The id that was allocated for a new node.
     NodeAllotted(NodeId),
@@ -82,7 +82,7 @@ pub(crate) enum Refusal {
         #[serde(with = "settings_in_outcome")]
         existing: TopicSettings,
     },
-    /// Nothing of the batch was stored.
+    /// An idempotency key was reused with different content. No message of the batch was stored.
     #[error("the idempotency key of message {line} was used for another message")]
     KeyReused {
         /// The index of the message in the batch.
@@ -105,10 +105,11 @@ pub(crate) enum Refusal {
     PolicyNotFound,
     #[error("there are too many policies")]
     PoliciesFull,
-    /// No line was stored: the first one that can't be, by its index, and why. `None` in the reply of another node.
+    /// A batch for many topics was refused as a whole. Holds the index of the first refused item and the reason, or
+    /// `None` if the outcome came from another node.
     #[error("a line was refused")]
     Lines(Option<(usize, LineRefusal)>),
-    /// Nothing of the batch was stored.
+    /// A writer seq is not above the topic's highest. No message of the batch was stored.
     #[error("the topic already has a message with the number of message {line}, or a higher one")]
     WriterSeqReused {
         /// The index of the message in the batch.
