@@ -1,7 +1,8 @@
 //! Checks that rows would [restore](Machine::restore) a state machine, without building it.
 //!
-//! The rows of topics, of messages and of keys are each sorted by topic id. So a second cursor over the topics, which come first,
-//! joins them with the others, one topic at a time. Memory grows neither with topics nor with messages.
+//! The rows of topics, messages and idempotency keys are each sorted by topic id, and the topic rows come first. A
+//! second cursor over the topic rows therefore allows a merge join with the other two kinds. Memory use stays bounded
+//! however many topics and messages there are.
 
 use std::collections::BTreeSet;
 
@@ -21,24 +22,25 @@ use crate::state::{FormatVersion, Machine};
 
 type RowResult<E> = Result<(Vec<u8>, Vec<u8>), E>;
 
-/// What the rows of a state machine hold.
+/// A summary of the state that the checked rows contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) applied: LogIndex,
     /// The position of the newest message.
     pub(crate) position: Position,
     pub(crate) time: Timestamp,
-    /// As [`Machine::topic_count`].
+    /// The number of topics, as [`Machine::topic_count`] counts them.
     pub(crate) topics: usize,
     /// Retained messages, including those of the Mercure hub.
     pub(crate) messages: u64,
 }
 
 impl Machine {
-    /// Accepts the same rows as [`Self::restore`]. Their keys must rise. `reread` returns them again, at least up to the last topic.
+    /// Checks that [`Self::restore`] would accept `rows`, which must be sorted by key. `reread` must return the same
+    /// rows again, at least up to the last topic row.
     ///
     /// # Errors
-    /// As [`Self::restore`], which may name another inconsistency of the same rows.
+    /// Fails whenever [`Self::restore`] would, but may report a different inconsistency.
     pub(crate) fn check<E, I: Iterator<Item = RowResult<E>>>(
         rows: impl Iterator<Item = RowResult<E>>,
         reread: impl Fn() -> Result<I, E>,
@@ -47,6 +49,7 @@ impl Machine {
         if rows.key != Some(RowKey::Meta) {
             return rows.finish().map(|()| Contents::default());
         }
+
         let (format, meta, added) = rows.take(rows::decode_meta)?;
         let mut topics = Topics { meta: &meta, names: NameHashes::new(meta.topics), reread };
         let MetaRow { applied, position, time, .. } = meta;
@@ -70,6 +73,8 @@ impl Machine {
                 .read_again(|id, topic| ensure(!with_members.remove(&id) || topic.presence, Inconsistency::Presence))?;
             ensure(with_members.is_empty(), Inconsistency::Presence)?;
         }
+
+        // The search for duplicate names may need more passes than the checks above have made.
         while !topics.names.is_done() {
             topics.read_again(|_, _| Ok(()))?;
         }
@@ -77,7 +82,7 @@ impl Machine {
     }
 }
 
-/// Passes over the rows of all topics. Each also checks a share of their names.
+/// Makes passes over all topic rows. Each pass also checks one partition of the names for duplicates.
 struct Topics<'a, F> {
     meta: &'a MetaRow,
     names: NameHashes,
@@ -90,15 +95,19 @@ impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> Topics<'_, F>
         rows: &mut Cursor<impl Iterator<Item = RowResult<E>>>,
         mut visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
     ) -> Result<(), RestoreError<E>> {
-        let (mut found, expected) = (0, self.meta.topics);
+        let expected = self.meta.topics;
+        let mut found = 0;
         while let Some(RowKey::Topic(id)) = rows.key {
             let (topic, ..) = rows.take(rows::decode_topic)?;
             found += 1;
+
+            // The partitions are sized for the expected number of names, so further names are not added.
             // The shares are small enough only for as many names as were announced.
             let is_unique = found > expected || self.names.add(&topic.name);
             ensure(is_unique && id < self.meta.next_topic, Inconsistency::Topic(id))?;
             visit(id, &topic)?;
         }
+
         self.names.end_pass();
         ensure(found == expected, Inconsistency::Topics { found, expected })
     }
@@ -113,9 +122,9 @@ impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> Topics<'_, F>
     }
 }
 
-/// A row, and those after it.
+/// An iterator over rows that exposes the current row.
 struct Cursor<I> {
-    /// `None` after the last row.
+    /// The current row's parsed key, or `None` after the last row.
     key: Option<RowKey>,
     row: (Vec<u8>, Vec<u8>),
     rest: I,
@@ -124,13 +133,17 @@ struct Cursor<I> {
 impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
     fn new(rows: I) -> Result<Self, RestoreError<E>> {
         let mut cursor = Self { key: None, row: Default::default(), rest: rows };
-        cursor.advance().map(|()| cursor)
+        cursor.advance()?;
+        Ok(cursor)
     }
 
-    /// Returns how many messages the topic retains.
+    /// Checks a topic's messages against its row, and returns how many it retains.
     fn check_messages(&mut self, id: TopicId, topic: &TopicRow) -> Result<u64, RestoreError<E>> {
         let mut seqs = topic.first_seq.get()..topic.next_seq.get();
-        let (mut last_position, mut bytes, mut digest) = (topic.evicted.position, 0, Digest::default());
+        let mut last_position = topic.evicted.position;
+        let mut bytes = 0;
+        let mut digest = Digest::default();
+
         while let Some(RowKey::Messages(owner, first)) = self.key
             && owner <= id
         {
@@ -145,6 +158,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
                 digest.add(meta.digest());
             }
         }
+
         let matches = (last_position, bytes, digest) == (topic.last_position, topic.bytes, topic.messages_digest);
         ensure(matches && seqs.start == seqs.end, Inconsistency::Messages(id))?;
         Ok(topic.next_seq.get() - topic.first_seq.get())
@@ -154,7 +168,9 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
         if let Some(RowKey::Messages(owner, _)) = self.key {
             return Err(Inconsistency::Orphan(owner).into());
         }
-        let (mut numbers, mut digest) = (topic.first_key..topic.next_key, Digest::default());
+
+        let mut numbers = topic.first_key..topic.next_key;
+        let mut digest = Digest::default();
         while let Some(RowKey::IdempotencyKeys(owner, first)) = self.key
             && owner <= id
         {
@@ -165,10 +181,11 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
                 digest.add(record.digest());
             }
         }
+
         ensure(digest == topic.keys_digest && numbers.start == numbers.end, Inconsistency::Keys(id))
     }
 
-    /// Checks the rows after the keys. Returns the topics that have members.
+    /// Checks the metadata rows that follow the idempotency keys. Returns the topics that have members.
     fn check_numbered(
         &mut self,
         format: FormatVersion,
@@ -181,6 +198,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
         let mut members = Numbered::new(meta.members, meta.next_member, Inconsistency::Presence);
         let mut policies = Numbered::new(policies.count, policies.next, Inconsistency::Policies);
         let mut with_members = BTreeSet::new();
+
         while let Some(key) = self.key {
             match key {
                 RowKey::Meta => return Err(Inconsistency::Meta.into()),
@@ -211,11 +229,14 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
                 RowKey::Consensus => break,
             }
         }
-        [tombstones, tickets, revocations, members, policies].into_iter().try_for_each(Numbered::finish)?;
+
+        for row_set in [tombstones, tickets, revocations, members, policies] {
+            row_set.finish()?;
+        }
         Ok(with_members)
     }
 
-    /// Reads to the end. Only the rows of consensus need no metadata row that accounts for them.
+    /// Checks that only Raft's rows remain. They are the only rows that may exist without a [`MetaRow`].
     fn finish(mut self) -> Result<(), RestoreError<E>> {
         while self.key == Some(RowKey::Consensus) {
             self.advance()?;
@@ -227,7 +248,8 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
     fn take<T>(&mut self, decode: impl FnOnce(&[u8]) -> Result<T, CodecError>) -> Result<T, RestoreError<E>> {
         let (key, value) = &self.row;
         let decoded = decode(value).map_err(|source| RestoreError::Row { key: key.clone(), source })?;
-        self.advance().map(|()| decoded)
+        self.advance()?;
+        Ok(decoded)
     }
 
     fn advance(&mut self) -> Result<(), RestoreError<E>> {
@@ -240,11 +262,12 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
     }
 }
 
-/// The rows of one [`RowSet`](super::row_set::RowSet). Their count has a limit, but they can still take hundreds of megabytes.
+/// Checks the rows of one [`RowSet`](super::row_set::RowSet) without keeping them, since they can take hundreds of
+/// megabytes.
 struct Numbered {
     count: u64,
     next: u64,
-    /// 128 bits of each key: too many to collide.
+    /// A 128-bit hash of each row's unique key. Collisions are negligible at that size.
     keys: BTreeSet<[u64; 2]>,
     mismatch: Inconsistency,
 }
@@ -254,7 +277,7 @@ impl Numbered {
         Self { count, next, keys: BTreeSet::new(), mismatch }
     }
 
-    /// `key` is what no two rows may share.
+    /// Records a row. Fails if another row has the same `key`, or if `number` was never assigned.
     fn add<E>(&mut self, number: u64, key: &impl Serialize) -> Result<(), RestoreError<E>> {
         let key = codec::encode_unversioned(key);
         let is_unique = self.keys.insert([0, 1].map(|half| lookup_hash((half, &key))));

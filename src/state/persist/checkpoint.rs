@@ -17,7 +17,7 @@ use crate::state::topics::topic::{Topic, TopicId};
 use crate::state::topics::topic_map::TopicChanges;
 use crate::state::{FormatVersion, Machine};
 
-/// What a message takes in a store beyond its own size, if it has a row to itself.
+/// The disk space that a message needs beyond its own size, if it is alone in its row.
 const MESSAGE_OVERHEAD_BYTES: u64 = 60;
 
 /// The difference between the store and the state machine at one moment. Taking it only lists the changed rows;
@@ -30,7 +30,7 @@ pub struct Checkpoint {
     topics: TopicChanges,
     /// Which stored messages each topic has evicted.
     evicted: Vec<(TopicId, Deletion)>,
-    /// All of them were retained when the checkpoint began.
+    /// The new messages that were still retained when the checkpoint began.
     messages: Arc<Memtable>,
     tombstones: Changes<Tombstone>,
     tickets: Changes<TicketItem>,
@@ -47,11 +47,15 @@ impl Machine {
     /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         let frozen = self.payloads.freeze(self.position)?;
-        let deletion = |topic: &Topic| {
-            let first =
-                topic.retained.oldest().map(|meta| meta.position).filter(|first| frozen.messages.starts_after(*first));
-            (topic.id, first.map_or(Deletion::All, |first| Deletion::Before(first.get())))
+
+        // If a topic retains no message from before the frozen memtable, all of its stored messages can be deleted.
+        let deletion = |topic: &Topic| match topic.retained.oldest() {
+            Some(oldest) if frozen.messages.starts_after(oldest.position) => {
+                (topic.id, Deletion::Before(oldest.position.get()))
+            }
+            Some(_) | None => (topic.id, Deletion::All),
         };
+
         Some(Checkpoint {
             format: self.format,
             meta: self.meta(),
@@ -67,7 +71,7 @@ impl Machine {
         })
     }
 
-    /// Makes the next checkpoint write a numbered row, or delete it if the state has none with this key.
+    /// Makes the next checkpoint write the metadata row with this key, or delete it if the state has no such row.
     pub(crate) fn touch_row(&mut self, key: &[u8]) {
         match RowKey::parse(key) {
             Some(RowKey::Topic(id)) => self.topics.touch(id),
@@ -80,14 +84,14 @@ impl Machine {
         }
     }
 
-    /// To be called when the checkpoint is in the store. Its payloads are freed when it is dropped, which keeps this call
-    /// short.
+    /// Ends a checkpoint once it is in the store. The payloads are freed only when `checkpoint` is dropped, which keeps
+    /// this call short.
     pub fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {
         debug_assert!(checkpoint.applied() <= self.applied, "the checkpoint in progress");
         self.payloads.drop_frozen();
     }
 
-    /// About how many rows a checkpoint would write now, without idempotency keys.
+    /// Estimates how many rows a checkpoint would write now, not counting idempotency keys.
     #[must_use]
     pub fn changed_rows(&self) -> usize {
         let topics = self.topics.changed_rows();
@@ -105,7 +109,7 @@ impl Machine {
         self.payloads.changed_bytes()
     }
 
-    /// About the disk space of the rows that a checkpoint would write now.
+    /// Estimates the disk space of the rows that a checkpoint would write now.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         self.payloads.changed_bytes()
             + self.payloads.changed_messages() as u64 * MESSAGE_OVERHEAD_BYTES
@@ -160,13 +164,14 @@ pub(in crate::state) fn encoded_row(topic: &Topic) -> Vec<u8> {
 }
 
 pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
-    let (seqs, sums, keys) = (topic.retained.numbers(), topic.retained.sums(), topic.keys.retained());
+    let seqs = topic.retained.numbers();
+    let sums = topic.retained.sums();
+    let keys = topic.keys.retained();
     TopicRow {
         name: topic.name.clone(),
         retention: topic.settings.retention,
         presence: topic.settings.presence,
         created_at: topic.created_at,
-        // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         predecessor_offsets: topic.predecessor_offsets(),
         evicted: topic.evicted,
         last_position: topic.last_position(),
@@ -205,11 +210,13 @@ impl Checkpoint {
         let messages = self.messages.by_topic().into_iter().flat_map(|(id, messages)| {
             rows::pack_messages(id, messages.into_iter()).map(|(key, value)| put(key, value))
         });
+
         let tombstones = numbered(&self.tombstones, RowKey::Tombstone);
         let tickets = numbered(&self.tickets, RowKey::Ticket);
         let revocations = numbered(&self.revocations, RowKey::Revocation);
         let members = numbered(&self.members, RowKey::Member);
         let policies = numbered(&self.policies, RowKey::Policy);
+
         let topic_rows = std::iter::once(meta).chain(topics).chain(evicted).chain(keys).chain(deleted).chain(messages);
         topic_rows.chain(tombstones).chain(tickets).chain(revocations).chain(members).chain(policies)
     }
@@ -223,7 +230,7 @@ fn keys_of(id: TopicId) -> impl Fn(u64) -> RowKey {
     move |number| RowKey::IdempotencyKeys(id, number)
 }
 
-/// Rows that belong to no topic.
+/// Encodes the changes of a [`RowSet`](super::row_set::RowSet).
 fn numbered<T: Serialize>(changes: &[(u64, Option<T>)], key: fn(u64) -> RowKey) -> impl Iterator<Item = RowChange> {
     changes.iter().map(move |(number, value)| match value {
         Some(value) => put(key(*number), codec::encode_unversioned(value)),

@@ -6,7 +6,7 @@
 //! node), and can be recomputed: each start does so from the store's index, and treats a checkpoint (the state saved on disk) whose sums
 //! differ as damaged. Each topic has its own sums, so that a difference can be located.
 //!
-//! It detects damage and bugs, not forgery: it covers the CRC-32C and the length of a payload.
+//! A digest detects damage and bugs, but not forgery, because it covers only the CRC-32C and the length of a payload.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
@@ -72,7 +72,7 @@ pub(in crate::state) fn checksum(message: &Message) -> u32 {
     parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part.as_bytes()))
 }
 
-/// The digest of a topic's row, which has those of its messages and keys.
+/// The digest of a topic's row. The row includes the digests of the topic's messages and idempotency keys.
 pub(in crate::state) fn of_topic(topic: &Topic) -> Digest {
     of_topic_row(&checkpoint::encoded_row(topic))
 }
@@ -81,7 +81,7 @@ pub(super) fn of_topic_row(row: &[u8]) -> Digest {
     Digest::of_row(&[], row)
 }
 
-/// Digest checkpoints to keep. They are fetched immediately, and are not part of the state: a restart drops them.
+/// How many digest checkpoints are kept. They are fetched right after they are recorded, and don't survive a restart.
 pub(super) const DIGEST_CHECKPOINTS_MAX: usize = 4;
 
 /// The version of the digest's inputs. It is part of the digest, so nodes that cover different things differ.
@@ -103,7 +103,7 @@ pub struct DigestCheckpoint {
 pub struct TopicDigest {
     /// The newest message that was evicted, or zero.
     pub evicted: Position,
-    /// Oldest first.
+    /// The position and digest of each message, oldest first.
     pub messages: Vec<(Position, Digest)>,
 }
 
@@ -142,11 +142,16 @@ impl Machine {
         digest.add(self.access.revocations.rows.digest());
         digest.add(self.presence.rows.digest());
         digest.add(self.policies.0.digest());
+
         if self.recent_digests.len() == DIGEST_CHECKPOINTS_MAX {
             self.recent_digests.pop_front();
         }
-        let (entry, position) = (self.applied, self.position);
-        self.recent_digests.push_back(RecordedDigest { entry, position, digest, with_topics: OnceLock::new() });
+        self.recent_digests.push_back(RecordedDigest {
+            entry: self.applied,
+            position: self.position,
+            digest,
+            with_topics: OnceLock::new(),
+        });
     }
 
     /// The digest at an entry, if it is still kept.
@@ -164,8 +169,8 @@ impl Machine {
         self.topics.digests_at(entry, after, limit)
     }
 
-    /// The digest checkpoint at an entry, if it is still kept. The first call lists all topics, and must come within a
-    /// million changes of them.
+    /// The digest checkpoint at an entry, if it is still kept. The first call collects the digests of all topics, which
+    /// are available only until topics have changed a million times.
     #[must_use]
     pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         let recorded = self.recorded_digest(entry)?;

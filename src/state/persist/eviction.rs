@@ -1,5 +1,5 @@
-//! What the row of a topic says about its packed rows: where their retained records begin. With that, a store can leave the
-//! evicted ones out of what it copies.
+//! Finds from a topic's row where the retained records in its packed rows begin, so that the store can omit evicted
+//! records when it copies rows.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use super::rows::{self, PackedKey, RowKey, TopicRow};
 use crate::domain::{Position, TopicName};
 use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
 
-/// What a backup of a damaged store lacks of a topic: the oldest ones, up to the last that is lost.
+/// How many of a topic's records a backup of a damaged store omits. It omits all records up to the newest lost one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LeftOut {
     pub(crate) topic: TopicName,
@@ -26,8 +26,8 @@ pub(crate) fn are_neighbours(one: &PackedKey, other: &PackedKey) -> bool {
     one.first_chunk::<9>() == other.first_chunk::<9>()
 }
 
-/// If this is the row of a topic, the boundary of its messages and that of its keys: the smallest key whose row has no evicted
-/// record.
+/// Returns a topic's eviction boundaries for messages and for idempotency keys, or `None` if the row is not a valid
+/// topic row. A packed row whose key is at or after the boundary contains no evicted record.
 pub(crate) fn boundaries(key: &[u8], value: &[u8]) -> Option<[PackedKey; 2]> {
     let RowKey::Topic(id) = RowKey::parse(key)? else { return None };
     let (row, ..) = rows::decode_topic(value).ok()?;
@@ -35,7 +35,7 @@ pub(crate) fn boundaries(key: &[u8], value: &[u8]) -> Option<[PackedKey; 2]> {
     Some([rows::message_key(id, row.evicted.position.next()), keys])
 }
 
-/// The greatest smaller key among the neighbours of `key`.
+/// The key just before `key` that has the same kind and topic.
 pub(crate) fn key_before(key: &PackedKey) -> Option<PackedKey> {
     let mut before = *key;
     let number = before.last_chunk_mut()?;
@@ -43,29 +43,33 @@ pub(crate) fn key_before(key: &PackedKey) -> Option<PackedKey> {
     Some(before)
 }
 
-/// A row without its records before the [boundary](boundaries). `None` if none is left. One that can't be decoded stays as it is.
+/// Removes a row's records before the [boundary](boundaries). Returns `None` if no record is left. A row that can't be
+/// decoded is returned unchanged.
 pub(crate) fn trim(key: PackedKey, value: Vec<u8>, boundary: &PackedKey) -> Option<(PackedKey, Vec<u8>)> {
     let packed: Option<Vec<_>> = match (RowKey::parse(&key), RowKey::parse(boundary)) {
         (Some(RowKey::Messages(id, first)), Some(RowKey::Messages(_, from))) => {
             let messages = rows::unpack_messages(&TopicName::hub(), first, &value).ok();
-            messages.map(|all| rows::pack_messages(id, all.iter().filter(|one| one.position >= from)).collect())
+            messages.map(|all| rows::pack_messages(id, all.iter().filter(|message| message.position >= from)).collect())
         }
         (Some(RowKey::IdempotencyKeys(id, first)), Some(RowKey::IdempotencyKeys(_, from))) => {
             let records = rows::unpack_idempotency_keys(first, &value).ok();
-            records.map(|all| rows::pack_idempotency_keys(id, all.iter().filter(|one| one.0 >= from)).collect())
+            records
+                .map(|all| rows::pack_idempotency_keys(id, all.iter().filter(|(number, _)| *number >= from)).collect())
         }
         _ => None,
     };
-    // They fit into one row, as they did with the others.
+
+    // The remaining records came from one row, so they should fit into one row again.
     let Some(mut packed) = packed.filter(|rows| rows.len() <= 1) else { return Some((key, value)) };
     packed.pop().map(|(key, value)| (rows::packed_key(&key.encode()).expect("it is packed"), value))
 }
 
-/// If `key` is that of a topic, changes its `value` so that it retains only its newest messages and keys, as far back as they can
-/// be read: a topic has no holes. `newest_first` returns the packed rows in a range, up to the first damaged one.
+/// Rewrites a topic's row so that it retains only the messages and idempotency keys after the newest lost one, because
+/// a topic's history can't have holes. Other rows are left unchanged. `newest_first` must return the packed rows in a
+/// key range, and stop at the first damaged row.
 ///
 /// # Errors
-/// Those of `newest_first`.
+/// Passes on any error from `newest_first`.
 pub(crate) fn evict_lost<E, Rows: Iterator<Item = Result<(PackedKey, Vec<u8>), E>>>(
     key: &[u8],
     value: &mut Vec<u8>,
@@ -73,32 +77,40 @@ pub(crate) fn evict_lost<E, Rows: Iterator<Item = Result<(PackedKey, Vec<u8>), E
 ) -> Result<Option<LeftOut>, E> {
     let Some(RowKey::Topic(id)) = RowKey::parse(key) else { return Ok(None) };
     let Ok((mut row, lifetime, added)) = rows::decode_topic(value) else { return Ok(None) };
+
     let all = |key: fn(TopicId, u64) -> RowKey| newest_first(key(id, 0).encode()..key(id, u64::MAX).encode());
     let messages = keep_intact_messages(&mut row, all(|id, first| RowKey::Messages(id, Position::new(first))))?;
     let keys = keep_intact_keys(&mut row, all(RowKey::IdempotencyKeys))?;
+
     *value = rows::encode_topic(&row, &lifetime, &added);
     Ok((messages > 0 || keys > 0).then_some(LeftOut { topic: row.name, messages, keys }))
 }
 
-/// Returns how many it has evicted.
+/// Evicts from `row` all messages up to the newest lost one. Returns how many were evicted.
 fn keep_intact_messages<E>(
     row: &mut TopicRow,
     newest_first: impl Iterator<Item = Result<(PackedKey, Vec<u8>), E>>,
 ) -> Result<u64, E> {
-    let (mut first, mut oldest) = (row.next_seq, None);
-    (row.bytes, row.messages_digest) = (0, Digest::default());
+    let mut first = row.next_seq;
+    let mut oldest = None;
+    row.bytes = 0;
+    row.messages_digest = Digest::default();
+
     'rows: for stored in newest_first {
         let (key, value) = stored?;
         for message in rows::decode_messages(&row.name, &key, &value).unwrap_or_default().iter().rev() {
             if first == row.first_seq || message.seq.next() != first {
                 break 'rows;
             }
+
             let meta = MessageMeta::of(message);
             row.bytes += meta.size_bytes();
             row.messages_digest.add(meta.digest());
-            (first, oldest) = (message.seq, Some(meta));
+            first = message.seq;
+            oldest = Some(meta);
         }
     }
+
     let lost = first.get() - row.first_seq.get();
     let before = oldest.map_or(row.last_position, |meta| Position::new(meta.position.get() - 1));
     if lost > 0 || before < row.evicted.position {
@@ -109,7 +121,7 @@ fn keep_intact_messages<E>(
     Ok(lost)
 }
 
-/// Returns how many it has pruned.
+/// Evicts from `row` all idempotency keys up to the newest lost one. Returns how many were evicted.
 fn keep_intact_keys<E>(
     row: &mut TopicRow,
     newest_first: impl Iterator<Item = Result<(PackedKey, Vec<u8>), E>>,
@@ -127,5 +139,8 @@ fn keep_intact_keys<E>(
             first = *number;
         }
     }
-    Ok(first - std::mem::replace(&mut row.first_key, first))
+
+    let lost = first - row.first_key;
+    row.first_key = first;
+    Ok(lost)
 }

@@ -9,7 +9,7 @@ use crate::domain::{Timestamp, lookup_hash};
 use crate::state::holders::Holders;
 use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 
-/// An item, as it is stored in its numbered row (key-value record) of the checkpoint store.
+/// An item, as its metadata row stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct Item<K, V> {
     pub(in crate::state) key: K,
@@ -17,7 +17,7 @@ pub(in crate::state) struct Item<K, V> {
     pub(in crate::state) expires_at: Timestamp,
 }
 
-/// The names under which an item can be found. The first one that it has is its owner.
+/// Returns the names under which an item is indexed. The first name that is present identifies its owner.
 type Names<V> = fn(&V) -> [Option<&str>; 2];
 
 /// Items by key and by name, counted by owner.
@@ -29,14 +29,20 @@ pub(in crate::state) struct ExpiringMap<K, V> {
     names: Names<V>,
     /// The hash of each name, and the row that has it.
     named: BTreeSet<(u64, u64)>,
-    /// Items without an owner are those of the empty name.
+    /// The row ids by owner. Items without an owner are listed under the empty name.
     owned: Holders,
 }
 
 impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     pub(in crate::state) fn starting_at(next: u64, names: Names<V>) -> Self {
-        let (rows, row_ids, due) = (RowSet::starting_at(next), BTreeMap::new(), BTreeSet::new());
-        Self { rows, row_ids, due, names, named: BTreeSet::new(), owned: Holders::default() }
+        Self {
+            rows: RowSet::starting_at(next),
+            row_ids: BTreeMap::new(),
+            due: BTreeSet::new(),
+            names,
+            named: BTreeSet::new(),
+            owned: Holders::default(),
+        }
     }
 
     pub(in crate::state) fn get(&self, key: &K) -> Option<&Item<K, V>> {
@@ -47,15 +53,17 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
         self.rows.len() as u64
     }
 
-    /// How many items have the same owner as this one.
+    /// How many items have the same owner as `value`.
     pub(in crate::state) fn count_for_owner(&self, value: &V) -> u64 {
         self.owner(value).map_or(0, |owner| self.owned.count(owner) as u64)
     }
 
-    /// The oldest item of the owner who [has to give way](Holders::giving_way_to) to this new one, if any.
+    /// The key of the item to evict to make room for `value`: the oldest item of the owner that
+    /// [`Holders::giving_way_to`] selects.
     pub(in crate::state) fn giving_way_to(&self, value: &V) -> Option<&K> {
         let owner = self.owned.giving_way_to(self.owner(value).unwrap_or_default())?;
-        Some(&self.rows.get(self.owned.rows(owner).next()?)?.key)
+        let oldest = self.owned.rows(owner).next()?;
+        Some(&self.rows.get(oldest)?.key)
     }
 
     /// When the first item expires.

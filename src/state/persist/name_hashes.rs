@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use crate::domain::{TopicName, lookup_hash};
 
-/// About 32 MB of hashes. A [check](super::check) makes three passes anyway, which is enough for 12 million names.
+/// Limits the hashes of one pass to about 32 MB. A [check](super::check) makes three passes anyway, which is enough for
+/// 12 million names.
 const NAMES_PER_PASS: u64 = 4_000_000;
 
-/// Repeated hashes whose names are compared. Even one is rarely chance, so these include a repeated name if there is any.
+/// The maximum number of repeated hashes whose names are compared. Accidental collisions are so rare that this many
+/// will include a duplicate name if there is one.
 const SUSPECTS_MAX: usize = 16;
 
-/// Each pass sorts one share of the hashes. If some are equal, the next one compares their names.
+/// Each pass sorts one partition of the hashes. If it finds equal hashes, the next pass compares their names.
 pub(super) struct NameHashes {
     shares: u64,
     pass: u64,
@@ -22,7 +24,8 @@ pub(super) struct NameHashes {
 
 impl NameHashes {
     pub(super) fn new(names: u64) -> Self {
-        // Growing would hold the hashes twice. Shares differ in size by far less than a hundredth.
+        // Reallocating would briefly hold the hashes twice, so reserve 1 % extra. Partitions differ in size by far
+        // less.
         let capacity = names.min(NAMES_PER_PASS + NAMES_PER_PASS / 100);
         Self {
             shares: names.div_ceil(NAMES_PER_PASS).max(1),
@@ -33,7 +36,7 @@ impl NameHashes {
         }
     }
 
-    /// `false` if the name turns out to be used twice.
+    /// Adds a name to the current pass. Returns `false` if the name is found to be a duplicate.
     pub(super) fn add(&mut self, name: &TopicName) -> bool {
         let hash = lookup_hash(name);
         if hash % self.shares == self.pass {
@@ -46,6 +49,7 @@ impl NameHashes {
         self.hashes.sort_unstable();
         let repeated = self.hashes.array_windows().filter_map(|[hash, next]| (hash == next).then_some(*hash));
         self.suspects = repeated.take(SUSPECTS_MAX).collect();
+
         self.hashes.clear();
         self.pass += 1;
     }

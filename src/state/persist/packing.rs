@@ -10,12 +10,12 @@ use serde::de::DeserializeOwned;
 
 use crate::state::log::codec::{self, CodecError};
 
-/// A row is closed before the record that would exceed this, but holds at least one. Reading a message reads its row.
+/// The size limit of a row, which only a row with a single record may exceed. Reading one message reads its whole row.
 const ROW_BYTES_MAX: usize = 8192;
 
 /// An upper bound on the rows that records of this number and total length need.
 pub(in crate::state) fn rows_max(records: usize, topics: usize, bytes: u64) -> usize {
-    // Two consecutive rows together exceed the maximum of one.
+    // Any two consecutive rows of a topic together exceed `ROW_BYTES_MAX`.
     let full = usize::try_from(bytes).unwrap_or(usize::MAX) / ROW_BYTES_MAX;
     records.min(full.saturating_mul(2).saturating_add(topics))
 }
@@ -26,12 +26,15 @@ pub(super) fn pack<T: Serialize>(records: impl Iterator<Item = (u64, T)>) -> imp
     let mut records = records.peekable();
     std::iter::from_fn(move || {
         let (first, record) = records.next()?;
-        let (mut row, mut last) = (codec::encode_unversioned(&record), first);
+        let mut row = codec::encode_unversioned(&record);
+        let mut last = first;
+
         while let Some((number, record)) = records.peek() {
             let encoded = codec::encode_unversioned(&(number - last, record));
             if row.len() + encoded.len() > ROW_BYTES_MAX {
                 break;
             }
+
             row.extend_from_slice(&encoded);
             last = *number;
             records.next();
@@ -43,7 +46,9 @@ pub(super) fn pack<T: Serialize>(records: impl Iterator<Item = (u64, T)>) -> imp
 /// The records of a row, with their numbers. Doesn't check their order.
 pub(super) fn unpack<T: DeserializeOwned>(first: u64, row: &[u8]) -> Result<Vec<(u64, T)>, CodecError> {
     let (record, mut rest) = codec::take(row)?;
-    let (mut records, mut last) = (vec![(first, record)], first);
+    let mut records = vec![(first, record)];
+    let mut last = first;
+
     while !rest.is_empty() {
         let ((delta, record), remaining): ((u64, T), _) = codec::take(rest)?;
         last = last.saturating_add(delta);

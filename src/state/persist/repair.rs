@@ -15,20 +15,21 @@ pub(crate) type PackedRows = Vec<(Vec<u8>, Vec<u8>)>;
 /// The retained content of a row.
 #[derive(Debug)]
 pub(crate) enum RowContent {
-    /// Idempotency keys are in memory. Empty if nothing in the row is retained.
+    /// The rows to write, rebuilt from the idempotency keys in memory. The list is empty if nothing in the row is
+    /// retained.
     Known(PackedRows),
-    /// Messages have to come from another node.
+    /// The row holds messages, which have to be fetched from another node.
     Missing(MissingMessages),
-    /// Idempotency keys that were damaged before the start.
+    /// The row holds idempotency keys that were already damaged at startup, so they are not in memory.
     Lost,
 }
 
 /// What a topic has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Hurt {
-    /// Messages, up to the position `last`. This many newer ones are intact.
+    /// The topic has lost messages, the newest of them at position `last`. It has `intact` messages after that.
     Messages { intact: u64, last: Position },
-    /// Only idempotency keys.
+    /// The topic has lost only idempotency keys.
     Keys,
 }
 
@@ -37,7 +38,7 @@ pub(crate) enum Hurt {
 pub(crate) struct MissingMessages {
     id: TopicId,
     pub(crate) topic: TopicName,
-    /// From the position of the first one to that after the last one.
+    /// The range of positions that the messages span.
     pub(crate) positions: Range<Position>,
     expected: Vec<MessageMeta>,
 }
@@ -55,6 +56,7 @@ impl Machine {
                 if self.newest_lost_key(topic).is_some_and(|(lost, _)| lost >= first) {
                     return RowContent::Lost;
                 }
+
                 let end = match next.and_then(|next| RowKey::parse(next)) {
                     Some(RowKey::IdempotencyKeys(other, next)) if other == id => next,
                     _ => u64::MAX,
@@ -66,7 +68,8 @@ impl Machine {
         content.unwrap_or(RowContent::Known(Vec::new()))
     }
 
-    /// The topics with stand-ins, or with messages in these damaged rows, each with the key of the row after it.
+    /// The topics that have placeholders, or messages in damaged rows. `damaged` yields the key of each damaged row,
+    /// and the key of the row after it.
     pub(crate) fn hurt_topics(
         &self,
         damaged: impl Iterator<Item = (PackedKey, Option<PackedKey>)>,
@@ -76,11 +79,17 @@ impl Machine {
             let topic = self.topics.by_id(id)?;
             Some((topic, Some(self.seqs_in_row(topic, first, next.as_ref()).next_back()?)))
         });
+
         let mut topics = BTreeMap::new();
         for (topic, lost) in in_rows.chain(self.topics_with_stand_ins()) {
-            let last = lost.and_then(|seq| Some((topic.next_seq().get() - seq - 1, topic.retained.get(seq)?.position)));
-            let hurt = last.map_or(Hurt::Keys, |(intact, last)| Hurt::Messages { intact, last });
-            topics.entry(topic.name.clone()).and_modify(|worst| *worst = hurt.min(*worst)).or_insert(hurt);
+            let lost_messages = lost.and_then(|seq| {
+                let intact = topic.next_seq().get() - seq - 1;
+                Some(Hurt::Messages { intact, last: topic.retained.get(seq)?.position })
+            });
+            let loss = lost_messages.unwrap_or(Hurt::Keys);
+
+            // The loss that leaves the fewest intact messages sorts first.
+            topics.entry(topic.name.clone()).and_modify(|worst| *worst = loss.min(*worst)).or_insert(loss);
         }
         topics
     }
@@ -97,13 +106,13 @@ impl Machine {
 }
 
 impl MissingMessages {
-    /// The rows for these messages, from what [`pack_for_repair`] has returned on another node. `None` unless it has all of
-    /// them, with the checksums that this node remembers.
+    /// Builds the rows for these messages from the result of [`pack_for_repair`] on another node. Returns `None` unless
+    /// `offered` has exactly these messages, with the checksums in this node's index.
     pub(crate) fn rows(&self, offered: &PackedRows) -> Option<PackedRows> {
         let decoded = offered.iter().map(|(key, value)| rows::decode_messages(&self.topic, key, value).ok());
         let messages: Vec<Message> = decoded.collect::<Option<Vec<_>>>()?.concat();
         let matches = messages.iter().map(MessageMeta::of).eq(self.expected.iter().copied());
-        matches.then(|| encode(rows::pack_messages(self.id, messages.iter())))
+        if matches { Some(encode(rows::pack_messages(self.id, messages.iter()))) } else { None }
     }
 }
 

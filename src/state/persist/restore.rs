@@ -47,7 +47,7 @@ pub enum Inconsistency {
     Meta,
     #[error("there are {found} topics instead of {expected}")]
     Topics { found: u64, expected: u64 },
-    /// Its id or name is used twice, or its id was never assigned.
+    /// A topic's id or name is used twice, or its id was never assigned.
     #[error("topic {0} conflicts with another, or was never created")]
     Topic(TopicId),
     /// There are messages or idempotency keys, but no topic.
@@ -57,16 +57,16 @@ pub enum Inconsistency {
     Messages(TopicId),
     #[error("the idempotency keys of topic {0} don't match its row")]
     Keys(TopicId),
-    /// The count is wrong, or two conflict.
+    /// The number of tombstones is wrong, or two of them conflict.
     #[error("the tombstones don't match the metadata row")]
     Tombstones,
-    /// Tickets and revocations: the count is wrong, or two conflict.
+    /// The number of tickets or revocations is wrong, or two of them conflict.
     #[error("the tickets and revocations don't match the metadata row")]
     Access,
-    /// Users present in topics: the count is wrong, two conflict, or one has no topic.
+    /// The number of presence members is wrong, two of them conflict, or a member has no topic.
     #[error("the members of topics don't match the metadata row")]
     Presence,
-    /// Policies: the count is wrong, or two conflict.
+    /// The number of policies is wrong, or two of them conflict.
     #[error("the policies don't match the metadata row")]
     Policies,
 }
@@ -97,13 +97,13 @@ impl Machine {
         Census { time, topics, revocations, policies: self.policies.0.len() as u64 }
     }
 
-    /// Gives up its topics, for a [later state](MachineBuilder::over).
+    /// Removes and returns all topics, so that a [restore](MachineBuilder::over) can reuse their memory.
     pub(crate) fn take_topics(&mut self) -> UnindexedTopics {
         self.topics.take()
     }
 }
 
-/// The time of a state, and how many rows it has of the kinds whose loss an operator must know of.
+/// A state's cluster time, and its row counts for the kinds of rows whose loss is reported to the operator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Census {
     pub(crate) time: Timestamp,
@@ -112,7 +112,7 @@ pub(crate) struct Census {
     pub(crate) policies: u64,
 }
 
-/// A state machine while its rows are being read.
+/// Builds a state machine from the rows of a checkpoint.
 #[derive(Debug)]
 pub(crate) struct MachineBuilder {
     has_meta: bool,
@@ -130,15 +130,15 @@ pub(crate) struct MachineBuilder {
 }
 
 impl MachineBuilder {
-    /// Writes over the topics of an earlier state. Without rows, it builds a new state machine.
+    /// Creates a builder that reuses the memory of an earlier state's topics. If it gets no rows, it builds an empty
+    /// state machine.
     pub(crate) fn over(topics: UnindexedTopics) -> Self {
         let empty = Machine::new();
         let new = Self::new(empty.format, empty.meta(), empty.meta_additions(), TopicsBuilder::over(topics));
         Self { has_meta: false, ..new }
     }
 
-    /// Adds a row. They come in key order. Those of messages may be left out, and their
-    /// [summaries](Self::summary) added instead.
+    /// Adds a row. Rows must be added in key order. A row of messages may be replaced by its [summary](Self::summary).
     pub(crate) fn row<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let damaged = |source| RestoreError::Row { key: key.to_vec(), source };
         match RowKey::parse(key).ok_or_else(|| RestoreError::UnknownKey { key: key.to_vec() })? {
@@ -189,8 +189,9 @@ impl MachineBuilder {
         let Some(RowKey::Messages(id, _)) = RowKey::parse(key) else { return Ok(()) };
         let topic = self.topics.get(id)?;
         while !summary.is_empty() {
-            let meta: MessageMeta;
-            (meta, summary) = codec::take(summary).map_err(|source| RestoreError::Row { key: key.to_vec(), source })?;
+            let (meta, rest) = codec::take::<MessageMeta>(summary)
+                .map_err(|source| RestoreError::Row { key: key.to_vec(), source })?;
+            summary = rest;
             if meta.position > topic.evicted.position {
                 topic.retained.push(meta);
             }
@@ -206,6 +207,7 @@ impl MachineBuilder {
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);
         let PolicyCounters { count: policy_count, next } = policies;
         let policies = Policies::starting_at(next);
+
         Self {
             has_meta: true,
             format,
@@ -232,13 +234,13 @@ impl MachineBuilder {
         check(self.presence.restore(number, row, is_of_hub) && has_topic, Inconsistency::Presence)
     }
 
-    /// What the metadata row says about the state.
+    /// The time and the row counts that the [`MetaRow`] records.
     pub(crate) fn census(&self) -> Census {
         let MetaRow { time, topics, revocations, .. } = self.meta;
         Census { time, topics, revocations, policies: self.policy_count }
     }
 
-    /// Takes the rows that were added, among them so many of topics, for all that there are.
+    /// Sets the expected row counts to the numbers of rows added so far. `topics` is the number of topic rows.
     pub(super) fn accept_counts(&mut self, topics: usize) {
         self.meta.topics = topics as u64;
         self.meta.tombstones = self.tombstones.rows.len() as u64;
@@ -248,7 +250,7 @@ impl MachineBuilder {
         self.policy_count = self.policies.0.len() as u64;
     }
 
-    /// Checks that no row is missing.
+    /// Checks that no row is missing, and returns the state machine.
     pub(crate) fn finish(self) -> Result<Machine, Inconsistency> {
         let Self {
             has_meta: _,
@@ -264,8 +266,10 @@ impl MachineBuilder {
             webhook,
             limits,
         } = self;
+
         let (topics, bytes) = topics.finish(&meta)?;
-        let (found, expected) = (topics.len() as u64, meta.topics);
+        let found = topics.len() as u64;
+        let expected = meta.topics;
         check(found == expected, Inconsistency::Topics { found, expected })?;
         check(tombstones.rows.len() as u64 == meta.tombstones, Inconsistency::Tombstones)?;
         let access_matches = access.tickets.len() == meta.tickets && access.revocations.len() == meta.revocations;

@@ -1,4 +1,4 @@
-//! Numbered rows (key-value records) with dirty tracking for checkpoints.
+//! Metadata rows, with dirty tracking for checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use crate::state::log::codec;
 pub(in crate::state) struct RowSet<T> {
     rows: BTreeMap<u64, T>,
     next: u64,
-    /// Numbers of the rows that differ from the store's.
+    /// The ids of the rows that have changed since the last checkpoint.
     changed: BTreeSet<u64>,
-    /// The disk space of those that exist.
+    /// The disk space of the changed rows, not counting deleted ones.
     changed_bytes: u64,
     digest: Digest,
 }
@@ -48,7 +48,7 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.digest
     }
 
-    /// Oldest first.
+    /// The rows with their ids, oldest first.
     pub(in crate::state) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         self.rows.iter().map(|(row_id, row)| (*row_id, row))
     }
@@ -57,7 +57,7 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.rows.values()
     }
 
-    /// Returns the row's id.
+    /// Adds a row, and returns its id.
     pub(in crate::state) fn insert(&mut self, row: T) -> u64 {
         let row_id = self.next;
         self.next += 1;
@@ -72,12 +72,13 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.changed_bytes += self.put(row_id, row);
     }
 
-    /// Changes a row in its place, if it exists.
+    /// Changes a row in place, if it exists.
     pub(in crate::state) fn update(&mut self, row_id: u64, change: impl FnOnce(&mut T)) {
         let Some(row) = self.rows.get_mut(&row_id) else { return };
         let (old_digest, old_bytes) = measure(row);
         change(row);
         let (digest, bytes) = measure(row);
+
         self.digest.remove(old_digest);
         self.digest.add(digest);
         self.changed_bytes += bytes;
@@ -103,10 +104,13 @@ impl<T: Clone + Serialize> RowSet<T> {
     /// Adds a row from the store. `false` if its id is taken or was never assigned.
     pub(in crate::state) fn restore(&mut self, row_id: u64, row: T) -> bool {
         let is_valid = row_id < self.next && !self.rows.contains_key(&row_id);
-        is_valid.then(|| self.put(row_id, row)).is_some()
+        if is_valid {
+            self.put(row_id, row);
+        }
+        is_valid
     }
 
-    /// The id must be free. Returns the row's disk space.
+    /// Stores a row under an unused id, and returns the row's disk space.
     fn put(&mut self, row_id: u64, row: T) -> u64 {
         let (digest, bytes) = measure(&row);
         self.digest.add(digest);
@@ -118,7 +122,7 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.changed.len()
     }
 
-    /// About the disk space of what has changed.
+    /// Estimates the disk space of the changed rows.
     pub(in crate::state) fn changed_bytes(&self) -> u64 {
         self.changed_bytes
     }

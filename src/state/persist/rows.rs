@@ -15,9 +15,9 @@
 //! | policy    | `09` number                   | pattern, `Policy7`, `Settings9`                                |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! Fields are written in the order of the structs and functions below. What format versions 7, 9 and 11 have added at the end of
-//! a row is left out as far as it has its default values. Messages and idempotency keys are
-//! [packed](super::packing) several to a row, which may begin with some that are no longer retained.
+//! Fields are written in the order of the structs and functions below. Format versions 7, 9 and 11 added fields at the
+//! end of some rows. These trailing fields are omitted if they have their default values. Messages and idempotency keys
+//! are [packed](super::packing) several to a row, and a row may begin with records that have been evicted.
 
 use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
@@ -66,7 +66,7 @@ pub(crate) const MESSAGE_ROWS: Range<[u8; 1]> = [MESSAGES]..[KEYS];
 /// The key of a row of messages or idempotency keys.
 pub(crate) type PackedKey = [u8; 17];
 
-/// The length of the key of a [numbered](is_numbered) row.
+/// The key length of a [metadata row](is_numbered).
 pub(crate) const NUMBERED_KEY_BYTES: usize = 9;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub enum RowChange {
     /// Deletes the rows in a range. Only matches keys that existed before this commit.
     DeleteRange {
         keys: RangeInclusive<Vec<u8>>,
-        /// Whether to keep the last of them.
+        /// Whether to keep the last row in the range.
         keep_last: bool,
     },
 }
@@ -101,7 +101,7 @@ impl Deletion {
     }
 }
 
-/// The range of rows whose last one contains the message, if it is stored.
+/// The key range in which to look for a message. If the message is stored, it is in the last row of this range.
 #[must_use]
 pub fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>> {
     RowKey::Messages(topic, Position::ZERO).encode()..=RowKey::Messages(topic, position).encode()
@@ -112,24 +112,26 @@ pub(crate) fn message_key(topic: TopicId, position: Position) -> PackedKey {
     packed_key(&RowKey::Messages(topic, position).encode()).expect("a row of messages is packed")
 }
 
-/// `None` for the keys of rows that aren't packed.
+/// Converts the key of a packed row. Returns `None` for any other key.
 pub(crate) fn packed_key(key: &[u8]) -> Option<PackedKey> {
     PackedKey::try_from(key).ok().filter(|[kind, ..]| matches!(*kind, MESSAGES | KEYS))
 }
 
-/// Whether rows of this kind have one number as their key. A running node has all of them in memory.
+/// Whether rows of this kind are metadata rows, which are keyed by a single id. A running node has all of them in
+/// memory.
 pub(crate) fn is_numbered(kind: u8) -> bool {
     matches!(kind, TOPIC | TOMBSTONE..=POLICY)
 }
 
-/// About the disk space of a numbered row of this length: a store keeps it twice, with its key and a checksum.
+/// Estimates the disk space of a metadata row. The store keeps two copies, each with the key and a checksum.
 pub(in crate::state) fn numbered_disk_bytes(value_bytes: usize) -> u64 {
     2 * (NUMBERED_KEY_BYTES + value_bytes + 7) as u64
 }
 
-/// What a restart needs to know about a row of messages: their index entries. Empty for any other row.
+/// Encodes the index entries of a row's messages, which is all that a restart needs of the row. The result is empty for
+/// other kinds of rows.
 pub(crate) fn summarize(key: &PackedKey, value: &[u8]) -> Vec<u8> {
-    // The topic's name is no part of it.
+    // Index entries don't include the topic's name, so any name will do.
     let messages = decode_messages(&TopicName::hub(), key, value).unwrap_or_default();
     messages.iter().fold(Vec::new(), |summary, message| codec::append(summary, &MessageMeta::of(message)))
 }
@@ -146,8 +148,8 @@ pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Ve
 pub(super) fn unpack_messages(topic: &TopicName, first: Position, value: &[u8]) -> Result<Vec<Message>, CodecError> {
     let message = |(position, (seq, created_at, value, headers, type_and_flag))| {
         let (event_type, is_final) = EventTypeAndEndOfTopic::into(type_and_flag);
-        let (position, topic) = (Position::new(position), topic.clone());
-        Message { position, topic, seq, created_at, value, headers, kind: event_type, end: is_final }
+        let position = Position::new(position);
+        Message { position, topic: topic.clone(), seq, created_at, value, headers, kind: event_type, end: is_final }
     };
     Ok(packing::unpack(first.get(), value)?.into_iter().map(message).collect())
 }
@@ -205,9 +207,12 @@ impl RowKey {
         let join = |kind: u8, numbers: &[u64]| {
             let mut key = Vec::with_capacity(1 + 8 * numbers.len());
             key.push(kind);
-            numbers.iter().for_each(|number| key.extend_from_slice(&number.to_be_bytes()));
+            for number in numbers {
+                key.extend_from_slice(&number.to_be_bytes());
+            }
             key
         };
+
         match self {
             Self::Meta => join(META, &[]),
             Self::Topic(id) => join(TOPIC, &[id.get()]),
@@ -222,12 +227,13 @@ impl RowKey {
         }
     }
 
-    /// `None` if no row has such a key.
+    /// Parses a key. Returns `None` if its kind is unknown or its length is wrong.
     pub(in crate::state) fn parse(key: &[u8]) -> Option<Self> {
         let (kind, rest) = key.split_first()?;
         let (numbers, remainder) = rest.as_chunks::<8>();
         let mut numbers = numbers.iter().map(|bytes| u64::from_be_bytes(*bytes));
         let mut next = || numbers.next();
+
         let parsed = match *kind {
             RESERVED_CONSENSUS => return Some(Self::Consensus),
             META => Self::Meta,
@@ -241,10 +247,12 @@ impl RowKey {
             POLICY => Self::Policy(next()?),
             _ => return None,
         };
+
         (remainder.is_empty() && next().is_none()).then_some(parsed)
     }
 }
 
+/// The first row of a checkpoint, which holds the state's counters.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::state) struct MetaRow {
     pub(in crate::state) applied: LogIndex,
@@ -273,22 +281,23 @@ pub(in crate::state) struct PolicyCounters {
     pub(in crate::state) next: u64,
 }
 
+/// The fields that later formats append to the [`MetaRow`].
 #[derive(Debug)]
 pub(in crate::state) struct MetaAdditions {
-    /// Since version 7.
+    /// Format 7 added the policy counters.
     pub(in crate::state) policies: PolicyCounters,
-    /// Since version 9, as are the next two.
+    /// Format 9 added the summaries of deleted topics, as well as `outbox` and `webhook`.
     pub(in crate::state) summaries: Arc<Vec<Summary>>,
     pub(in crate::state) outbox: Arc<OutboxBatch>,
     pub(in crate::state) webhook: Option<(Epoch, Position)>,
-    /// Since version 11.
+    /// Format 11 added the limits.
     pub(in crate::state) limits: Limits,
 }
 
 pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> Vec<u8> {
     let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
-    let (bytes, of_9) =
-        (codec::encode(version, row), (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook));
+    let bytes = codec::encode(version, row);
+    let of_9 = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
     if *limits == Limits::default() {
         codec::extend_twice(bytes, policies, &of_9)
     } else {
@@ -304,7 +313,9 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaA
     let (row, rest) = codec::take(rest)?;
     let (policies, (summaries, outbox, webhook), limits) =
         if rest.is_empty() { Default::default() } else { codec::decode_extended_twice(rest)? };
-    let (summaries, outbox) = (Arc::new(summaries), Arc::new(outbox));
+
+    let summaries = Arc::new(summaries);
+    let outbox = Arc::new(outbox);
     Ok((format, row, MetaAdditions { policies, summaries, outbox, webhook, limits }))
 }
 
@@ -337,20 +348,22 @@ pub(in crate::state) struct TopicLifetime {
     pub(in crate::state) closed: bool,
 }
 
-/// Since version 9.
+/// The fields that formats 9 and 11 append to a topic's row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::state) struct TopicAdditions {
     pub(in crate::state) settings: Settings9,
     pub(in crate::state) end_set_at: Timestamp,
-    /// When the newest key was published that the limit for all topics made it forget.
+    /// The publish time of the newest idempotency key that the cluster-wide limit has evicted from this topic.
     pub(in crate::state) keys_forgotten_up_to: Timestamp,
-    /// Since version 11, so it follows the others unless it is zero.
+    /// Format 11 added this field, so it is encoded separately after the others, and omitted if it is zero.
     #[serde(skip)]
     pub(in crate::state) writer_seq: WriterSeq,
 }
 
 pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicAdditions) -> Vec<u8> {
-    codec::extend(codec::extend_twice(codec::encode_unversioned(row), lifetime, added), &added.writer_seq)
+    let bytes = codec::encode_unversioned(row);
+    let bytes = codec::extend_twice(bytes, lifetime, added);
+    codec::extend(bytes, &added.writer_seq)
 }
 
 pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime, TopicAdditions), CodecError> {
@@ -373,6 +386,8 @@ impl Serialize for PolicyRow {
 pub(super) fn decode_policy(bytes: &[u8]) -> Result<PolicyRow, CodecError> {
     let ((pattern, policy), rest): ((_, Policy7), Settings9) = codec::decode_extended(bytes)?;
     let mut policy = TopicPolicy::from(policy);
-    (policy.settings.end, policy.settings.presence_log) = rest.into_change().unwrap_or_default();
+    let (end, presence_log) = rest.into_change().unwrap_or_default();
+    policy.settings.end = end;
+    policy.settings.presence_log = presence_log;
     Ok(PolicyRow { pattern, policy })
 }

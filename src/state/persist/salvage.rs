@@ -1,16 +1,18 @@
 //! Restoring the state machine from a store that lacks some rows, when no other node has them.
 //!
-//! The row of a topic says which messages and keys it retains. Each that is missing gets a *stand-in* in the index, so that the
-//! topic keeps its seqs, and a reader gets an error where it would get that message. Stand-ins are as new and as small as the lost
-//! ones can have been, so nothing is evicted early, and no cursor passes one that it hasn't read. They are never stored, so a later
-//! start finds whatever has come back.
+//! A topic's row says which messages and idempotency keys the topic retains. Each missing record gets a *placeholder*
+//! in the index, so that the topic keeps its seqs, and a reader gets an error instead of the lost message. A
+//! placeholder is as new and as small as the lost record can have been, so nothing is evicted early, and no cursor
+//! skips an unread message. Placeholders are never stored, so a later restart finds any rows that have become readable
+//! again.
 //!
-//! Their guesses differ from what other nodes know. So this is only for the sole member of a cluster, and it gives no snapshot
-//! until they are evicted.
+//! Placeholders hold guessed values, which would differ from the state of other nodes. Salvaging is therefore only for
+//! a single-node cluster, and the node provides no snapshot until its placeholders are evicted.
 //!
-//! A numbered row is lost only if both of its copies are damaged. It is given up for good, since it could not come back into a state
-//! that has gone on without it: a topic counts as deleted, a member has left, a ticket is invalid. Nothing goes on without a
-//! revocation or a policy, which would allow what was forbidden, unless an operator [forces](Salvage::forced) it.
+//! A metadata row is lost only if both of its copies are damaged. It is then discarded permanently, because it can't be
+//! merged into a state that has advanced without it: its topic counts as deleted, its member has left, or its ticket is
+//! invalid. Losing a revocation or a policy would allow what was forbidden, so the salvage fails in that case, unless
+//! an operator [forces](Salvage::forced) it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,35 +26,35 @@ use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 use crate::state::{Inconsistency, Machine, UnindexedTopics};
 
-/// A state machine while the rows that are intact are being read.
+/// Builds a state machine from the intact rows of a damaged store.
 #[derive(Debug)]
 pub(crate) struct Salvage {
     builder: MachineBuilder,
     topics: Vec<(TopicId, TopicRow)>,
     found: BTreeMap<TopicId, Found>,
-    /// The keys of the numbered rows that are given up.
+    /// The keys of the discarded metadata rows.
     given_up: Vec<Vec<u8>>,
-    /// Sorted by id.
+    /// The topics whose rows are discarded, sorted by id.
     lost_topics: Vec<LostTopic>,
     is_forced: bool,
 }
 
-/// A topic whose row was damaged at the start. Not a part of the state.
+/// A topic whose row was found damaged at startup. This record is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LostTopic {
     pub(crate) id: TopicId,
-    /// What the damaged copies of its row say.
+    /// The names that could be decoded from the damaged copies of the topic's row.
     pub(crate) names: BTreeSet<TopicName>,
 }
 
-/// Sorted by seq, and by number.
+/// The intact records of a topic: messages sorted by seq, and idempotency keys sorted by number.
 #[derive(Debug, Default)]
 struct Found {
     messages: Vec<(u64, MessageMeta)>,
     keys: Vec<(u64, IdempotencyRecord)>,
 }
 
-/// The newest stand-ins of a topic. Not a part of the state.
+/// A topic's newest placeholders for a message and for an idempotency key. They are not replicated.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::state) struct StandIns {
     seq: Option<u64>,
@@ -61,7 +63,7 @@ pub(in crate::state) struct StandIns {
 }
 
 impl StandIns {
-    /// Those that are still retained.
+    /// Keeps only the placeholders that the topic still retains.
     fn within(self, topic: &Topic) -> Self {
         let seq = self.seq.filter(|seq| topic.retained.numbers().contains(seq));
         Self { seq, key: self.key.filter(|(number, _)| topic.keys.retained().contains(number)) }
@@ -85,12 +87,13 @@ impl Salvage {
         }
     }
 
-    /// A salvage that gives up numbered rows of any kind, even those that have vanished without a trace.
+    /// Creates a salvage that discards damaged metadata rows of any kind, and also tolerates rows that are missing
+    /// entirely.
     pub(crate) fn forced() -> Self {
         Self { is_forced: true, ..Self::new() }
     }
 
-    /// Rows must come sorted by key, both these and the [lost](Self::lose) ones.
+    /// Adds an intact row. Intact and [damaged](Self::lose) rows must be added in one sequence, sorted by key.
     pub(crate) fn add<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let undecodable = |source| RestoreError::Row { key: key.to_vec(), source };
         match RowKey::parse(key) {
@@ -115,8 +118,10 @@ impl Salvage {
         Ok(())
     }
 
-    /// Notes a damaged row. `false` if the state can't do without it, or if nothing `remains` of a numbered one: a disk that fails
-    /// to read may do so only for a moment.
+    /// Records a damaged row. `remains` holds the damaged copies that could be read.
+    ///
+    /// Returns `false` if the row can't be discarded. Unless the salvage is forced, that includes a metadata row of
+    /// which no copy could be read, because a read error may be temporary.
     pub(crate) fn lose(&mut self, key: &[u8], remains: &[Vec<u8>]) -> bool {
         match RowKey::parse(key) {
             Some(RowKey::Messages(..) | RowKey::IdempotencyKeys(..)) => true,
@@ -130,45 +135,59 @@ impl Salvage {
         }
     }
 
-    /// How many numbered rows are given up.
+    /// The number of discarded metadata rows.
     pub(crate) fn given_up(&self) -> usize {
         self.given_up.len()
     }
 
-    /// Take a checkpoint before anything else uses the store: it deletes what is given up, and the rows of topics may have been
-    /// written with stand-ins for messages that are back.
+    /// Builds the state machine. The caller must take a checkpoint before anything else uses the store. That checkpoint
+    /// deletes the discarded rows, and corrects topic rows that were written with placeholders for messages that are
+    /// readable again.
     pub(crate) fn finish(mut self) -> Result<Machine, Inconsistency> {
         let mut builder = self.builder;
         if self.is_forced {
             builder.accept_counts(self.topics.len());
         }
+
         let taken = Taken::of(self.found.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
-        let (mut stand_ins, mut changed) = (BTreeMap::new(), Vec::new());
+        let mut stand_ins = BTreeMap::new();
+        let mut changed = Vec::new();
         for (id, row) in self.topics {
             let topic = builder.topics.get(id)?;
             let Found { messages, keys } = self.found.remove(&id).unwrap_or_default();
             let end = (row.last_position.next(), builder.meta.time);
             let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &taken);
             let lost = StandIns { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
-            stand_ins.extend(lost.is_any().then_some((id, lost)));
+            if lost.is_any() {
+                stand_ins.insert(id, lost);
+            }
+
             let sums = (topic.evicted, topic.bytes(), topic.retained.sums().digest, topic.keys.digest());
-            changed.extend((sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest)).then_some(id));
+            if sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest) {
+                changed.push(id);
+            }
         }
+
         builder.topics.accept_contents();
         let mut machine = builder.finish()?;
-        // What is left belongs to topics that were deleted while their rows were away.
-        changed.into_iter().chain(self.found.into_keys()).for_each(|id| machine.topics.touch(id));
+
+        // The records that remain in `found` belong to topics that no longer exist. Touching such a topic deletes its
+        // rows.
+        for id in changed.into_iter().chain(self.found.into_keys()) {
+            machine.topics.touch(id);
+        }
+
         for key in &self.given_up {
             machine.touch_row(key);
             if matches!(RowKey::parse(key), Some(RowKey::Topic(_) | RowKey::Tombstone(_))) {
-                // Its name is uncertain, and no gap may be silent.
+                // The lost topic's name is uncertain. Raise the bound for all names, so that no gap goes unreported.
                 machine.tombstones.forgotten.up_to = machine.position;
             }
         }
         Ok(Machine { stand_ins, lost_topics: self.lost_topics, ..machine })
     }
 
-    /// `false` if the state can't do without this row.
+    /// Discards a metadata row. Returns `false` if rows of its kind must not be discarded.
     fn give_up(&mut self, key: &[u8]) -> bool {
         let meta = &mut self.builder.meta;
         let count = match RowKey::parse(key) {
@@ -180,32 +199,35 @@ impl Salvage {
             Some(RowKey::Policy(_)) if self.is_forced => &mut self.builder.policy_count,
             _ => return false,
         };
+
         *count = count.saturating_sub(1);
         self.given_up.push(key.to_vec());
         true
     }
 
-    /// The rows of all topics come before those of members.
+    /// Whether the row of a member's topic is lost. All topic rows have been read by now, because they precede the
+    /// member rows.
     fn is_lost(&self, topic: &TopicRef) -> bool {
         matches!(topic, TopicRef::Existing(id) if self.topics.binary_search_by_key(id, |(id, _)| *id).is_err())
     }
 }
 
 impl Machine {
-    /// The topics that retain stand-ins, each with the seq of the newest one for a message.
+    /// The topics that retain placeholders, each with the seq of its newest placeholder for a message, if any.
     pub(super) fn topics_with_stand_ins(&self) -> impl Iterator<Item = (&Topic, Option<u64>)> {
         self.stand_ins.iter().filter_map(|(id, stand_ins)| {
             let topic = self.topics.by_id(*id)?;
-            Some(stand_ins.within(topic)).filter(|left| left.is_any()).map(|left| (topic, left.seq))
+            let retained = stand_ins.within(topic);
+            retained.is_any().then_some((topic, retained.seq))
         })
     }
 
-    /// The topics that its start has given up.
+    /// The topics that were discarded at startup because their rows were damaged.
     pub(crate) fn lost_topics(&self) -> &[LostTopic] {
         &self.lost_topics
     }
 
-    /// Whether it retains messages or keys of which it knows nothing.
+    /// Whether any topic retains placeholders for lost messages or idempotency keys.
     pub(crate) fn has_stand_ins(&self) -> bool {
         self.topics_with_stand_ins().next().is_some()
     }
@@ -216,8 +238,9 @@ impl Machine {
     }
 }
 
-/// Retains the messages with these seqs, which all come before the position and not after the time in `end`. Returns the seq of
-/// the newest stand-in.
+/// Fills a topic's index for `seqs` with the messages in `found`, and with placeholders for the others. `end` holds an
+/// exclusive upper bound for their positions and an inclusive one for their times. Returns the seq of the newest
+/// placeholder.
 fn retain_messages(
     topic: &mut Topic,
     seqs: Range<u64>,
@@ -225,7 +248,10 @@ fn retain_messages(
     mut end: (Position, Timestamp),
     taken: &Taken,
 ) -> Option<u64> {
-    let (mut newest_first, mut newest_lost) = (Vec::new(), None);
+    let mut newest_first = Vec::new();
+    let mut newest_lost = None;
+
+    // Go backwards, because a placeholder derives its position and time from the message after it.
     for seq in seqs.rev() {
         let meta = found.pop_if(|(found, _)| *found == seq).map(|(_, meta)| meta).unwrap_or_else(|| {
             newest_lost.get_or_insert(seq);
@@ -234,18 +260,25 @@ fn retain_messages(
         end = (meta.position, meta.created_at);
         newest_first.push(meta);
     }
-    newest_first.into_iter().rev().for_each(|meta| topic.retained.push(meta));
+
+    for meta in newest_first.into_iter().rev() {
+        topic.retained.push(meta);
+    }
     topic.evicted.position = topic.evicted.position.min(Position::new(end.0.get().saturating_sub(1)));
     newest_lost
 }
 
-/// Retains the keys with these numbers. Returns the newest stand-in.
+/// Restores a topic's idempotency keys for `numbers` from `found`, with placeholders for the missing keys. Returns the
+/// number and time of the newest placeholder.
 fn retain_keys(
     topic: &mut Topic,
     numbers: Range<u64>,
     mut found: Vec<(u64, IdempotencyRecord)>,
 ) -> Option<(u64, Timestamp)> {
-    let (mut newest_first, mut newest_lost, mut time) = (Vec::new(), None, topic.published_at());
+    let mut newest_first = Vec::new();
+    let mut newest_lost = None;
+    let mut time = topic.published_at();
+
     for number in numbers.rev() {
         let record = found.pop_if(|(found, _)| *found == number).map(|(_, record)| record).unwrap_or_else(|| {
             newest_lost.get_or_insert((number, time));
@@ -254,11 +287,15 @@ fn retain_keys(
         time = record.created_at;
         newest_first.push(record);
     }
-    newest_first.into_iter().rev().for_each(|record| topic.keys.restore(record));
+
+    for record in newest_first.into_iter().rev() {
+        topic.keys.restore(record);
+    }
     newest_lost
 }
 
-/// The positions of intact messages, as sorted runs. No stand-in may have one: caches know messages by their position alone.
+/// The positions of intact messages, as sorted ranges. A placeholder must not use any of them, because caches identify
+/// messages by position alone.
 struct Taken(Vec<Range<u64>>);
 
 impl Taken {

@@ -1,6 +1,8 @@
-//! The digests of all topics: their sum, and what each was at a recent marker.
+//! The sum of all topics' digests, and each topic's digest as of a recent *marker*: an entry at which nodes are
+//! compared.
 //!
-//! A marker copies nothing, since entries wait for it. Instead, the first change of a topic after it saves the old digest.
+//! Copying all digests at a marker would delay log entries. Instead, a topic's first change after the marker saves its
+//! old digest.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -10,23 +12,23 @@ use crate::domain::LogIndex;
 use crate::state::topics::topic::{Topic, TopicId};
 use crate::state::topics::topic_map::TopicMap;
 
-/// Changes of topics after which a marker is forgotten. All saved digests together then take at most about 35 MB.
+/// A marker is dropped after this many changes of topics, which limits the saved digests to about 35 MB.
 const CHANGES_MAX: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(in crate::state) struct TopicDigests {
     sum: Digest,
     changes: u64,
-    /// Oldest first. Not a part of the state.
+    /// The recent markers, oldest first. They are not replicated.
     markers: VecDeque<Marker>,
 }
 
 #[derive(Debug)]
 struct Marker {
     entry: LogIndex,
-    /// Topics from this id on were created later.
+    /// Topics from this id on were created after the marker.
     next_id: TopicId,
-    /// The count of changes at which it is forgotten.
+    /// The marker is dropped when [`TopicDigests::changes`] reaches this value.
     kept_until: u64,
     /// The digests of the topics that were changed or deleted between this marker and the next.
     saved: BTreeMap<TopicId, Digest>,
@@ -37,7 +39,7 @@ impl TopicDigests {
         self.sum.add(summand(topic));
     }
 
-    /// Call it after a topic has changed, with its new row.
+    /// Updates the digest of a changed topic from its newly encoded row.
     pub(in crate::state) fn update(&mut self, topic: &mut Topic, row: &[u8]) {
         self.remove(topic);
         topic.row_digest = digest::of_topic_row(row);
@@ -55,10 +57,11 @@ impl TopicDigests {
 }
 
 impl TopicMap {
-    /// Returns the sum of the digests, and remembers each for a while.
+    /// Sets a marker at `entry`, and returns the sum of all topics' digests.
     pub(super) fn mark(&mut self, entry: LogIndex) -> Digest {
         debug_assert!(self.all().all(|topic| topic.row_digest == digest::of_topic(topic)));
         debug_assert_eq!(self.digests.sum, Digest::sum(self.all().map(summand)));
+
         let next_id = self.next_id();
         let TopicDigests { sum, changes, markers } = &mut self.digests;
         if markers.len() == DIGEST_CHECKPOINTS_MAX {
@@ -68,15 +71,19 @@ impl TopicMap {
         *sum
     }
 
-    /// The digests that the first topics after an id had at a marker, unless it is forgotten.
+    /// The digests that up to `limit` topics with ids above `after` had at `entry`. Returns `None` if no marker is kept
+    /// for that entry.
     pub(super) fn digests_at(&self, entry: LogIndex, after: TopicId, limit: usize) -> Option<Vec<(TopicId, Digest)>> {
         let markers = &self.digests.markers;
         let (index, marker) = markers.iter().enumerate().rfind(|(_, marker)| marker.entry == entry)?;
+
+        // A topic that has changed since the marker has a saved digest. For the others, the current digest applies.
         let ids = (Bound::Excluded(after), Bound::Unbounded);
         let saved = markers.range(index..).flat_map(|marker| marker.saved.range(ids).take(limit));
         let mut digests: Vec<_> = saved.map(|(id, digest)| (*id, *digest)).collect();
         digests.extend(self.after(after).take(limit).map(|topic| (topic.id, topic.row_digest)));
         digests.retain(|(id, _)| *id < marker.next_id);
+
         // The sort is stable, so each topic keeps the digest that was saved first.
         digests.sort_by_key(|(id, _)| *id);
         digests.dedup_by_key(|(id, _)| *id);

@@ -1,4 +1,4 @@
-//! The topics of a state machine while its rows are being read.
+//! Builds the topics of a state machine from the rows of a checkpoint.
 
 use super::checkpoint;
 use super::digest::Digest;
@@ -18,9 +18,9 @@ use crate::state::topics::unindexed::UnindexedTopics;
 #[derive(Debug, Default)]
 pub(super) struct TopicsBuilder {
     topics: UnindexedTopics,
-    /// The topics from this id on are still those of an earlier state.
+    /// The id after the last restored topic. Topics from this id on are left over from an earlier state.
     end: TopicId,
-    /// For each topic, by id.
+    /// The expected contents of each restored topic, in the order of their ids.
     expected: Vec<Contents>,
     settings: SettingsCache,
 }
@@ -49,11 +49,12 @@ impl Contents {
 
 impl TopicsBuilder {
     pub(super) fn over(topics: UnindexedTopics) -> Self {
-        // Growing would leave the old memory with the allocator. What isn't used takes none.
+        // Reserve generously: reallocating would leave the old buffer with the allocator, and untouched capacity takes
+        // no physical memory.
         Self { expected: Vec::with_capacity(2 * topics.by_id.len()), topics, ..Self::default() }
     }
 
-    /// Rows must come sorted by id. `digest` is that of the stored row.
+    /// Adds a topic. Topics must be added in the order of their ids. `digest` is the digest of the stored row.
     pub(super) fn topic(
         &mut self,
         id: TopicId,
@@ -64,6 +65,7 @@ impl TopicsBuilder {
     ) -> Result<(), Inconsistency> {
         check(id >= self.end, Inconsistency::Topic(id))?;
         self.expected.push(Contents::of(&row));
+
         let Settings9 { end, presence_log } = added.settings;
         let settings = self.settings.share(TopicSettings {
             retention: row.retention,
@@ -72,8 +74,8 @@ impl TopicsBuilder {
             expiry: lifetime.expiry,
             end,
         });
-        // `predecessor_offsets` mark where deleted topics of the same name ended.
         let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_offsets);
+
         if lifetime.expiry != Expiry::Never {
             topic.change_rare(|rare| rare.expiry_set_at = lifetime.expiry_set_at);
         }
@@ -88,6 +90,8 @@ impl TopicsBuilder {
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
         topic.expiry_check = ExpiryCheck::new(row.expiry_check_at);
+
+        // Topics of the earlier state whose ids were skipped no longer exist.
         self.topics.remove_range(&(self.end..id));
         self.topics.overwrite(topic);
         self.end = TopicId::new(id.get().saturating_add(1));
@@ -95,7 +99,10 @@ impl TopicsBuilder {
     }
 
     pub(super) fn get(&mut self, id: TopicId) -> Result<&mut Topic, Inconsistency> {
-        self.topics.by_id.get_mut(id).filter(|_| id < self.end).ok_or(Inconsistency::Orphan(id))
+        if id >= self.end {
+            return Err(Inconsistency::Orphan(id));
+        }
+        self.topics.by_id.get_mut(id).ok_or(Inconsistency::Orphan(id))
     }
 
     pub(super) fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
@@ -122,9 +129,10 @@ impl TopicsBuilder {
         self.expected = self.topics.by_id.all().map(|topic| Contents::of(&checkpoint::row(topic))).collect();
     }
 
-    /// Checks that each topic has what its row says. Also returns the size of all messages.
+    /// Checks each topic's messages and keys against its row. Returns the topics and the total size of their messages.
     pub(super) fn finish(mut self, meta: &MetaRow) -> Result<(TopicMap, u64), Inconsistency> {
         self.topics.remove_range(&(self.end..TopicId::new(u64::MAX)));
+
         let mut bytes = 0;
         for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {
             topic.retained.sort();
@@ -135,6 +143,8 @@ impl TopicsBuilder {
             check(messages_match, Inconsistency::Messages(topic.id))?;
             check(found.keys == expected.keys, Inconsistency::Keys(topic.id))?;
         }
-        Ok((TopicMap::restore(meta.next_topic, self.topics).map_err(Inconsistency::Topic)?, bytes))
+
+        let topics = TopicMap::restore(meta.next_topic, self.topics).map_err(Inconsistency::Topic)?;
+        Ok((topics, bytes))
     }
 }
