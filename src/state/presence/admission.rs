@@ -1,7 +1,8 @@
-//! Whether a user gets a place among the members, and who gives way if all are taken.
+//! Decides whether a user may become a member, and which member is evicted when a limit is reached.
 //!
-//! Members of topics that don't exist give way first, since any reader can name such topics. Otherwise the rule of
-//! [holders](crate::state::holders) applies, among users and among the hub's subscribers. Whoever gives way loses their newest place.
+//! Members of topics that don't exist are evicted first, since any reader can name such topics. Otherwise [fair
+//! eviction](crate::state::holders) applies, separately among users and among the hub's subscribers. The selected user
+//! loses their newest membership.
 
 use thiserror::Error;
 
@@ -23,11 +24,11 @@ pub(crate) enum MemberLimit {
     Hub,
 }
 
-/// Where a new member goes.
+/// The slot that a new member gets within the limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Place {
     Free,
-    /// That of the member with this row id.
+    /// The slot belongs to the member with this row id, who has to be evicted.
     Taken(u64),
 }
 
@@ -36,13 +37,13 @@ impl Machine {
         self.with_presence(name).is_some_and(|topic| self.presence.rosters.row_id(&topic, user).is_some())
     }
 
-    /// What would refuse a user who is no member of this topic, after `pending` other joins of theirs.
+    /// The limit that would keep a non-member from joining this topic, after `pending` other joins by the same user.
     pub(crate) fn member_limit(&self, name: &TopicName, user: &UserId, pending: usize) -> Option<MemberLimit> {
         let topic = self.with_presence(name).unwrap_or_else(|| TopicRef::missing(name, None));
         self.find_place(&topic, name, user, pending).err()
     }
 
-    /// For a user who is no member of this topic.
+    /// Finds a slot for a user who is not yet a member of this topic.
     pub(super) fn find_place(
         &self,
         topic: &TopicRef,
@@ -51,11 +52,17 @@ impl Machine {
         pending: usize,
     ) -> Result<Place, MemberLimit> {
         let Presence { rosters, users, of_missing, subscribers, .. } = &self.presence;
-        let (usage, limits) = (self.usage(), self.limits);
+        let usage = self.usage();
+        let limits = self.limits;
+
         let newest = |holders: &Holders, holder: Option<&str>| {
-            holders.rows(holder.filter(|_| self.shares_places())?).next_back().map(Place::Taken)
+            if !self.shares_places() {
+                return None;
+            }
+            holders.rows(holder?).next_back().map(Place::Taken)
         };
         let of_largest = |holders: &Holders, newcomer: &str| newest(holders, holders.giving_way_to(newcomer));
+
         if users.count(user.as_str()) + pending >= MEMBERSHIPS_PER_USER_MAX {
             Err(MemberLimit::User)
         } else if name.is_hub() && usage.subscriptions >= limits.subscriptions {
@@ -76,7 +83,8 @@ impl Machine {
     }
 }
 
-/// A member of the hub's topic is named after its subscriber, a slash, and the number of its selector.
+/// Extracts the subscriber from the id of a member of the hub's topic, which has the form `<subscriber>/<selector
+/// number>`.
 pub(super) fn subscriber_of(subscription: &UserId) -> &str {
     subscription.as_str().split('/').next().unwrap_or_default()
 }

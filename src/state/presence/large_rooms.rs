@@ -1,4 +1,4 @@
-//! What a node remembers about topics with many members, so that a watcher doesn't cost it a whole member list.
+//! Caches for topics with many members, so that a node needn't encode a whole member list for each watcher.
 //!
 //! None of this is part of the replicated state. Small topics have no entry, since there may be millions of them.
 
@@ -14,7 +14,7 @@ use crate::state::Machine;
 /// A topic with this many members is a large room. A shorter list is cheap enough to encode for each stream.
 const MEMBERS_MIN: usize = 32;
 
-/// The encoded pieces of one version of a member list. The first stream that needs them fills them in for all others.
+/// The encoded chunks of one version of a member list. The first stream that needs them encodes them for all streams.
 pub(crate) type EncodedList = Arc<OnceLock<Box<[Bytes]>>>;
 
 pub(super) type LargeRooms = BTreeMap<TopicName, LargeRoom>;
@@ -45,7 +45,8 @@ impl Machine {
         }
     }
 
-    /// Call it whenever the members of a topic have changed. It discards the encoded list.
+    /// Discards a topic's encoded list, and updates whether it is a large room. Must be called whenever its members
+    /// change.
     pub(super) fn update_large_room(&mut self, topic: &TopicRef) {
         let Some(name) = self.name_of(topic).filter(|name| !name.is_hub()).cloned() else { return };
         let members = self.presence.rosters.count(topic);
@@ -53,6 +54,7 @@ impl Machine {
             self.presence.large_rooms.remove(&name);
             return;
         }
+
         let room = LargeRoom {
             remembered_after: self.presence.remembered_after(Some(&name)),
             is_full: members >= MEMBERS_PER_TOPIC_MAX,

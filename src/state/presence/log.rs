@@ -18,7 +18,7 @@ const CHANGES_PER_MESSAGE_MAX: usize = 256;
 /// Leaves room for the rest of the event in the 64 KiB buffer that many readers have.
 const CHANGES_BYTES_MAX: usize = 62 * 1024;
 
-/// How long a log that has lost changes is reported, unless it is mended before.
+/// How long a presence log is reported as broken after it has lost changes, unless it becomes writable earlier.
 const LOSS_REPORTED_FOR: Duration = Duration::from_secs(600);
 
 /// A join or a leave.
@@ -26,7 +26,7 @@ const LOSS_REPORTED_FOR: Duration = Duration::from_secs(600);
 pub(super) struct MemberChange {
     pub(super) user: UserId,
     pub(super) event: MemberEvent,
-    /// How many the topic has afterwards.
+    /// The number of the topic's members after the change.
     pub(super) members: usize,
     /// Whether the user is a member of any topic afterwards.
     pub(super) online: bool,
@@ -46,11 +46,12 @@ struct Logged<'a> {
     change: &'a MemberChange,
 }
 
-/// Changes whose log was missing or had ended. Not a part of the state.
+/// Counts the joins and leaves that were dropped because their log topic was missing or had ended. It is not
+/// replicated.
 #[derive(Debug, Default)]
 pub(in crate::state) struct LostChanges {
     count: u64,
-    /// The log of the last ones, and their time.
+    /// The log topic and the time of the most recent loss.
     last: Option<(TopicName, Timestamp)>,
 }
 
@@ -68,6 +69,7 @@ impl Machine {
             let logged = Logged { topic: name.as_str(), change };
             logs.entry(log).or_default().push(serde_json::to_string(&logged).expect("its keys are strings"));
         }
+
         for (log, changes) in logs {
             let Some(id) = self.open_topic(&log) else {
                 self.lost_changes.count += changes.len() as u64;
@@ -80,7 +82,7 @@ impl Machine {
         }
     }
 
-    /// Gives a topic another log, or none.
+    /// Changes or removes a topic's presence log.
     pub(in crate::state) fn move_presence_log(
         &mut self,
         id: TopicId,
@@ -93,7 +95,7 @@ impl Machine {
         self.log_all_members(&TopicRef::Existing(id), MemberEvent::Joined, window, events);
     }
 
-    /// Logs that the members of a topic join or leave one after the other, although they stay.
+    /// Logs a join or a leave for each member of a topic, without changing its members.
     pub(super) fn log_all_members(
         &mut self,
         topic: &TopicRef,
@@ -112,15 +114,16 @@ impl Machine {
         self.log_presence(&changes, window, events);
     }
 
-    /// How many changes have found no log since this state machine was created or restored.
+    /// How many joins and leaves couldn't be logged since this state machine was created or restored.
     pub(crate) fn lost_presence_changes(&self) -> u64 {
         self.lost_changes.count
     }
 
-    /// A log that has lost changes lately, and still would.
+    /// A presence log that has recently lost changes, and whose topic is still missing or ended.
     pub(crate) fn broken_presence_log(&self, now: Timestamp) -> Option<TopicName> {
         let (log, lost_at) = self.lost_changes.last.as_ref()?;
-        (now.since(*lost_at) < LOSS_REPORTED_FOR && self.open_topic(log).is_none()).then(|| log.clone())
+        let is_recent = now.since(*lost_at) < LOSS_REPORTED_FOR;
+        if is_recent && self.open_topic(log).is_none() { Some(log.clone()) } else { None }
     }
 
     fn open_topic(&self, name: &TopicName) -> Option<TopicId> {
@@ -138,6 +141,7 @@ fn messages(mut changes: &[String]) -> impl Iterator<Item = NewMessage> {
         };
         let count = changes.iter().take(CHANGES_PER_MESSAGE_MAX).take_while(fits).count();
         let packed = changes.split_off(..count).filter(|packed| !packed.is_empty())?;
+
         let value = JsonText::parse(&format!(r#"{{"changes":[{}]}}"#, packed.join(","))).expect("JSON");
         Some(NewMessage::new(value, Headers::default(), Some(EventType::parse("presence").expect("a type")), None))
     })

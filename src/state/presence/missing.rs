@@ -1,7 +1,8 @@
 //! Members of topics that don't exist, such as the readers of a room in which nobody has written yet.
 //!
-//! Readers create no topic: it would outlast them, count towards the limit of topics, and keep its owner from creating it with
-//! other settings. A missing topic is only a name in the rows of its members, so nothing is left when the last one leaves.
+//! Reading never creates a topic: the topic would outlast its readers, count towards the topic limit, and keep its
+//! owner from creating it with other settings. A missing topic is only a name in the rows of its members, so nothing
+//! remains when the last member leaves.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ pub(in crate::state) enum TopicRef {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::state) struct MissingTopic {
     name: TopicName,
-    /// Fixed while it has members, so that each leave is in the log that has the join.
+    /// The log doesn't change while the topic has members, so that each leave goes to the same log as its join.
     presence_log: Option<TopicName>,
 }
 
@@ -37,7 +38,7 @@ impl TopicRef {
         Self::Missing(Arc::new(MissingTopic { name: name.clone(), presence_log }))
     }
 
-    /// Reads it, and returns the bytes after it.
+    /// Decodes a topic reference, and returns the bytes after it.
     pub(super) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         match codec::take(bytes)? {
             (Self::NO_ID, rest) => codec::take(rest).map(|(missing, rest)| (Self::Missing(Arc::new(missing)), rest)),
@@ -56,8 +57,9 @@ impl Serialize for TopicRef {
 }
 
 impl Machine {
-    /// Whether the readers of a topic that doesn't exist are its members. They are if it will have presence, unless it was
-    /// deleted and no publish brings it back.
+    /// Whether the readers of a topic that doesn't exist count as its members. They do if the topic already has
+    /// members. They also do if it would be created with presence, unless it was deleted and a publish wouldn't
+    /// recreate it.
     pub(crate) fn missing_topic_has_presence(
         &self,
         name: &TopicName,
@@ -68,7 +70,8 @@ impl Machine {
         self.is_missing(name) && (self.has_presence(name) || self.new_topic(name, default).presence && may_come())
     }
 
-    /// Applies the joins for which a node has found [`Self::missing_topic_has_presence`]. Some of the topics may exist by now.
+    /// Applies joins of topics for which [`Self::missing_topic_has_presence`] held on the reporting node. Some of the
+    /// topics may exist by now.
     pub(in crate::state) fn join_missing(
         &mut self,
         node: NodeId,
@@ -76,24 +79,33 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let (mut changes, mut skipped) = (Changes::default(), 0);
+        let mut changes = Changes::default();
+        let mut skipped = 0;
         for entry in joined {
             let name = &entry.topic;
-            let new = || TopicRef::missing(name, self.new_topic(name, DefaultSettings::default()).presence_log);
-            if let Some(topic) = self.with_presence(name).or_else(|| self.is_missing(name).then(new)) {
-                skipped += u64::from(self.join(topic, entry, node, &mut changes).is_err());
+            let topic = match self.with_presence(name) {
+                Some(topic) => topic,
+                None if self.is_missing(name) => {
+                    TopicRef::missing(name, self.new_topic(name, DefaultSettings::default()).presence_log)
+                }
+                None => continue,
+            };
+            if self.join(topic, entry, node, &mut changes).is_err() {
+                skipped += 1;
             }
         }
+
         self.emit_presence(changes, window, events);
         Ok(Reply::Attended { passed_over: skipped })
     }
 
-    /// Hands their members to the topics that the events from index `first` on have created. This follows the command, so that
-    /// no message of a presence log comes between those of a publish.
+    /// Transfers the members of missing topics to the topics that were created in `events[first..]`. This runs after
+    /// the command, so that no presence log message comes between the messages of a publish.
     pub(in crate::state) fn adopt_members(&mut self, first: usize, window: DedupWindow, events: &mut Vec<Event>) {
         for index in first..events.len() {
             let Some(Event::TopicCreated { name, .. }) = events.get(index) else { continue };
             let Some(missing) = self.presence.missing(name) else { continue };
+
             match self.with_presence(name) {
                 None => self.remove_members(&missing, window, events),
                 Some(topic) if self.log_of(&topic) == self.log_of(&missing) => {
@@ -108,7 +120,8 @@ impl Machine {
         }
     }
 
-    /// Lets the members of an idle topic stay when it expires, if they owe their presence to a policy: they haven't left.
+    /// Keeps the members of an expiring topic as members of a missing topic, since they haven't left. This applies only
+    /// if the topic hasn't ended and a policy enables its presence.
     pub(in crate::state) fn keep_members(&mut self, name: &TopicName) {
         if self.format >= FormatVersion::MISSING_TOPICS
             && let Some(topic) = self.topics.get(name).filter(|topic| topic.settings.presence && !topic.closed)
@@ -153,10 +166,14 @@ impl Presence {
             TopicRef::Existing(_) => true,
             TopicRef::Missing(missing) => missing.name < *name,
         })?;
-        matches!(topic, TopicRef::Missing(missing) if missing.name == *name).then(|| topic.clone())
+        match topic {
+            TopicRef::Missing(missing) if missing.name == *name => Some(topic.clone()),
+            TopicRef::Missing(_) | TopicRef::Existing(_) => None,
+        }
     }
 
-    /// Nobody sees this: both have one name, and `to` has no members.
+    /// Moves all members without emitting events. Both references must have the same topic name, and `to` must have no
+    /// members.
     fn move_members(&mut self, from: &TopicRef, to: &TopicRef) {
         for row_id in self.rosters.row_ids(from) {
             let user = self.rows.get(row_id).expect("a member has a row").user.clone();

@@ -38,19 +38,19 @@ use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
 use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
 
-/// Every new presence subscriber receives the whole member list.
+/// The limit on a topic's members. It is needed because every new presence subscriber receives the whole member list.
 pub const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
 
-/// For all topics together, unless the leader has another setting.
+/// The default limit on the members of all topics together.
 pub const MEMBERS_MAX: usize = 200_000;
 
 /// Topics that one user can be a member of, so that one user can't use up [`MEMBERS_MAX`].
 pub const MEMBERSHIPS_PER_USER_MAX: usize = 1_000;
 
-/// Members in one event: a quarter of a megabyte with the largest data.
+/// The maximum number of members in one event. With the largest member data, they take a quarter of a megabyte.
 const MEMBERS_PER_EVENT_MAX: usize = 256;
 
-/// Resets, and partial leaves, that are remembered: more than happen between two reports of a node.
+/// How many resets and how many partial leaves are remembered. This is more than occur between two reports of a node.
 const REMEMBERED_MAX: usize = 8_192;
 
 /// A user who reads a topic through some node.
@@ -67,7 +67,7 @@ pub struct PresentUser {
     pub user: UserId,
     /// When the user became a member, by the leader's clock.
     pub since: Timestamp,
-    /// From the user's token.
+    /// The presence data from the user's token.
     pub data: Option<MemberData>,
 }
 
@@ -103,7 +103,7 @@ pub struct UserStatus {
 /// The members of all topics, numbered in the order of arrival.
 #[derive(Debug)]
 pub(super) struct Presence {
-    /// Boxed, since the nodes of their tree stay half empty.
+    /// The rows are boxed, because the B-tree's nodes stay half empty.
     pub(super) rows: RowSet<Box<MemberRow>>,
     rosters: Rosters,
     users: Holders,
@@ -116,15 +116,15 @@ pub(super) struct Presence {
     pub(super) version: u64,
     recent: RecentEvents,
     large_rooms: LargeRooms,
-    /// See [`Machine::presence_resets`]. Not part of the state.
+    /// See [`Machine::presence_resets`]. This counter is not replicated.
     resets: u64,
-    /// The topics of the last resets, as far as these were of one topic each.
+    /// The topics of the most recent resets. A reset of all topics clears this list.
     reset_topics: VecDeque<TopicName>,
-    /// See [`Machine::partial_leaves`]. Not part of the state.
+    /// See [`Machine::partial_leaves`]. This counter is not replicated.
     partial_leaves: u64,
-    /// The rows of the last ones.
+    /// The row ids of the most recent partial leaves.
     partly_left: VecDeque<u64>,
-    /// The rows whose nodes may have different data for their member. Not part of the state.
+    /// The row ids of members for whom different nodes may have reported different data. This set is not replicated.
     disputed: BTreeSet<u64>,
 }
 
@@ -169,7 +169,10 @@ impl Presence {
         if nodes == 0 || self.rosters.row_id(&row.topic, &row.user).is_some() || self.rows.get(row_id).is_some() {
             return false;
         }
-        self.disputed.extend((nodes > 1).then_some(row_id));
+
+        if nodes > 1 {
+            self.disputed.insert(row_id);
+        }
         self.index(row_id, &row, is_of_hub);
         self.rows.restore(row_id, Box::new(row))
     }
@@ -186,13 +189,14 @@ impl Presence {
         Some(self.rows.get(self.users.rows(user.as_str()).next()?)?.online_since)
     }
 
-    /// Adds a user who is no member of this topic.
+    /// Adds a user who is not yet a member of this topic.
     fn add(&mut self, topic: TopicRef, entry: PresenceEntry, node: NodeId, now: Timestamp, changes: &mut Changes) {
         let PresenceEntry { topic: name, user, data } = entry;
         let online_since = self.online_since(&user).unwrap_or_else(|| {
             changes.came_online.insert(user.clone());
             now
         });
+
         let row = MemberRow { topic, user, since: now, online_since, data, nodes: Nodes::One(node) };
         changes.topics.entry(row.topic.clone()).or_default().joined.push(row.member());
         self.index(self.rows.next(), &row, name.is_hub());
@@ -207,6 +211,7 @@ impl Presence {
         if row.data == data && row.nodes.as_slice().contains(&node) {
             return;
         }
+
         self.rows.update(row_id, |row| {
             row.nodes.insert(node);
             if row.data != data {
@@ -216,7 +221,9 @@ impl Presence {
                     self.selectors.insert(row_id, row);
                 }
                 changes.topics.entry(row.topic.clone()).or_default().updated.push(row.member());
-                self.disputed.extend((row.nodes.as_slice().len() > 1).then_some(row_id));
+                if row.nodes.as_slice().len() > 1 {
+                    self.disputed.insert(row_id);
+                }
             }
         });
         self.nodes.entry(node).or_default().insert(row_id);
@@ -224,13 +231,22 @@ impl Presence {
 
     /// Records that a user no longer reads a topic through a node.
     fn leave(&mut self, row_id: u64, node: NodeId, changes: &mut Changes) {
-        let nodes = self.rows.get(row_id).map(|row| row.nodes.as_slice());
-        let Some(others) = nodes.filter(|nodes| nodes.contains(&node)).map(|nodes| nodes.len() - 1) else { return };
+        let Some(row) = self.rows.get(row_id) else { return };
+        let nodes = row.nodes.as_slice();
+        if !nodes.contains(&node) {
+            return;
+        }
+
+        let others = nodes.len() - 1;
         if others == 0 {
             return self.remove(row_id, changes);
         }
+
         self.rows.update(row_id, |row| row.nodes.remove(node));
         self.remove_from_node(row_id, node);
+
+        // The member's data may have come from the node that they left, so the remaining nodes have to report theirs
+        // again.
         let is_disputed = if others == 1 { self.disputed.remove(&row_id) } else { self.disputed.contains(&row_id) };
         if is_disputed {
             self.partial_leaves += 1;
@@ -268,8 +284,11 @@ impl Presence {
         self.users.remove(row.user.as_str(), row_id);
         self.subscribers.remove(subscriber_of(&row.user), row_id);
         self.selectors.remove(row_id, &row);
-        row.nodes.as_slice().iter().for_each(|node| self.remove_from_node(row_id, *node));
+        for node in row.nodes.as_slice() {
+            self.remove_from_node(row_id, *node);
+        }
         self.disputed.remove(&row_id);
+
         changes.log.push(self.change(&row, MemberEvent::Left));
         let MemberRow { topic, user, data, .. } = *row;
         changes.topics.entry(topic.clone()).or_default().left.push(user.clone());
@@ -291,9 +310,10 @@ impl Presence {
         }
     }
 
-    /// The change that has just been made.
+    /// Builds the presence log's record of a join or leave. The indexes must already reflect the change.
     fn change(&self, MemberRow { topic, user, .. }: &MemberRow, event: MemberEvent) -> (TopicRef, MemberChange) {
-        let (members, online) = (self.rosters.count(topic), self.is_online(user));
+        let members = self.rosters.count(topic);
+        let online = self.is_online(user);
         (topic.clone(), MemberChange { user: user.clone(), event, members, online })
     }
 
@@ -328,14 +348,18 @@ impl Machine {
         let mut skipped = 0;
         for presence_entry in joined {
             let Some(topic) = self.with_presence(&presence_entry.topic) else { continue };
-            skipped += u64::from(self.join(topic, presence_entry, node, &mut changes).is_err());
+            if self.join(topic, presence_entry, node, &mut changes).is_err() {
+                skipped += 1;
+            }
         }
+
         for (topic, user) in left {
             let row_id = self.with_presence(&topic).and_then(|topic| self.presence.rosters.row_id(&topic, &user));
             if let Some(row_id) = row_id {
                 self.presence.leave(row_id, node, &mut changes);
             }
         }
+
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, window, events);
         Ok(Reply::Attended { passed_over: skipped })
@@ -353,9 +377,11 @@ impl Machine {
             self.presence.update(row_id, node, entry, changes);
             return Ok(());
         }
+
         let place = self.find_place(&topic, &entry.topic, &entry.user, 0)?;
         self.presence.add(topic, entry, node, self.time, changes);
-        // Afterwards, so that a user who gives way to themselves stays online.
+
+        // Evict after adding, so that a user who evicts their own membership stays online.
         if let Place::Taken(row_id) = place {
             self.presence.remove(row_id, changes);
         }
@@ -374,6 +400,7 @@ impl Machine {
             self.presence.leave(row_id, node, &mut changes);
         }
         self.presence.count_reset_of_all();
+
         let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, window, events);
@@ -394,32 +421,36 @@ impl Machine {
         self.emit_presence(changes, window, events);
     }
 
-    /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are updates like any other,
-    /// which a client that resumes must not miss. They have a topic of their own, once its format has begun.
+    /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are ordinary updates, which a
+    /// resuming client must not miss. They go to the hub's topic for subscriptions if it exists, and otherwise to the
+    /// hub's main topic.
     fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
         let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
         let Some(change) = changes.topics.remove(&TopicRef::Existing(id)) else { return };
+
         let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
         let left = changes.left_data.remove(&TopicRef::Existing(id)).into_iter().flatten().map(|data| (data, false));
         let id = self.topics.get(&TopicName::hub_subscriptions()).map_or(id, |topic| topic.id);
-        let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
+
         self.topics.update(id, window, |topic| {
             for (data, is_present) in joined.chain(left) {
                 let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
-                *position = position.next();
-                events.push(Event::Published(topic.append(message, *position, now, payloads)));
+                self.position = self.position.next();
+                events.push(Event::Published(topic.append(message, self.position, self.time, &mut self.payloads)));
             }
         });
     }
 
     fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
         self.log_presence(&changes.log, window, events);
+
         let position = self.position;
         let now = self.time;
         let mut emit = |presence: &mut Presence, event: Event| {
             presence.remember(event.clone(), now);
             events.push(event);
         };
+
         for (topic, change) in changes.topics {
             self.update_large_room(&topic);
             let Some(topic) = self.name_of(&topic).cloned() else { continue };
@@ -429,12 +460,15 @@ impl Machine {
                 emit(&mut self.presence, Event::Presence { topic: topic.clone(), position, version, change });
             }
         }
+
+        // A user who came online and left again within this command gets no status event.
         let is_online = |user: &UserId| self.presence.is_online(user);
         let came_online = changes.came_online.iter().filter(|user| is_online(user));
         let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.came_online.contains(user));
         for user in came_online.chain(gone).cloned().collect::<Vec<_>>() {
             self.presence.version += 1;
-            let (since, version) = (self.presence.online_since(&user), self.presence.version);
+            let version = self.presence.version;
+            let since = self.presence.online_since(&user);
             emit(&mut self.presence, Event::Status { user, position, version, since });
         }
     }
@@ -499,7 +533,7 @@ impl Machine {
         self.presence_entries_from(node, 0).map(|(_, topic, user)| (topic, user))
     }
 
-    /// As [`Self::presence_entries`], from a row on. Each comes with the row after it.
+    /// Like [`Self::presence_entries`], but starts at `row_id`. Each entry comes with the row id at which to continue.
     pub(crate) fn presence_entries_from(
         &self,
         node: NodeId,
@@ -530,27 +564,33 @@ impl Machine {
         self.presence.resets
     }
 
-    /// The topics that were reset since [`Self::presence_resets`] had this value. `None` if any may have been.
+    /// The topics that were reset since [`Self::presence_resets`] had this value. Returns `None` if any topic may have
+    /// been reset.
     pub(crate) fn topics_reset_since(&self, resets: u64) -> Option<Vec<TopicName>> {
-        Some(last(&self.presence.reset_topics, self.presence.resets.checked_sub(resets)?)?.cloned().collect())
+        let count = self.presence.resets.checked_sub(resets)?;
+        Some(last_n(&self.presence.reset_topics, count)?.cloned().collect())
     }
 
-    /// Increases when a member leaves one node and stays on another that may have other data for them, and reports that again.
+    /// Counts *partial leaves*: a member leaves one node, but stays on another node that may have different data for
+    /// them. The remaining node then reports its data again.
     pub(crate) fn partial_leaves(&self) -> u64 {
         self.presence.partial_leaves
     }
 
-    /// Who has left in this way since [`Self::partial_leaves`] had this value. `None` if anyone may have.
+    /// The members with a partial leave since [`Self::partial_leaves`] had this value. Returns `None` if they are no
+    /// longer all known.
     pub(crate) fn partly_left_since(&self, leaves: u64) -> Option<Vec<(TopicName, UserId)>> {
-        let row_ids = last(&self.presence.partly_left, self.presence.partial_leaves.checked_sub(leaves)?)?;
+        let count = self.presence.partial_leaves.checked_sub(leaves)?;
+        let row_ids = last_n(&self.presence.partly_left, count)?;
         let rows = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id));
         Some(rows.filter_map(|row| Some((self.name_of(&row.topic)?.clone(), row.user.clone()))).collect())
     }
 }
 
-/// `None` if there are fewer.
-fn last<T>(items: &VecDeque<T>, count: u64) -> Option<impl Iterator<Item = &T>> {
-    Some(items.range(items.len().checked_sub(usize::try_from(count).ok()?)?..))
+/// The last `count` items, or `None` if there are fewer.
+fn last_n<T>(items: &VecDeque<T>, count: u64) -> Option<impl Iterator<Item = &T>> {
+    let start = items.len().checked_sub(usize::try_from(count).ok()?)?;
+    Some(items.range(start..))
 }
 
 impl RosterChange {
@@ -563,6 +603,7 @@ impl RosterChange {
         if self.users() <= MEMBERS_PER_EVENT_MAX {
             return vec![self];
         }
+
         let joined =
             self.joined.chunks(MEMBERS_PER_EVENT_MAX).map(|part| Self { joined: part.to_vec(), ..Self::default() });
         let updated =

@@ -1,4 +1,5 @@
-//! The latest presence events, for clients that resume or poll. They are not a part of the state: applying never reads them.
+//! The latest presence events, for clients that resume or poll. They are not replicated, and never affect the result of
+//! a command.
 //!
 //! A client can claim to have any version. So an event becomes *private* when it is old, or when its topic is deleted. A private
 //! event is never sent. It is kept to tell the clients that have missed it, and need the current list, from those that haven't.
@@ -65,8 +66,8 @@ impl Presence {
         }
     }
 
-    /// The version after which no event of a topic is forgotten or, without a topic, no event at all. A large room has its
-    /// own, so that its watchers can resume however busy the other topics are.
+    /// The version after which all events of `topic` are still remembered, or all events at all if `topic` is `None`. A
+    /// large room tracks this version separately, so that its watchers can resume however busy the other topics are.
     pub(super) fn remembered_after(&self, topic: Option<&TopicName>) -> u64 {
         let room = topic.and_then(|topic| self.large_rooms.get(topic));
         room.map_or(self.version - self.recent.events.len() as u64, |room| room.remembered_after)
@@ -74,7 +75,8 @@ impl Presence {
 }
 
 impl Machine {
-    /// Whether this node has reached a version, and still has all later events of a topic or, without one, of everything.
+    /// Whether this node has reached `version`, and still has all later events. If `topic` is given, only its events
+    /// are considered.
     pub(crate) fn remembers_presence_since(&self, topic: Option<&TopicName>, version: u64) -> bool {
         (self.presence.remembered_after(topic)..=self.presence.version).contains(&version)
     }

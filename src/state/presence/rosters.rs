@@ -12,7 +12,8 @@ pub(super) struct Rosters(SortedSet<(TopicRef, UserId, u64)>);
 
 impl Rosters {
     pub(super) fn row_id(&self, topic: &TopicRef, user: &UserId) -> Option<u64> {
-        let (found, member, row_id) = self.0.get(self.0.partition_point(|row| (&row.0, &row.1) < (topic, user)))?;
+        let offset = self.0.partition_point(|row| (&row.0, &row.1) < (topic, user));
+        let (found, member, row_id) = self.0.get(offset)?;
         ((found, member) == (topic, user)).then_some(*row_id)
     }
 
@@ -20,7 +21,7 @@ impl Rosters {
         self.0.count(&self.range(topic, None))
     }
 
-    /// The members of a topic after this one, sorted, with their row ids.
+    /// The members of a topic whose user ids come after `after`, sorted, with their row ids.
     pub(super) fn members(
         &self,
         topic: &TopicRef,
@@ -39,6 +40,7 @@ impl Rosters {
     }
 
     pub(super) fn topics_with_at_least(&self, members: usize) -> BTreeSet<TopicRef> {
+        // The set is sorted by topic, so a topic has enough members if it is at both ends of a window of that length.
         let topics = || self.0.range(self.0.all()).map(|row| &row.0);
         let windows = topics().zip(topics().skip(members - 1));
         windows.filter(|(first, last)| first == last).map(|(topic, _)| topic.clone()).collect()

@@ -21,7 +21,7 @@ pub(in crate::state) struct MemberRow {
     pub(in crate::state) nodes: Nodes,
 }
 
-/// The nodes that a member reads through, sorted. Nearly always it is one, which needs no allocation.
+/// The nodes that a member reads through, sorted. The usual case of a single node needs no allocation.
 #[derive(Clone, Debug)]
 pub(in crate::state) enum Nodes {
     One(NodeId),

@@ -44,6 +44,7 @@ impl Machine {
         let index = &self.presence.selectors.0;
         let after = after.map_or(prefix, UserId::as_str);
         let start = index.partition_point(|(other, id, _)| (&**other, id.as_str()) <= (selector, after));
+
         index
             .range(start..index.all().end)
             .take_while(move |(other, id, _)| &**other == selector && id.as_str().starts_with(prefix))
