@@ -3,18 +3,22 @@
 use crate::domain::{Position, TopicName};
 use crate::state::{Machine, Search};
 
-/// Work is counted in names that a [`Search`] looks at. For one, this many quiet pages of the table of topics can be skipped.
+/// Skipping this many inactive pages of the topic table costs one unit of work. The unit is one name that a [`Search`]
+/// examines.
 const PAGES_PER_NAME: usize = 32;
 
-/// Looking at all topics of a page.
+/// The units of work that examining all topics of a page costs.
 const PAGE_WORK: usize = 8;
 
-/// Collects their names in steps, those of tombstones too. None is left out that has something at the first step, unless
-/// it is [forgotten](crate::state::topics::forgotten) by the last. One that is deleted between two steps may come again.
+/// Collects, in steps, the names of the topics and tombstones that have a message or a gap after a cursor.
+///
+/// Every name that qualifies at the first step is found, unless its tombstone is
+/// [dropped](crate::state::topics::forgotten) before the last step. A topic that is deleted between two steps may be
+/// reported twice.
 #[derive(Debug)]
 pub(super) struct Activity {
     cursor: Position,
-    /// `None` when all names are collected.
+    /// The page of the topic table at which to continue, or `None` when all names are collected.
     next_page: Option<u64>,
     names: Vec<TopicName>,
 }
@@ -24,33 +28,48 @@ impl Activity {
         Self { cursor, next_page: Some(0), names: Vec::new() }
     }
 
-    /// The work if each message after the cursor has a page of its own, and its name is compared with some patterns.
+    /// Estimates the total work, assuming that each message after the cursor is in a different page, and that its
+    /// topic's name is compared with `patterns` patterns.
     pub(super) fn expected_work(&self, machine: &Machine, patterns: usize) -> usize {
         let messages = machine.position().get().saturating_sub(self.cursor.get());
         let for_messages = usize::try_from(messages).unwrap_or(usize::MAX).saturating_mul(PAGE_WORK + patterns);
         for_messages.saturating_add(machine.topics.table().page_count() / PAGES_PER_NAME)
     }
 
-    /// Takes one step, and returns its work. `None` if there was none left, or the names of the last one are still there.
+    /// Collects more names, and returns the work done. Returns `None` if the scan is complete, or if names from the
+    /// previous step haven't been popped yet.
     pub(super) fn collect(&mut self, machine: &Machine) -> Option<usize> {
-        let (first, mut work) = (self.next_page.filter(|_| self.names.is_empty())?, 0);
+        if !self.names.is_empty() {
+            return None;
+        }
+        let first = self.next_page?;
+
+        let mut work = 0;
         for (count, (page, topics)) in machine.topics.table().pages_from(first, self.cursor).enumerate() {
             if work >= Search::STEP_NAMES {
                 self.next_page = Some(page);
                 return Some(work);
             }
-            work += usize::from(count % PAGES_PER_NAME == 0) + topics.map_or(0, |_| PAGE_WORK);
-            for topic in topics.into_iter().flatten().filter(|topic| self.cursor < topic.quiet_from()) {
+
+            if count % PAGES_PER_NAME == 0 {
+                work += 1;
+            }
+            let Some(topics) = topics else { continue };
+            work += PAGE_WORK;
+            for topic in topics.iter().filter(|topic| self.cursor < topic.quiet_from()) {
                 self.names.push(topic.name.clone());
                 work += 1;
             }
         }
-        // In one step with the last page. A topic that is deleted, and perhaps created again, only moves towards here.
+
+        // Tombstones are scanned in the same step as the last page. A topic that was deleted during the scan is now
+        // either a tombstone or, if it was recreated, at the end of the table, so it can't be missed.
         let newest_first = machine.tombstones.rows.values().rev();
-        for tombstone in newest_first.take_while(|one| self.cursor < one.offsets.quiet_from()) {
+        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.offsets.quiet_from()) {
             self.names.push(tombstone.name.clone());
             work += 1;
         }
+
         self.next_page = None;
         Some(work)
     }

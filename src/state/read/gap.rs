@@ -6,9 +6,11 @@ use crate::state::topics::tombstones::LastOffsets;
 use crate::state::topics::topic::Topic;
 use crate::state::{Machine, TOMBSTONES_MAX};
 
-/// The losses to report to a client that resumes after its cursor. Exact as long as the tombstones of all topics that
-/// were deleted after the cursor are kept; when in doubt, a gap is reported. So no gap is silent, and a false one is only
-/// possible for a cursor older than the last [`crate::state::TOMBSTONES_MAX`] deletions, and for names near the deleted ones.
+/// The losses to report to a client that resumes after its cursor.
+///
+/// The result is exact while all topics that were deleted after the cursor still have tombstones. When in doubt, a gap
+/// is reported, so no loss goes unnoticed. A false gap is possible only for a cursor older than the last
+/// [`crate::state::TOMBSTONES_MAX`] deletions, and for names similar to the deleted ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gap {
     /// A topic of this name was deleted at or after the cursor. It may have been created again.
@@ -20,13 +22,13 @@ pub struct Gap {
 /// Why messages can't be read any more. `up_to` is the position of the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missed {
-    /// By retention.
+    /// The topic's retention limits evicted the messages.
     Evicted { up_to: Position },
-    /// With their topic.
+    /// The messages were deleted with their topic.
     Deleted { up_to: Position },
 }
 
-/// A moment in the life of a state machine, to tell later losses from earlier ones.
+/// The state machine's counters at one moment, used to tell later losses from earlier ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mark {
     applied: LogIndex,
@@ -42,12 +44,12 @@ impl Machine {
         self.gap_of(name, self.topics.get(name), cursor)
     }
 
-    /// As [`Self::gap`], for a caller that has looked the topic up.
+    /// Like [`Self::gap`], for a caller that has already looked up the topic.
     pub(super) fn gap_of(&self, name: &TopicName, topic: Option<&Topic>, cursor: Position) -> Option<Gap> {
         if let Some(topic) = topic {
             return Self::gap_in(topic, cursor);
         }
-        // It may never have existed, or its tombstone was dropped.
+        // The topic was deleted or never existed. Without a tombstone, only an upper bound for its positions is known.
         self.tombstones.last_offsets(name).gap(cursor).non_empty()
     }
 
@@ -57,11 +59,12 @@ impl Machine {
     }
 
     pub(super) fn mark(&self) -> Mark {
-        let (evictions, deletions) = (self.payloads.evictions(), self.tombstones.rows.next());
+        let evictions = self.payloads.evictions();
+        let deletions = self.tombstones.rows.next();
         Mark { applied: self.applied, position: self.position, evictions, deletions }
     }
 
-    /// As [`Self::gap_of`], without what was certainly lost before the mark.
+    /// The messages missed after `cursor`, ignoring losses that certainly happened before `mark`.
     pub(super) fn missed_since(
         &self,
         name: &TopicName,
@@ -77,9 +80,12 @@ impl Machine {
         if may_be_new && cursor < last_position {
             return Some(Missed::Deleted { up_to: last_position });
         }
-        // A snapshot doesn't tell when its topics have evicted.
-        let topic = topic.filter(|topic| topic.last_eviction > mark.evictions || self.restored > mark.applied)?;
-        (cursor < topic.evicted.position).then_some(Missed::Evicted { up_to: topic.evicted.position })
+
+        // A snapshot doesn't record when messages were evicted, so after a restore any eviction may be new.
+        let topic = topic?;
+        let may_have_evicted = topic.last_eviction > mark.evictions || self.restored > mark.applied;
+        let up_to = topic.evicted.position;
+        if may_have_evicted && cursor < up_to { Some(Missed::Evicted { up_to }) } else { None }
     }
 
     /// Whether a topic that was deleted after the mark may have lost its tombstone.
@@ -87,17 +93,18 @@ impl Machine {
         self.tombstones.rows.next().saturating_sub(mark.deletions) > TOMBSTONES_MAX as u64
     }
 
-    /// Where the deleted topics of a name have ended. `topic` is the one that has it now.
+    /// The last positions of the deleted topics with this name. `topic` is the current topic of that name, if any.
     pub(in crate::state) fn deleted_offsets(&self, name: &TopicName, topic: Option<&Topic>) -> LastOffsets {
         topic.map_or_else(|| self.tombstones.last_offsets(name), Topic::predecessor_offsets)
     }
 
-    /// Why the message that a topic had at this position can't be read any more. `None` while it can.
+    /// Why a topic's message at this position can no longer be read, or `None` if it is still retained.
     pub(crate) fn loss(&self, name: &TopicName, position: Position) -> Option<Missed> {
         self.gap(name, before(position))?.missed
     }
 
-    /// Whether an evicted message of this time has only made room for newer ones. If not, it has expired, or its topic was emptied.
+    /// Whether an evicted message that was published at `created_at` was evicted to make room for newer messages.
+    /// Otherwise it has expired, or its topic was emptied.
     pub(crate) fn was_displaced(&self, name: &TopicName, created_at: Timestamp) -> bool {
         self.topics.get(name).is_some_and(|topic| topic.was_displaced(created_at, self.time))
     }

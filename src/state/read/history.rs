@@ -15,7 +15,8 @@ use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageSource {
     Memory(Arc<Message>),
-    /// In the store, in the last record of the key range that [`crate::state::persist::rows::message_row`] returns.
+    /// The message is in the store, in the last row of the key range that [`crate::state::persist::rows::message_row`]
+    /// returns.
     Stored {
         topic: TopicId,
         name: TopicName,
@@ -40,11 +41,11 @@ pub struct MessageRef {
     pub position: Position,
 }
 
-/// The maximum size of a page. It ends before the message that would exceed it, but has at least one.
+/// The maximum size of a page. A page's first message is included even if it exceeds the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimit {
     pub messages: usize,
-    /// As [`Message::size_bytes`] counts them.
+    /// The total size of the messages, as [`Message::size_bytes`] counts it.
     pub bytes: u64,
 }
 
@@ -58,11 +59,11 @@ pub struct Page {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryRange {
-    /// Exclusive.
+    /// The exclusive lower bound.
     pub after: Position,
-    /// Exclusive.
+    /// The exclusive upper bound, if any.
     pub before: Option<Position>,
-    /// Newest first.
+    /// Whether to return the newest messages first.
     pub reverse: bool,
 }
 
@@ -73,13 +74,16 @@ impl Machine {
         let topic = self.topics.get(name)?;
         let start = topic.seq_after(range.after);
         let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|meta| meta.position < before));
-        // A stand-in may come later than its message. Reading it fails, where leaving it out would be silence.
+
+        // A placeholder's position may be higher than that of its lost message, which may thus belong to the range.
+        // Include the placeholder, so that the read fails instead of silently omitting a message.
         let end = if topic.retained.get(end).is_some_and(MessageMeta::is_stand_in) { end + 1 } else { end };
+
         let messages = topic.retained.range(start..end).map(|meta| (topic, meta));
         Some(if range.reverse { self.page(messages.rev(), limit) } else { self.page(messages, limit) })
     }
 
-    /// A page of located messages. Leaves out those that have been evicted since.
+    /// A page of the messages that `refs` point to, without those that have been evicted in the meantime.
     #[must_use]
     pub fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
         let find = |MessageRef { topic, position }: &MessageRef| {
@@ -90,7 +94,8 @@ impl Machine {
         self.page(refs.iter().filter_map(find), limit)
     }
 
-    /// When a topic got the message at this position, if it retains that message or has evicted it last.
+    /// When the message at this position was published. This is known for a topic's retained messages and for its
+    /// newest evicted one.
     pub(crate) fn published_at(&self, name: &TopicName, position: Position) -> Option<Timestamp> {
         let topic = self.topics.get(name)?;
         if topic.evicted.position == position {

@@ -8,26 +8,26 @@ use super::activity::Activity;
 use crate::domain::{Pattern, Position, TopicName};
 use crate::state::Machine;
 
-/// Visits the names that any of some patterns matches, in order and once each. A name that exists from the first step to
-/// the last is never left out.
+/// Visits the topic names that match any of several patterns, in sorted order and once each. A name that exists from
+/// the first step to the last is never skipped.
 #[derive(Debug)]
 pub(crate) struct Search {
     patterns: Vec<Pattern>,
     prefix: String,
     /// See [`Self::resuming`].
     activity: Option<Activity>,
-    /// The work of going by names so far. `None` once it goes by activity.
+    /// The work spent on scanning by name, or `None` once the search has switched to scanning by activity.
     work_by_name: Option<usize>,
-    /// The last name that it has looked at.
+    /// The last name that the scan by name has examined.
     after: Option<TopicName>,
     is_done: bool,
 }
 
 impl Search {
-    /// Names that a step looks at, beyond the first ones of each pattern: about a millisecond.
+    /// How many names a step examines, in addition to the first few for each pattern. This takes about a millisecond.
     pub(crate) const STEP_NAMES: usize = 2_048;
 
-    /// Less work than this is part of any request, and not worth charging.
+    /// Examining up to this many names counts as the normal cost of a request, and is not worth charging to the client.
     pub(crate) const FREE_NAMES: usize = 256;
 
     pub(crate) fn new(patterns: impl IntoIterator<Item = Pattern>) -> Self {
@@ -35,15 +35,17 @@ impl Search {
         Self { patterns, prefix: String::new(), activity: None, work_by_name: Some(0), after: None, is_done: false }
     }
 
-    /// Only names that start with `prefix` and come after `after`.
+    /// Restricts the search to names that start with `prefix` and come after `after`.
     pub(crate) fn within(self, prefix: String, after: Option<TopicName>) -> Self {
         Self { prefix, after, ..self }
     }
 
-    /// Includes the names of tombstones, and may leave out all that have neither a message nor a gap after the cursor.
+    /// Creates a search for a resuming stream. It includes tombstones, and may skip names that have neither a message
+    /// nor a gap after the cursor.
     ///
-    /// Whether few names match or few are active shows only on the way. So it goes by names until that has cost as much as going
-    /// by [`Activity`] would, and then changes over: at most twice the work of the better way. From then on, names have no order.
+    /// It isn't known in advance whether scanning by name or by [`Activity`] is cheaper. The search scans by name until
+    /// it has spent the estimated cost of scanning by activity, and then switches. This takes at most twice the work of
+    /// the better strategy. After the switch, names are no longer visited in order.
     pub(super) fn resuming(patterns: impl IntoIterator<Item = Pattern>, cursor: Position) -> Self {
         Self { activity: Some(Activity::after(cursor)), ..Self::new(patterns) }
     }
@@ -52,27 +54,36 @@ impl Search {
         self.is_done
     }
 
-    /// Visits the next names. Returns the work done: how many names it has looked at.
+    /// Visits the next names. Returns the work done, measured in names examined.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
         let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::STEP_NAMES, visit) };
         let budget = activity.expected_work(machine, self.patterns.len());
-        if let Some(spent) = self.work_by_name.take().filter(|spent| *spent <= budget) {
+
+        if let Some(spent) = self.work_by_name.take()
+            && spent <= budget
+        {
             let names_max = (budget - spent).clamp(Self::FREE_NAMES, Self::STEP_NAMES);
             let work = self.step_by_name(machine, names_max, visit);
             self.work_by_name = Some(spent + work);
             return work;
         }
+
         if let Some(work) = activity.collect(machine) {
             return work;
         }
+
         let mut work = 0;
         while work < Self::STEP_NAMES
             && !self.is_done
             && let Some(name) = activity.pop()
         {
             work += self.patterns.len();
+
+            // The scan by name has already covered the names up to `after`.
             let is_new = Some(&name) > self.after.as_ref();
-            self.is_done = is_new && self.patterns.iter().any(|one| one.matches(&name)) && visit(&name).is_break();
+            if is_new && self.patterns.iter().any(|pattern| pattern.matches(&name)) {
+                self.is_done = visit(&name).is_break();
+            }
         }
         self.is_done |= activity.is_done();
         work
@@ -84,25 +95,38 @@ impl Search {
         names_max: usize,
         mut visit: impl FnMut(&TopicName) -> ControlFlow<()>,
     ) -> usize {
-        let indexes = [Some(machine.topics.names()), self.activity.is_some().then(|| machine.tombstones.names())];
-        let pairs = indexes.into_iter().flatten().flat_map(|index| self.patterns.iter().map(move |one| (index, one)));
+        let tombstones = if self.activity.is_some() { Some(machine.tombstones.names()) } else { None };
+        let indexes = [machine.topics.names()].into_iter().chain(tombstones);
+        let pairs = indexes.flat_map(|index| self.patterns.iter().map(move |pattern| (index, pattern)));
         let mut scans: Vec<_> =
             pairs.map(|(index, pattern)| index.candidates(pattern, &self.prefix, self.after.as_ref())).collect();
-        let (mut work, work_max) = (scans.len(), names_max + 3 * scans.len());
+        let mut work = scans.len();
+        let work_max = names_max + 3 * scans.len();
+
+        // Merge the sorted scans. Several of them may yield the same name.
         let first = scans.iter_mut().enumerate().filter_map(|(at, scan)| Some(Reverse((scan.next()?, at))));
         let mut heads: BinaryHeap<_> = first.collect();
-        let (mut last, mut visited) = (None, None);
+        let mut last = None;
+        let mut visited = None;
         self.is_done = loop {
             let Some(Reverse(((name, matches), at))) = heads.pop() else { break true };
+
+            // The next step continues after `last`, so this step may end only between two different names.
             if last != Some(name) && work >= work_max {
                 break false;
             }
-            (last, work) = (Some(name), work + 1);
-            if matches && visited.replace(name) != Some(name) && visit(name).is_break() {
-                break true;
+            last = Some(name);
+            work += 1;
+
+            if matches && visited != Some(name) {
+                visited = Some(name);
+                if visit(name).is_break() {
+                    break true;
+                }
             }
             heads.extend(scans.get_mut(at).and_then(Iterator::next).map(|next| Reverse((next, at))));
         };
+
         let last = last.cloned();
         drop(scans);
         self.after = last;

@@ -14,35 +14,39 @@ use crate::state::{Gap, Machine, Missed, Search, Unread};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wanted {
     After(Position),
-    /// As `After`, from the first message at this time or later, even if it was evicted or deleted.
+    /// Like `After`, but starts at the first message published at this time or later, even if it was evicted or
+    /// deleted.
     Since(Timestamp),
-    /// All that are retained.
+    /// All retained messages.
     Retained,
-    /// This many of the last ones of each topic.
+    /// This many of each topic's newest messages.
     Tail(u64),
-    /// What an earlier survey has [left out](Unread::left_out). Only what was lost since then is a gap.
+    /// The messages that an earlier survey [left out](Unread::left_out). Only losses since that survey began count as
+    /// gaps.
     Rest(Position, Surveyed),
 }
 
-/// What a survey passes on to the one for the rest.
+/// The context that a survey passes to its follow-up survey. See [`Wanted::Rest`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Surveyed {
     begun: Mark,
     tail: Option<u64>,
 }
 
-/// One pass over the topics of a selection. Entries may be applied between its steps: what they remove from a topic that
-/// it has visited is noticed when that topic's [`Unread`] message is gone, or by the survey for the rest.
+/// One pass over the topics of a selection. Entries may be applied between its steps, and may remove messages from a
+/// topic that was already visited. Such a loss is noticed when the topic's [`Unread`] message turns out to be missing,
+/// or by the follow-up survey.
 #[derive(Debug)]
 pub(crate) struct Survey {
     selection: Arc<Selection>,
     wanted: Wanted,
     up_to: Position,
-    /// `None` before the first step, which visits the topics that are selected by name.
+    /// The search for the selection's patterns. The first step creates it, and visits the topics that are selected by
+    /// name.
     search: Option<Search>,
     /// How many patterns have been compared with the deletions that have no tombstone.
     compared: usize,
-    /// So far. It grows with the topics, unless the caller cuts it short between steps.
+    /// The result so far. It grows with the number of topics, unless the caller truncates it between steps.
     pub(crate) found: Found,
 }
 
@@ -51,7 +55,7 @@ pub(crate) struct Survey {
 pub(crate) struct Found {
     /// The stream starts after this position.
     pub(crate) after: Position,
-    /// The first wanted message that can be read, even if it comes after those surveyed.
+    /// The position of the first wanted message that can be read, even if it lies beyond the surveyed range.
     pub(crate) first: Option<Position>,
     pub(crate) unread: Unread,
     pub(crate) gaps: ByCreation<(TopicName, Gap)>,
@@ -62,11 +66,12 @@ pub(crate) struct Found {
     pub(crate) surveyed: Surveyed,
     /// For [`Wanted::Since`]: the last message that is known to be too old.
     last_unwanted: Position,
-    /// The last message that may have been deleted with a selected topic: of forgotten ones, and for [`Wanted::Since`] of all.
+    /// An upper bound for the positions of messages in selected topics that were deleted. It covers the topics whose
+    /// tombstones were dropped and, for [`Wanted::Since`], all other deleted topics too.
     last_deleted: Position,
 }
 
-/// Something for each of some topics: for deleted ones, then for the others in the order of their creation.
+/// Per-topic values, sorted with deleted topics first, and then existing topics in the order of their creation.
 #[derive(Debug)]
 pub(crate) struct ByCreation<T> {
     items: BTreeMap<(Option<TopicId>, usize), T>,
@@ -74,7 +79,7 @@ pub(crate) struct ByCreation<T> {
 }
 
 impl Survey {
-    /// For the wanted messages up to a position.
+    /// Creates a survey of the wanted messages up to the position `up_to`.
     pub(crate) fn new(selection: Arc<Selection>, wanted: Wanted, up_to: Position) -> Self {
         let (after, tail) = match wanted {
             Wanted::After(cursor) => (cursor, None),
@@ -99,6 +104,7 @@ impl Survey {
     pub(crate) fn step(&mut self, machine: &Machine) -> ControlFlow<Found, usize> {
         let Self { selection, wanted, up_to, search, compared, found } = self;
         let search = search.get_or_insert_with(|| found.begin(machine, selection, *wanted, *up_to));
+
         if !search.is_done() {
             let work = search.step(machine, |name| {
                 if !selection.topics.contains(name) {
@@ -110,35 +116,46 @@ impl Survey {
                 return ControlFlow::Continue(work);
             }
         }
+
         let minds_forgotten = match *wanted {
             Wanted::After(_) | Wanted::Since(_) => true,
             Wanted::Rest(_, earlier) => machine.has_forgotten_since(earlier.begun),
             Wanted::Retained | Wanted::Tail(_) => false,
         };
-        // Last, since tombstones that the search has not reached may have been merged meanwhile.
-        let mut work = 0;
-        for pattern in selection.patterns.iter().skip(*compared).take_while(|_| minds_forgotten) {
-            if work >= Search::STEP_NAMES {
-                return ControlFlow::Continue(work);
+        if minds_forgotten {
+            // This check follows the search, because tombstones may have been merged into summaries before the search
+            // reached them.
+            let mut work = 0;
+            for pattern in selection.patterns.iter().skip(*compared) {
+                if work >= Search::STEP_NAMES {
+                    return ControlFlow::Continue(work);
+                }
+                let last = machine.tombstones.forgotten.last_for_pattern(pattern, &mut work);
+                found.last_deleted = found.last_deleted.max(last);
+                *compared += 1;
             }
-            let last = machine.tombstones.forgotten.last_for_pattern(pattern, &mut work);
-            found.last_deleted = found.last_deleted.max(last);
-            *compared += 1;
         }
+
+        // So far, a survey by time has only found its start position. It now starts over from that position.
         if let Wanted::Since(time) = *wanted {
             let work = found.include_deleted(machine, time);
             *self = Self::new(Arc::clone(selection), Wanted::After(found.after), *up_to);
             return ControlFlow::Continue(work);
         }
+
         found.has_unnamed_gap = found.after < found.last_deleted;
         ControlFlow::Break(std::mem::take(found))
     }
 }
 
 impl Found {
-    /// Keeps only the first so many gaps for each reason. Returns the deleted topics among the others.
+    /// Keeps only the first `count` gaps of each kind, and the first `count` truncated topics. Returns the names of the
+    /// deleted topics whose gaps were dropped.
     pub(crate) fn keep_gaps(&mut self, count: usize) -> Vec<TopicName> {
-        let (mut evicted, mut recreated, mut harmless, mut deleted) = (0, 0, 0, Vec::new());
+        let mut evicted = 0;
+        let mut recreated = 0;
+        let mut harmless = 0;
+        let mut deleted = Vec::new();
         self.gaps.items.retain(|_, (name, gap)| {
             let seen = match gap.missed {
                 Some(Missed::Evicted { .. }) => &mut evicted,
@@ -146,16 +163,19 @@ impl Found {
                 None => &mut harmless,
             };
             *seen += 1;
-            deleted.extend((*seen > count && gap.deleted).then(|| name.clone()));
+            if *seen > count && gap.deleted {
+                deleted.push(name.clone());
+            }
             *seen <= count
         });
+
         while self.truncated.items.len() > count {
             self.truncated.items.pop_last();
         }
         deleted
     }
 
-    /// Visits the topics that are selected by name. Returns the search for the others.
+    /// Visits the topics that are selected by name. Returns the search for the selection's patterns.
     fn begin(&mut self, machine: &Machine, selection: &Selection, wanted: Wanted, up_to: Position) -> Search {
         self.surveyed.begun = machine.mark();
         let patterns = selection.patterns.iter().cloned();
@@ -167,14 +187,19 @@ impl Found {
             }
             Wanted::Retained | Wanted::Tail(_) => Search::new(patterns),
         };
-        selection.topics.iter().for_each(|name| self.add(machine, name, wanted, up_to));
+
+        for name in &selection.topics {
+            self.add(machine, name, wanted, up_to);
+        }
         search
     }
 
     fn add(&mut self, machine: &Machine, name: &TopicName, wanted: Wanted, up_to: Position) {
         let topic = machine.topics.get(name);
-        let (id, tail) = (topic.map(|topic| topic.id), self.surveyed.tail);
+        let id = topic.map(|topic| topic.id);
+        let tail = self.surveyed.tail;
         let first_of_tail = |topic: &Topic| tail.map_or(0, |count| topic.seq_after(up_to).saturating_sub(count));
+
         let (cursor, gap) = match wanted {
             Wanted::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
             Wanted::Rest(cursor, earlier) => {
@@ -198,6 +223,7 @@ impl Found {
         if let Some(gap) = gap {
             self.gaps.insert(id, (name.clone(), gap));
         }
+
         let next = topic.and_then(|topic| topic.retained.get(topic.seq_after(cursor).max(first_of_tail(topic))));
         let Some(next) = next.map(|meta| meta.position) else { return };
         self.first = Some(self.first.map_or(next, |first| first.min(next)));
@@ -217,11 +243,16 @@ impl Found {
     /// Moves the start before the deleted messages that may be from this time or later. Returns the work done.
     fn include_deleted(&mut self, machine: &Machine, time: Timestamp) -> usize {
         let mut work = 0;
-        // Of deletions that this node has not seen, only other messages tell the time. Old topics have the most.
+
+        // For topics that were deleted before the last restore, publish times are unknown. The messages of other topics
+        // can narrow them down, and the oldest topics tend to have the most messages.
         if self.last_unwanted < self.last_deleted && time <= machine.deleted_messages.unknown_up_to {
-            let witnesses = machine.topics.all().take(Search::STEP_NAMES).inspect(|_| work += 1);
-            self.last_unwanted = witnesses.map(|topic| topic.last_before(time)).fold(self.last_unwanted, Position::max);
+            for topic in machine.topics.all().take(Search::STEP_NAMES) {
+                self.last_unwanted = self.last_unwanted.max(topic.last_before(time));
+                work += 1;
+            }
         }
+
         if self.last_unwanted < self.last_deleted {
             self.after = self.after.min(self.last_unwanted);
         }

@@ -1,13 +1,14 @@
 //! Turns a time into a position, so that a stream that starts at a time needn't visit idle topics.
 //!
-//! This is not a part of the state: applying never reads it, and a restart rebuilds it from the last message of each topic.
+//! The timeline is not replicated, and never affects the result of a command. A restart rebuilds it from the last
+//! message of each topic.
 
 use crate::domain::{Position, Timestamp};
 
 /// The samples are thinned out when there are this many. Fewer than 400 remain, even if they span all positions.
 const SAMPLES_MAX: usize = 512;
 
-/// Thinning may make a result too early by one message for this many later ones.
+/// Bounds the error from thinning: a result may be too early by one position for every this many newer messages.
 const MESSAGES_PER_ERROR: u64 = 4;
 
 /// Samples of the total order, sorted by position. They become sparser with age.
@@ -34,7 +35,8 @@ impl Timeline {
         }
     }
 
-    /// The messages up to the result were published before this time. Some later ones may have been, too.
+    /// Returns a position up to which all messages were published before `time`. It may not be the highest such
+    /// position.
     pub(super) fn last_before(&self, time: Timestamp) -> Position {
         self.samples.iter().rfind(|sample| sample.time < time).map_or(Position::ZERO, |sample| sample.position)
     }
@@ -51,6 +53,7 @@ impl Timeline {
                 kept.push(*sample);
             }
         }
+
         kept.push(newest);
         self.samples = kept;
     }

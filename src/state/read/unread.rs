@@ -6,10 +6,11 @@ use std::collections::{BinaryHeap, VecDeque};
 use crate::domain::{Position, TopicName};
 use crate::state::{Machine, MessageRef};
 
-/// Messages that are located at a time.
+/// The maximum number of messages that one call of [`Unread::locate`] returns.
 const LOCATED_MAX: usize = 256;
 
-/// The next message of each topic that has one to read, at 16 bytes each. It can be [cut short](Self::keep_first) at any time.
+/// The next unread message of each topic, at 16 bytes per topic. The set can be [truncated](Self::keep_first) at any
+/// time.
 #[derive(Debug, Default)]
 pub(crate) struct Unread {
     pub(crate) next: BinaryHeap<Reverse<(Position, TopicName)>>,
@@ -20,12 +21,13 @@ pub(crate) struct Unread {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeftOut {
     pub(crate) after: Position,
-    /// How many topics have some.
+    /// The number of topics that have such messages.
     pub(crate) topics: usize,
 }
 
 impl Unread {
-    /// Takes the next messages up to a position, in order. Of those that are gone by now, it includes the first of each topic.
+    /// Removes and returns the next messages up to `up_to`, in order. A topic's next message is included even if it is
+    /// no longer retained, but its other lost messages are not.
     pub(crate) fn locate(&mut self, machine: &Machine, up_to: Position) -> VecDeque<MessageRef> {
         let mut located = VecDeque::new();
         while located.len() < LOCATED_MAX
@@ -33,6 +35,8 @@ impl Unread {
         {
             located.push_back(MessageRef { topic: name.clone(), position });
             let Some(topic) = machine.topics.get(&name) else { continue };
+
+            // Stay with this topic until another topic's message may come first.
             let later = topic.retained.range(topic.seq_after(position)..u64::MAX).map(|meta| meta.position);
             let other = self.next.peek().map(|Reverse((other, _))| *other).or(self.left_out.map(|rest| rest.after));
             for position in later.take_while(|position| *position <= up_to) {
@@ -60,11 +64,13 @@ impl Unread {
         if self.next.len() <= topics {
             return self.next.shrink_to_fit();
         }
+
         let mut all = std::mem::take(&mut self.next).into_vec();
         let (_, &mut Reverse((after, _)), _) =
             all.select_nth_unstable_by_key(topics.saturating_sub(1), |Reverse((position, _))| *position);
+
         let known = all.len() + self.left_out.map_or(0, |rest| rest.topics);
-        // A new vector, since an allocator may keep the room that one gives back.
+        // Copy into a new vector, because an allocator may not release the memory of a vector that shrinks.
         let mut kept = Vec::with_capacity(topics);
         kept.extend(all.into_iter().filter(|Reverse((position, _))| *position <= after));
         self.left_out = Some(LeftOut { after, topics: known - kept.len() });
