@@ -1,25 +1,29 @@
-//! When the last messages of deleted topics were published. Tombstones have only their positions, and a stream may start by time.
+//! The publish times of the last messages of deleted topics. A stream may start at a time, but tombstones record only
+//! positions.
 //!
-//! This is not a part of the state: applying never reads it, and after a restart only an upper bound is known.
+//! These times are not replicated, and never affect the result of a command. After a restart, only an upper bound is
+//! known.
 
 use std::collections::BTreeMap;
 
 use crate::domain::{Position, Timestamp};
 use crate::state::TOMBSTONES_MAX;
 
-/// Beyond so many, the older half is thinned out. So the time is exact for each tombstone, and coarser with age.
+/// Beyond this many entries, the older half is thinned out. Times thus stay exact for all tombstones, and get coarser
+/// with age.
 const TIMES_MAX: usize = 3 * TOMBSTONES_MAX;
 
 #[derive(Debug, Default)]
 pub(in crate::state) struct DeletedMessages {
     /// The messages up to each position were published at its time or before.
     times: BTreeMap<Timestamp, Position>,
-    /// Of topics that were deleted until then, it is only known that their messages are no later.
+    /// The time of the last restore. For topics that were deleted earlier, it is the only known bound on their publish
+    /// times.
     pub(in crate::state) unknown_up_to: Timestamp,
 }
 
 impl DeletedMessages {
-    /// For a state that is restored with this time and position.
+    /// Creates the record for a state that is restored at this time and position.
     pub(in crate::state) fn unknown_up_to(time: Timestamp, position: Position) -> Self {
         Self { times: BTreeMap::from([(time, position)]), unknown_up_to: time }
     }
@@ -36,7 +40,8 @@ impl DeletedMessages {
         }
     }
 
-    /// The messages up to the result were published before this time. Later ones may have been, too.
+    /// Returns a position up to which all messages were published before `time`. It may not be the highest such
+    /// position.
     pub(in crate::state) fn last_before(&self, time: Timestamp) -> Position {
         self.times.range(..time).next_back().map_or(Position::ZERO, |(_, position)| *position)
     }

@@ -11,17 +11,18 @@ use crate::state::{FormatVersion, Machine};
 /// milliseconds at most.
 pub const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
 
-/// With so many topics, more can be due at once than checkpoints can write without stopping publishes. That is worth beginning
-/// the format in which expiry is paced.
+/// From this many topics on, the cluster upgrades to the format that paces expiry. Otherwise, more topics could be due
+/// at once than checkpoints can write without stalling publishes.
 pub(in crate::state) const PACED_TOPICS_MIN: usize = 20_000;
 
-/// In that format, one entry may check all topics only if there are no more than this.
+/// Up to this many topics, expiry isn't paced even if the format supports pacing.
 const UNPACED_TOPICS_MAX: usize = 2 * TOPICS_PER_TICK;
 
-/// Deleting this many takes about 5 ms.
+/// How many due topics a tick may check. Deleting this many takes about 5 ms.
 const TOPICS_PER_TICK: usize = 500;
 
-/// A publish makes its topic due for its key, and later for its message.
+/// How many due topics a publish may check. Each publish causes two checks: when its idempotency key expires, and when
+/// its message does.
 const TOPICS_PER_PUBLISH: usize = 2;
 
 impl Machine {
@@ -53,10 +54,12 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
     expires_at(created_at, max_age).is_some_and(|at| at <= now)
 }
 
-/// When a topic has to be checked for expired messages and keys, if at all. Its six bytes share a word with a flag of the topic.
+/// When a topic has to be checked for expired messages and keys, if at all. It takes six bytes, so that it fits into
+/// one machine word with the topic's `closed` flag.
 ///
-/// It is a lower bound: the oldest message of a busy topic changes with each publish, so the time is only corrected when
-/// it is reached. It is stored with the topic, so that a restored state machine checks the same topics in the same entries.
+/// The time is a lower bound. The oldest message of a busy topic changes with each publish, so the time is corrected
+/// only when it is reached. It is stored with the topic, so that a restored state machine checks the same topics in the
+/// same entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::state) struct ExpiryCheck([u8; 6]);
 
@@ -72,7 +75,10 @@ impl ExpiryCheck {
     }
 
     pub(in crate::state) fn at(self) -> Option<Timestamp> {
+        if self == Self::NEVER {
+            return None;
+        }
         let [a, b, c, d, e, f] = self.0;
-        (self != Self::NEVER).then(|| Timestamp::from_millis(u64::from_le_bytes([a, b, c, d, e, f, 0, 0])))
+        Some(Timestamp::from_millis(u64::from_le_bytes([a, b, c, d, e, f, 0, 0])))
     }
 }

@@ -1,4 +1,4 @@
-//! What is known of deleted topics after their tombstones were dropped.
+//! Summaries of *forgotten* topics: deleted topics whose tombstones were dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,21 +11,21 @@ const SUMMARIES: usize = 2_000;
 /// Deeper levels are summarized as `**`, which bounds the work of merging.
 const LEVELS_MAX: usize = 8;
 
-/// No message of a forgotten topic that matches the pattern has a higher position.
+/// A pattern, and an upper bound for the positions of messages in the forgotten topics that it stands for.
 pub(in crate::state) type Summary = (Pattern, Position);
 
-/// Upper bounds for the positions in forgotten topics. A bound that is too high causes a false gap, so the summaries are as
-/// specific as their number allows, and the part of the namespace with the most deletions pays for them: one tenant's
-/// deletions don't blur another's.
+/// Upper bounds for the positions in forgotten topics. A bound that is too high causes a false gap, so the summaries
+/// are as specific as their number allows. The part of the namespace with the most deletions loses precision first, so
+/// that one tenant's deletions don't cause false gaps for another.
 #[derive(Debug, Default)]
 pub(in crate::state) struct Forgotten {
-    /// For all names. Before [`crate::state::FormatVersion::ADDED`], this is the only bound.
+    /// The bound that applies to all names. Before [`crate::state::FormatVersion::ADDED`], it is the only bound.
     pub(in crate::state) up_to: Position,
-    /// Sorted by pattern.
+    /// The bounds for parts of the namespace, sorted by pattern.
     pub(in crate::state) summaries: Arc<Vec<Summary>>,
 }
 
-/// The levels of a pattern, and its position.
+/// A [`Summary`] whose pattern is split into levels.
 type Split<'a> = (Vec<&'a str>, Position);
 
 impl Forgotten {
@@ -33,6 +33,7 @@ impl Forgotten {
     pub(in crate::state) fn add(&mut self, topics: &[(TopicName, Position)]) {
         let old = self.summaries.iter().map(|(pattern, last)| (pattern.as_str().split(':').collect(), *last));
         let new = topics.iter().filter(|(_, last)| *last > self.up_to).map(|(name, last)| (levels(name), *last));
+
         let mut summaries = BTreeMap::new();
         for (levels, last) in merge(old.chain(new).collect(), 0, SUMMARIES) {
             let known = summaries.entry(pattern(levels)).or_insert(last);
@@ -43,11 +44,17 @@ impl Forgotten {
 
     /// The bound for forgotten topics of this name.
     pub(in crate::state) fn last_for_name(&self, name: &TopicName) -> Position {
+        if self.summaries.is_empty() {
+            return self.up_to;
+        }
         self.bound(self.near(name.as_str()).filter(|(pattern, _)| pattern.matches(name)))
     }
 
-    /// The bound for those that a pattern matches. Adds the number of summaries that it has looked at to `work`.
+    /// The bound for the forgotten topics that match `pattern`. Adds the number of examined summaries to `work`.
     pub(in crate::state) fn last_for_pattern(&self, pattern: &Pattern, work: &mut usize) -> Position {
+        if self.summaries.is_empty() {
+            return self.up_to;
+        }
         let near = self.near(pattern.literal_prefix()).inspect(|_| *work += 1);
         self.bound(near.filter(|(other, _)| other.intersection(pattern).is_some()))
     }
@@ -56,13 +63,16 @@ impl Forgotten {
         summaries.map(|(_, last)| *last).fold(self.up_to, Position::max)
     }
 
-    /// The summaries that may match a name, or the names that start with some levels and `:`.
+    /// The summaries that may match `start`, which is either a topic name or a prefix of whole levels.
     fn near<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a Summary> {
         let is_prefix = start.is_empty() || start.ends_with(':');
         let same = self.starting_with(start.to_owned());
         let same = same.take_while(move |(pattern, _)| is_prefix || pattern.as_str() == start);
-        let levels = std::iter::once(0).chain(start.match_indices(':').map(|(at, _)| at + 1));
-        let parents = levels.take_while(|_| !self.summaries.is_empty()).filter_map(|at| start.get(..at));
+
+
+        // A summary may also have a wildcard in place of any level.
+        let level_starts = std::iter::once(0).chain(start.match_indices(':').map(|(at, _)| at + 1));
+        let parents = level_starts.filter_map(|at| start.get(..at));
         same.chain(parents.flat_map(|parent| self.starting_with(format!("{parent}*"))))
     }
 
@@ -72,30 +82,38 @@ impl Forgotten {
     }
 }
 
-/// Generalizes patterns that agree before `depth` until they fit into `room`, or two are left. The room is shared fairly
-/// among those that differ at `depth`. If there are too many of these, the oldest get `*` there.
+/// Generalizes patterns whose first `depth` levels are equal, until at most `room` patterns are left, or at most two.
 fn merge(all: Vec<Split<'_>>, depth: usize, mut room: usize) -> Vec<Split<'_>> {
     if all.len() <= room {
         return all;
     }
+
     let mut groups: BTreeMap<Option<&str>, Vec<Split<'_>>> = BTreeMap::new();
-    for one in all {
-        groups.entry(one.0.get(depth).copied()).or_default().push(one);
+    for (levels, last) in all {
+        groups.entry(levels.get(depth).copied()).or_default().push((levels, last));
     }
+
+    // If this level has too many distinct values, replace the oldest values with `*`.
     if groups.len() > room {
         let literal = groups.iter().filter(|(level, _)| !matches!(level, None | Some("*" | "**")));
         let mut by_age: Vec<_> = literal.map(|(level, group)| (last(group), *level)).collect();
         by_age.sort_unstable();
         for (_, level) in by_age.into_iter().rev().skip(room / 2) {
             let mut group = groups.remove(&level).unwrap_or_default();
-            group.iter_mut().filter_map(|(levels, _)| levels.get_mut(depth)).for_each(|level| *level = "*");
+            for level in group.iter_mut().filter_map(|(levels, _)| levels.get_mut(depth)) {
+                *level = "*";
+            }
             groups.entry(Some("*")).or_default().append(&mut group);
         }
     }
+
+    // If that isn't enough, keep one pattern for the names that end here, and one for all longer names.
     if groups.len() > room {
         let ended = groups.remove(&None).and_then(|group| join(group, depth, None));
         return ended.into_iter().chain(join(groups.into_values().flatten().collect(), depth, Some("**"))).collect();
     }
+
+    // Divide the room fairly. Small groups come first, so that larger groups get what they leave unused.
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, group)| group.len());
     let mut merged = Vec::new();
@@ -110,7 +128,7 @@ fn merge(all: Vec<Split<'_>>, depth: usize, mut room: usize) -> Vec<Split<'_>> {
     merged
 }
 
-/// One pattern for a group: its first levels, and `rest`.
+/// Merges a group into one pattern, which consists of the first `depth` levels followed by `rest`.
 fn join<'a>(group: Vec<Split<'a>>, depth: usize, rest: Option<&'a str>) -> Option<Split<'a>> {
     let last = last(&group);
     let (levels, _) = group.into_iter().next()?;
@@ -128,7 +146,7 @@ fn levels(name: &TopicName) -> Vec<&str> {
     first.into_iter().chain(levels.next().map(|_| "**")).collect()
 }
 
-/// Wildcards can make the text too long. Then it gets more general.
+/// Joins levels into a pattern. If wildcards have made the text too long, the last levels are replaced with `**`.
 fn pattern(mut levels: Vec<&str>) -> Pattern {
     loop {
         match Pattern::parse(&levels.join(":")) {

@@ -6,25 +6,26 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::topic::TopicId;
 use crate::domain::{TopicName, lookup_hash};
 
-/// Copying this many takes a few milliseconds.
+/// The maximum size of the cache. Copying this many slots takes a few milliseconds.
 const SLOTS_MAX: usize = 4 * 1024 * 1024;
 
-/// A direct-mapped cache. Among many topics, a search in their sorted names misses the processor's cache some fifteen times. Not a
-/// part of the state: whoever gets a hint compares the name.
+/// A direct-mapped cache from topic names to ids. With many topics, a binary search of their names misses the CPU cache
+/// about fifteen times. Hints are not replicated and may be wrong, so the caller must compare the topic's name.
 #[derive(Default)]
 pub(super) struct IdHints(Vec<AtomicU32>);
 
-/// The low half of the id that was last found for the names with some hash.
+/// One slot of the cache. It holds the low 32 bits of the id that was last found for a name that hashes to this slot.
 pub(super) struct Hint<'a>(&'a AtomicU32);
 
 impl IdHints {
-    /// `None` before there was a topic.
+    /// The slot for a name, or `None` if the cache has no slots yet.
     pub(super) fn of(&self, name: &TopicName) -> Option<Hint<'_>> {
         let slot = lookup_hash(name).checked_rem(self.0.len() as u64)?;
         self.0.get(usize::try_from(slot).ok()?).map(Hint)
     }
 
-    /// Keeps two to eight slots for each topic. Their number is a power of two, so that hints stay valid when it grows.
+    /// Resizes the cache to two to eight slots per topic. The size is a power of two, so that hints stay valid when the
+    /// cache grows.
     pub(super) fn fit(&mut self, topics: usize) {
         let wanted = (2 * topics).next_power_of_two().min(SLOTS_MAX);
         if !(wanted..=2 * wanted).contains(&self.0.len()) {
@@ -35,7 +36,7 @@ impl IdHints {
 }
 
 impl Hint<'_> {
-    /// The last id up to `highest` that it may stand for.
+    /// The greatest id up to `highest` whose low 32 bits match the hint.
     pub(super) fn get(&self, highest: TopicId) -> TopicId {
         let behind = low_half(highest).wrapping_sub(self.0.load(Ordering::Relaxed));
         TopicId::new(highest.get().wrapping_sub(behind.into()))

@@ -7,8 +7,8 @@ use super::topic::TopicId;
 #[derive(Debug, Default)]
 pub(in crate::state) struct KeyCounts {
     total: u64,
-    /// The topics that can spare a key, by their number of keys. Each keeps its newest one: a topic without keys may expire,
-    /// and then nothing would show that it has forgotten any.
+    /// The topics with more than one key, sorted by their number of keys. A topic always keeps its newest key: without
+    /// keys it could expire, and then nothing would show that its keys were evicted early.
     by_count: BTreeSet<(u64, TopicId)>,
 }
 
@@ -17,7 +17,9 @@ impl KeyCounts {
         if from != to {
             self.total = self.total - from + to;
             self.by_count.remove(&(from, topic));
-            self.by_count.extend((to > 1).then_some((to, topic)));
+            if to > 1 {
+                self.by_count.insert((to, topic));
+            }
         }
     }
 
@@ -25,8 +27,11 @@ impl KeyCounts {
         self.total
     }
 
-    /// The topic with the most keys, if all together have too many.
+    /// The topic with the most keys, if the total number of keys exceeds `total_max`.
     pub(in crate::state) fn next_to_forget(&self, total_max: u64) -> Option<TopicId> {
-        self.by_count.last().filter(|_| self.total > total_max).map(|(_, topic)| *topic)
+        if self.total <= total_max {
+            return None;
+        }
+        self.by_count.last().map(|(_, topic)| *topic)
     }
 }

@@ -12,7 +12,7 @@ use crate::state::log::Published;
 use crate::state::persist::digest::Digest;
 use crate::state::persist::rows::Deletion;
 
-/// Fewer keys are searched one by one: an index would take more memory than they do.
+/// A topic with fewer keys than this is searched linearly, because an index would take more memory than the keys.
 const INDEXED_MIN: u64 = 32;
 
 /// A key, and the first message that was published with it.
@@ -32,7 +32,7 @@ impl IdempotencyRecord {
         Self { key, fingerprint, position, seq, created_at }
     }
 
-    /// For a [lost](crate::state::persist::salvage) key. It matches no publish.
+    /// A placeholder for a [lost](crate::state::persist::salvage) key. It matches no publish.
     pub(in crate::state) fn stand_in(created_at: Timestamp) -> Self {
         let (key, fingerprint) = IdempotencyKey::unmatchable();
         Self { key, fingerprint, position: Position::ZERO, seq: Seq::new(0), created_at }
@@ -44,7 +44,7 @@ impl IdempotencyRecord {
         Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])
     }
 
-    /// Its entry in the index.
+    /// This record's entry in [`Records::index`].
     fn entry(&self, number: u64) -> (u32, u32) {
         (low_bits(lookup_hash(&self.key)), low_bits(number))
     }
@@ -58,7 +58,7 @@ impl IdempotencyRecord {
 /// The keys of one topic, numbered in the order of arrival, and pruned in that order.
 #[derive(Debug)]
 pub(in crate::state) struct IdempotencyKeys {
-    /// Absent while there are none, neither here nor in the store, as in every idle topic.
+    /// The records are allocated only while the topic has keys in memory or in the store. Idle topics have none.
     records: Option<Box<Records>>,
     /// The number of the next key.
     next: u64,
@@ -72,7 +72,7 @@ struct Records {
     /// The low bits of each key's hash and number. Empty below [`INDEXED_MIN`].
     index: BTreeSet<(u32, u32)>,
     digest: Digest,
-    /// The numbers in the store, including the checkpoint in progress.
+    /// The numbers of the keys that are in the store or in the checkpoint in progress.
     stored: Range<u64>,
 }
 
@@ -123,7 +123,8 @@ impl IdempotencyKeys {
         (!is_expired(record.created_at, window.max_age(), now)).then_some(record)
     }
 
-    /// The newest record of a key, perhaps only because it has not been removed yet. A key may be used again after it expired.
+    /// The newest record of a key, even if it has expired. A key can have several records, because it may be reused
+    /// after it expires.
     pub(in crate::state) fn find(&self, key: &IdempotencyKey) -> Option<&IdempotencyRecord> {
         self.records.as_ref()?.find(key)
     }
@@ -161,7 +162,9 @@ impl IdempotencyKeys {
     }
 
     fn prune_oldest(&mut self) {
-        self.records.iter_mut().for_each(|records| records.pop());
+        if let Some(records) = &mut self.records {
+            records.pop();
+        }
     }
 
     /// When the oldest key expires.
@@ -171,11 +174,14 @@ impl IdempotencyKeys {
 
     /// The changes since the last call, or since the state machine was restored.
     pub(in crate::state) fn take_changes(&mut self) -> KeyChanges {
-        let (retained, stored) = (self.retained(), self.stored_numbers());
+        let retained = self.retained();
+        let stored = self.stored_numbers();
+
         let has_pruned = stored.start < stored.end.min(retained.start);
         let deletion = if retained.start < stored.end { Deletion::Before(retained.start) } else { Deletion::All };
         let pruned = has_pruned.then_some(deletion);
         let new = self.numbered(stored.end.max(retained.start)..retained.end);
+
         self.set_stored();
         KeyChanges { pruned, new }
     }
@@ -192,7 +198,9 @@ impl IdempotencyKeys {
     /// Notes that the store has the retained keys, and no others.
     fn set_stored(&mut self) {
         self.records.take_if(|records| records.queue.len() == 0);
-        self.records.iter_mut().for_each(|records| records.stored = records.queue.numbers());
+        if let Some(records) = &mut self.records {
+            records.stored = records.queue.numbers();
+        }
     }
 
     fn numbered(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
@@ -221,15 +229,22 @@ impl Records {
         if self.index.is_empty() {
             return self.queue.range(self.queue.numbers()).rfind(|record| record.key == *key);
         }
-        let (hash, first) = (low_bits(lookup_hash(key)), self.queue.numbers().start);
+
+        // The index holds only the low bits of each number, which is enough to compute the offset from the first
+        // record.
+        let hash = low_bits(lookup_hash(key));
+        let first = self.queue.numbers().start;
         let offsets = self.index.range((hash, 0)..=(hash, u32::MAX)).map(|(_, low)| low.wrapping_sub(low_bits(first)));
         let records = offsets.filter_map(|offset| self.queue.get(first + u64::from(offset)));
+
         records.filter(|record| record.key == *key).max_by_key(|record| record.position)
     }
 
     fn push(&mut self, record: IdempotencyRecord) {
         self.digest.add(record.digest());
         self.queue.push(record);
+
+        // On reaching the threshold, this indexes all records. After that, it indexes only the new record.
         if self.queue.len() >= INDEXED_MIN {
             let new = self.queue.numbers().start + self.index.len() as u64..self.queue.numbers().end;
             self.index.extend(new.clone().zip(self.queue.range(new)).map(|(number, record)| record.entry(number)));

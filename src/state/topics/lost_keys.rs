@@ -1,6 +1,8 @@
-//! When topics were deleted together with idempotency keys. A retry that was first sent before then could be stored twice.
+//! The times at which topics were deleted with their idempotency keys. If a publish was first sent before such a
+//! deletion, its retry could be stored twice.
 //!
-//! This is not a part of the state: applying never reads it, and after a restart only an upper bound is known.
+//! These times are not replicated, and never affect the result of a command. After a restart, only an upper bound is
+//! known.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +13,7 @@ use crate::state::TOMBSTONES_MAX;
 pub(in crate::state) struct LostKeys {
     by_name: BTreeMap<TopicName, Timestamp>,
     by_time: BTreeSet<(Timestamp, TopicName)>,
-    /// Deletions until then are not known by name.
+    /// The names of topics that were deleted up to this time are no longer known.
     unknown_up_to: Timestamp,
 }
 
@@ -33,7 +35,7 @@ impl LostKeys {
         }
     }
 
-    /// For a name whose topic may have been deleted: no keys were lost after this time.
+    /// The latest time at which a topic of this name may have been deleted with idempotency keys.
     pub(in crate::state) fn last(&self, name: &TopicName) -> Timestamp {
         self.by_name.get(name).copied().unwrap_or(self.unknown_up_to)
     }

@@ -9,35 +9,38 @@ use crate::domain::{Pattern, SortedSet, TopicName, lookup_hash};
 /// Deeper levels are not indexed, so that a name takes little memory whatever its form.
 const LEVELS_MAX: usize = 8;
 
-/// Levels are sorted in buckets, by this many bits of their keys. Each fits a cache, and leaves its memory to the index.
+/// A rebuild sorts level keys in buckets, selected by this many leading bits. Each bucket fits into a CPU cache, and
+/// the index can reuse its memory afterwards.
 const BUCKET_BITS: u32 = 8;
 
 /// Names, each with the id of its topic or tombstone.
 #[derive(Debug, Default)]
 pub(in crate::state) struct NameIndex {
-    /// It also serves as the list for the first level, by which it is sorted.
+    /// All names with their ids, sorted by name. This order also serves as the index for the first level.
     ids: SortedSet<(TopicName, u64)>,
-    /// An inverted index: the names with some text at some depth, under the [hash](level_key) of both. A collision only adds
-    /// candidates.
+    /// An inverted index from the [hash](level_key) of a level's depth and text to the names that have this level. A
+    /// collision only adds candidates.
     by_level: SortedSet<(u32, TopicName)>,
     /// The names with each number of levels.
     by_length: BTreeMap<usize, SortedSet<TopicName>>,
 }
 
-/// Some of the names, sorted.
+/// A sorted subset of the names.
 type List<'a> = Box<dyn Iterator<Item = &'a TopicName> + 'a>;
 
 impl NameIndex {
-    /// Replaces all names, without a search for each.
+    /// Rebuilds the index in bulk, which avoids a search for each name.
     ///
     /// # Errors
-    /// The higher id of a name that is there twice.
+    /// If a name occurs twice, returns the higher of its two ids.
     pub(super) fn refill(&mut self, count: usize, ids: impl Iterator<Item = (TopicName, u64)>) -> Result<(), u64> {
         let mut sorted = Vec::with_capacity(count);
         sorted.extend(ids.map(|named| (0, named)));
         sort_from(0, &mut sorted)?;
         self.ids.refill(sorted.into_iter().map(|(_, named)| named));
-        // With their ranks beside them, sorting reads no names. Nor does anything in the order of hashes, which misses every cache.
+
+        // Each entry carries its name's rank, so that sorting needn't read the names. Reading them in hash order would
+        // miss the CPU cache every time.
         let mut buckets = vec![Vec::new(); 1 << BUCKET_BITS];
         let mut lengths: BTreeMap<_, Vec<_>> = self.by_length.keys().map(|length| (*length, Vec::new())).collect();
         for (rank, (name, _)) in (0_u32..).zip(self.from(Bound::Unbounded)) {
@@ -47,9 +50,11 @@ impl NameIndex {
             }
             lengths.entry(length(name)).or_default().push(name.clone());
         }
+
         for (length, names) in lengths {
             self.by_length.entry(length).or_default().refill(names.into_iter());
         }
+
         self.by_level.refill(buckets.into_iter().flat_map(|mut bucket| {
             bucket.sort_unstable_by_key(|(key, rank, _)| u64::from(*key) << u32::BITS | u64::from(*rank));
             bucket.dedup_by_key(|(key, rank, _)| (*key, *rank));
@@ -63,7 +68,7 @@ impl NameIndex {
         (name == wanted).then_some(*id)
     }
 
-    /// The names from one on, sorted.
+    /// The names from `start` on, sorted, with their ids.
     pub(super) fn from<'a>(&'a self, start: Bound<&str>) -> impl Iterator<Item = &'a (TopicName, u64)> + use<'a> {
         let start = self
             .ids
@@ -71,24 +76,30 @@ impl NameIndex {
         self.ids.range(start..self.ids.all().end)
     }
 
-    /// The name must be free.
+    /// Adds a name, which must not be in the index yet.
     pub(super) fn insert(&mut self, name: &TopicName, id: u64) {
         self.ids.insert((name.clone(), id));
-        level_keys(name).for_each(|key| self.by_level.insert((key, name.clone())));
+        for key in level_keys(name) {
+            self.by_level.insert((key, name.clone()));
+        }
         self.by_length.entry(length(name)).or_default().insert(name.clone());
     }
 
     pub(super) fn remove(&mut self, name: &TopicName) -> Option<u64> {
         let id = self.get(name)?;
         self.ids.remove(&(name.clone(), id));
-        level_keys(name).for_each(|key| self.by_level.remove(&(key, name.clone())));
+        for key in level_keys(name) {
+            self.by_level.remove(&(key, name.clone()));
+        }
         self.by_length.entry(length(name)).or_default().remove(name);
         Some(id)
     }
 
-    /// Each name that it looks at, in order, and whether the pattern matches it. These include all matches that start with
-    /// `prefix` and come after `after`. At a name that doesn't match, it continues in a list that lacks this name (a leapfrog
-    /// join), so it skips whole runs of names that the pattern is not about.
+    /// Yields each examined name in sorted order, and whether the pattern matches it. The names include all matches
+    /// that start with `prefix` and come after `after`.
+    ///
+    /// After a mismatch, the scan continues in an index list that lacks the mismatched name (a leapfrog join). It
+    /// thereby skips whole runs of names that can't match.
     pub(in crate::state) fn candidates<'a>(
         &'a self,
         pattern: &'a Pattern,
@@ -102,13 +113,16 @@ impl NameIndex {
             Some(after) if after.as_str() >= first => Bound::Excluded(after.as_str()),
             Some(_) | None => Bound::Included(first),
         };
-        let (mut all, mut list) = (self.from(start).map(|(name, _)| name), None);
+
+        let mut all = self.from(start).map(|(name, _)| name);
+        let mut list = None;
         iter::from_fn(move || {
             let name: &TopicName = list.as_mut().map_or_else(|| all.next(), Iterator::next)?;
             let text = name.as_str();
             if !text.starts_with(prefix) || !text.starts_with(literal) || is_name && text != literal {
                 return None;
             }
+
             let matches = pattern.matches(name);
             if !matches && let Some(next) = self.list_without(name, pattern) {
                 list = Some(next);
@@ -117,7 +131,7 @@ impl NameIndex {
         })
     }
 
-    /// The later names of a list that has all matches of the pattern, but not this name.
+    /// Finds an index list that contains all matches of `pattern` but not `name`, and returns its names after `name`.
     fn list_without(&self, name: &TopicName, pattern: &Pattern) -> Option<List<'_>> {
         let mut indexed = pattern.literal_levels().filter(|(depth, _)| (1..LEVELS_MAX).contains(depth));
         if let Some(list) = indexed.find(|(depth, text)| name.levels().nth(*depth) != Some(text)).map(level_key) {
@@ -125,23 +139,31 @@ impl NameIndex {
             let later = self.by_level.range(start..self.by_level.all().end);
             return Some(Box::new(later.map_while(move |(key, name)| (*key == list).then_some(name))));
         }
-        let names = self.by_length.get(&pattern.length().filter(|wanted| *wanted != length(name))?);
+
+        // All indexed levels agree, so only the number of levels can rule the name out.
+        let wanted_length = pattern.length()?;
+        if wanted_length == length(name) {
+            return None;
+        }
+        let names = self.by_length.get(&wanted_length);
         let later = names.map(|names| names.range(names.partition_point(|other| other <= name)..names.all().end));
         Some(Box::new(later.into_iter().flatten()))
     }
 }
 
-/// Sorts names that agree before an offset, by eight bytes at a time, which it copies into the number beside each. Comparing the
-/// names themselves would fetch each from memory some twenty times.
+/// Sorts names whose first `offset` bytes are equal. It copies the next eight bytes of each name into the integer
+/// beside it, sorts by that integer, and recurses on ties. Comparing the names directly would fetch each from memory
+/// about twenty times.
 ///
 /// # Errors
-/// As [`NameIndex::refill`].
+/// If a name occurs twice, returns the higher of its two ids.
 fn sort_from(offset: usize, names: &mut [(u64, (TopicName, u64))]) -> Result<(), u64> {
     for (word, (name, _)) in names.iter_mut() {
-        // No name contains a zero byte.
+        // Padding with zeros is unambiguous, because no name contains a zero byte.
         let mut bytes = name.as_str().bytes().skip(offset);
         *word = u64::from_be_bytes(array::from_fn(|_| bytes.next().unwrap_or(0)));
     }
+
     names.sort_unstable_by_key(|(word, _)| *word);
     names.chunk_by_mut(|(word, _), (next, _)| word == next).try_for_each(|alike| match alike {
         [_] => Ok(()),
@@ -158,7 +180,7 @@ fn level_key(depth_and_text: (usize, &str)) -> u32 {
     (lookup_hash(depth_and_text) >> u32::BITS) as u32
 }
 
-/// The number of its levels.
+/// The number of levels in a name.
 fn length(name: &TopicName) -> usize {
     1 + name.as_str().bytes().filter(|byte| *byte == b':').count()
 }

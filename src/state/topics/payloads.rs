@@ -16,8 +16,9 @@ pub(in crate::state) struct Memtable {
     by_position: Vec<Option<(TopicId, Arc<Message>)>>,
     messages: usize,
     bytes: u64,
-    /// Messages that are evicted, and still in `by_position`: up to where for each topic, and their size.
+    /// For each topic, the position up to which messages were evicted in bulk. These messages remain in `by_position`.
     marked_up_to: BTreeMap<TopicId, Position>,
+    /// The size of the messages that were evicted in bulk.
     marked_bytes: u64,
 }
 
@@ -75,7 +76,7 @@ pub(in crate::state) struct Payloads {
     frozen: Option<Arc<Memtable>>,
     /// Topics with evicted messages that are in the store, or in the checkpoint in progress.
     evicted: BTreeSet<TopicId>,
-    /// The size of those messages.
+    /// The size of the evicted messages that the next checkpoint will delete from the store.
     freed_bytes: u64,
     /// The size of all retained messages.
     retained_bytes: u64,
@@ -85,14 +86,14 @@ pub(in crate::state) struct Payloads {
 /// The changes for a checkpoint to write.
 #[derive(Debug)]
 pub(in crate::state) struct Frozen {
-    /// All of them were retained when the memtable was frozen.
+    /// The new messages that were still retained when the memtable was frozen.
     pub(in crate::state) messages: Arc<Memtable>,
     /// Topics with evicted messages that are in the store.
     pub(in crate::state) evicted: BTreeSet<TopicId>,
 }
 
 impl Payloads {
-    /// For a restored state machine: all messages up to this position are in the store.
+    /// Creates the payloads of a restored state machine, whose messages up to `position` are all in the store.
     pub(in crate::state) fn stored_up_to(position: Position, retained_bytes: u64) -> Self {
         Self { current: Memtable::starting_after(position), retained_bytes, ..Self::default() }
     }
@@ -119,7 +120,9 @@ impl Payloads {
         self.current.messages -= usize::try_from(messages).expect("they are in memory");
         self.current.bytes -= bytes;
         self.current.marked_bytes += bytes;
-        self.current.marked_up_to.extend((messages > 0).then_some((topic, up_to)));
+        if messages > 0 {
+            self.current.marked_up_to.insert(topic, up_to);
+        }
     }
 
     /// Evicts messages from before [`Self::first_unstored`].
@@ -127,7 +130,9 @@ impl Payloads {
         self.evictions += messages;
         self.retained_bytes -= bytes;
         self.freed_bytes += bytes;
-        self.evicted.extend((messages > 0).then_some(topic));
+        if messages > 0 {
+            self.evicted.insert(topic);
+        }
     }
 
     /// The first position that is neither in the store nor in the checkpoint in progress.
@@ -157,12 +162,14 @@ impl Payloads {
         if self.frozen.is_some() {
             return None;
         }
+
         let messages = Arc::new(std::mem::replace(&mut self.current, Memtable::starting_after(position)));
-        (self.frozen, self.freed_bytes) = (Some(Arc::clone(&messages)), 0);
+        self.frozen = Some(Arc::clone(&messages));
+        self.freed_bytes = 0;
         Some(Frozen { messages, evicted: std::mem::take(&mut self.evicted) })
     }
 
-    /// To be called when the frozen memtable is in the store.
+    /// Releases the frozen memtable, which must be in the store by now.
     pub(in crate::state) fn drop_frozen(&mut self) {
         self.frozen = None;
     }
@@ -181,7 +188,7 @@ impl Payloads {
         self.current.bytes
     }
 
-    /// The size of the messages that only a checkpoint takes out of memory.
+    /// The size of the messages in the current memtable, including those that were evicted in bulk but not yet freed.
     pub(in crate::state) fn held_bytes(&self) -> u64 {
         self.current.bytes + self.current.marked_bytes
     }

@@ -36,9 +36,10 @@ impl Machine {
     pub(in crate::state) fn set_policy(&mut self, row: PolicyRow) -> Outcome {
         self.check_policy_quota(&row.pattern)?;
         if row.policy.settings.presence == Some(true) {
-            // The readers of its missing topics become members.
+            // Readers of matching topics that don't exist yet become members, so the nodes must report them.
             self.presence.count_reset_of_all();
         }
+
         let policies = &mut self.policies;
         if let Some(row_id) = policies.row_id(&row.pattern) {
             policies.0.replace(row_id, row);
@@ -65,7 +66,7 @@ impl Machine {
         matching.min_by(|one, other| specific_first(&one.pattern, &other.pattern)).map(|row| &row.policy)
     }
 
-    /// Whether exactly this pattern has such a policy.
+    /// Whether exactly this pattern has a policy that is equivalent to `policy`.
     pub(crate) fn has_policy(&self, pattern: &Pattern, policy: &TopicPolicy) -> bool {
         self.policies.0.values().any(|row| row.pattern == *pattern && row.policy.is_equivalent(policy))
     }

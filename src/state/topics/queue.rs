@@ -6,7 +6,8 @@ use std::ops::Range;
 
 /// A FIFO queue whose items have stable, consecutive sequence numbers. Holds a topic's messages or idempotency keys.
 ///
-/// A long one consists of blocks, so that growing or shrinking copies at most one: applying waits for that.
+/// A long queue is split into blocks, so that growing or shrinking copies at most one block. Copying delays log
+/// entries.
 #[derive(Debug)]
 pub(in crate::state) struct Queue<T, const BLOCK_ITEMS: usize = 32_768> {
     first: u64,
@@ -21,7 +22,7 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         Self { first, older: None, newest: VecDeque::new() }
     }
 
-    /// Takes the memory of the newest block of another queue. This one must be empty.
+    /// Reuses the allocation of the newest block of `other`. This queue must be empty.
     pub(super) fn reuse(&mut self, other: Self) {
         self.newest = other.newest;
         self.newest.clear();
@@ -46,16 +47,21 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     }
 
     pub(in crate::state) fn get(&self, number: u64) -> Option<&T> {
-        let (block, index) = self.numbers().contains(&number).then(|| self.locate(number))?;
+        if !self.numbers().contains(&number) {
+            return None;
+        }
+        let (block, index) = self.locate(number);
         self.block(block).get(index)
     }
 
-    /// Returns the item's number.
+    /// Appends an item, and returns its number.
     pub(in crate::state) fn push(&mut self, item: T) -> u64 {
         if self.newest.len() == BLOCK_ITEMS {
             self.older.get_or_insert_default().push_back(std::mem::take(&mut self.newest));
         }
-        // A queue cycles through its whole capacity, so doubling that would double its memory.
+
+        // Grow by an eighth. A ring buffer eventually touches its whole capacity, so doubling would double its resident
+        // memory.
         let len = self.newest.len();
         if len == self.newest.capacity() {
             self.newest.reserve_exact((len / 8 + 1).min(BLOCK_ITEMS - len));
@@ -64,13 +70,17 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         self.numbers().end - 1
     }
 
-    /// Numbers the items anew, in another order. It merges its sorted blocks, so that it needs little more memory.
+    /// Sorts the items, which renumbers them. Each block is sorted and the blocks are then merged, which needs little
+    /// extra memory.
     pub(in crate::state) fn sort_by_key<K: Ord>(&mut self, key: impl Fn(&T) -> K) {
         let Some(mut blocks) = self.older.take() else {
             return self.newest.make_contiguous().sort_unstable_by_key(key);
         };
         blocks.push_back(std::mem::take(&mut self.newest));
-        blocks.iter_mut().for_each(|block| block.make_contiguous().sort_unstable_by_key(&key));
+        for block in blocks.iter_mut() {
+            block.make_contiguous().sort_unstable_by_key(&key);
+        }
+
         let head = |number: usize, block: &VecDeque<T>| Some(Reverse((key(block.front()?), number)));
         let mut heads: BinaryHeap<_> =
             blocks.iter().enumerate().filter_map(|(number, block)| head(number, block)).collect();
@@ -108,8 +118,8 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         }
     }
 
-    /// Frees the first block if it is empty. The only one shrinks when it has become shorter by a fifth, at an amortised constant
-    /// cost.
+    /// Frees the first block if it is empty. A queue with a single block shrinks once a fifth of its capacity is
+    /// unused, at an amortised constant cost.
     pub(in crate::state) fn shrink(&mut self) {
         let len = self.newest.len();
         if let Some(older) = &mut self.older {
@@ -126,10 +136,14 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         numbers: Range<u64>,
     ) -> impl DoubleEndedIterator<Item = &T> + use<'_, T, BLOCK_ITEMS> {
         let end = numbers.end.clamp(self.first, self.numbers().end);
-        let ((first, start), (last, end)) = (self.locate(numbers.start.clamp(self.first, end)), self.locate(end));
+        let (first, start) = self.locate(numbers.start.clamp(self.first, end));
+        let (last, end) = self.locate(end);
+
         (first..last + 1).flat_map(move |number| {
             let block = self.block(number);
-            block.range(if number == first { start } else { 0 }..if number == last { end } else { block.len() })
+            let from = if number == first { start } else { 0 };
+            let to = if number == last { end } else { block.len() };
+            block.range(from..to)
         })
     }
 
@@ -141,10 +155,16 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         self.first + (before + self.block(block).partition_point(is_before)) as u64
     }
 
-    /// The block of an item, or of the next one to be pushed, and its index there.
+    /// The block that holds an item, and the item's index in that block. `number` may also be that of the next item to
+    /// be pushed.
     fn locate(&self, number: u64) -> (usize, usize) {
         let index = usize::try_from(number - self.first).expect("the queue is in memory");
-        let Some(older) = self.older.as_ref().filter(|_| index >= self.block(0).len()) else { return (0, index) };
+        let Some(older) = &self.older else { return (0, index) };
+        if index < self.block(0).len() {
+            return (0, index);
+        }
+
+        // Count as if the first block were still full, so that all older blocks have the same length.
         let index = index + self.removed_from_older();
         let block = (index / BLOCK_ITEMS).min(older.len());
         (block, index - block * BLOCK_ITEMS)
@@ -158,7 +178,7 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
         self.older.as_mut().and_then(|older| older.front_mut()).unwrap_or(&mut self.newest)
     }
 
-    /// How many items the first of the older blocks lacks.
+    /// How many items have been removed from the first block of `older`.
     fn removed_from_older(&self) -> usize {
         self.older.as_ref().and_then(|older| older.front()).map_or(0, |first| BLOCK_ITEMS - first.len())
     }

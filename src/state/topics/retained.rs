@@ -6,16 +6,16 @@ use super::queue::Queue;
 use super::sums::{BlockSums, Sums};
 use super::topic::MessageMeta;
 
-/// A [`Queue`] of messages, numbered by seq, with their sums.
+/// A [`Queue`] of messages, numbered by seq, with their total size and digest.
 #[derive(Debug)]
 pub(in crate::state) struct Retained(Form);
 
 #[derive(Debug)]
 enum Form {
-    /// With the seq of the next message.
+    /// No message is retained. The value is the seq of the next message.
     Empty(u64),
-    /// Takes no allocation. Where there is a topic for each user, most are like this. Its seq shares a word with the tag, so a
-    /// message with a higher one is queued.
+    /// A single message with its seq, stored without an allocation. This is the usual case when each user has a topic.
+    /// The seq has 32 bits so that it shares a word with the enum's tag. A message with a higher seq uses `Queued`.
     One(u32, MessageMeta),
     Queued(Box<Queued>),
 }
@@ -32,7 +32,7 @@ impl Retained {
         Self(Form::Empty(first))
     }
 
-    /// Takes the memory of another one. This one must be empty.
+    /// Reuses the allocations of `other`. This index must be empty.
     pub(super) fn reuse(&mut self, other: Self) {
         if let Form::Queued(mut queued) = other.0 {
             let old = std::mem::replace(&mut *queued, Queued::starting_at(self.numbers().start));
@@ -41,7 +41,7 @@ impl Retained {
         }
     }
 
-    /// The seqs of the messages. The end is that of the next one.
+    /// The seqs of the retained messages. The range ends at the seq of the next message.
     pub(in crate::state) fn numbers(&self) -> Range<u64> {
         match &self.0 {
             Form::Empty(next) => *next..*next,
@@ -115,7 +115,8 @@ impl Retained {
         }
     }
 
-    /// Follow it with [`Self::sum_blocks`], or with [`Self::sort`] if messages come in any order.
+    /// Appends a message. The caller must then call [`Self::sum_blocks`], or [`Self::sort`] if it has pushed messages
+    /// out of order.
     pub(in crate::state) fn push(&mut self, meta: MessageMeta) {
         if let Form::Queued(queued) = &mut self.0 {
             queued.push(meta);
@@ -125,7 +126,10 @@ impl Retained {
             self.0 = Form::One(seq, meta);
         } else {
             let mut queued = Box::new(Queued::starting_at(self.numbers().start));
-            self.oldest().into_iter().chain([&meta]).for_each(|meta| queued.push(*meta));
+            if let Some(only) = self.oldest() {
+                queued.push(*only);
+            }
+            queued.push(meta);
             self.0 = Form::Queued(queued);
         }
     }
@@ -136,7 +140,7 @@ impl Retained {
         }
     }
 
-    /// Numbers the messages by their positions, and frees unused memory.
+    /// Sorts the messages by position, which assigns their seqs, and frees unused memory.
     pub(in crate::state) fn sort(&mut self) {
         self.inline_if_short();
         if let Form::Queued(queued) = &mut self.0 {
@@ -148,12 +152,14 @@ impl Retained {
 
     /// Removes the oldest message.
     pub(super) fn pop(&mut self) -> Option<MessageMeta> {
-        let (oldest, next) = (self.oldest().copied()?, self.numbers().start + 1);
+        let oldest = self.oldest().copied()?;
+        let next = self.numbers().start + 1;
         self.remove_before(next, Sums::of(&oldest));
         Some(oldest)
     }
 
-    /// Removes the messages before a seq, which have these sums. There must be some.
+    /// Removes the messages before `seq`, of which there must be at least one. `removed` must be their total size and
+    /// digest.
     pub(super) fn remove_before(&mut self, seq: u64, removed: Sums) {
         match &mut self.0 {
             Form::Empty(_) | Form::One(..) => *self = Self::starting_at(seq),
@@ -169,7 +175,9 @@ impl Retained {
         if self.len() <= 1 {
             let only = self.oldest().copied();
             *self = Self::starting_at(self.numbers().start);
-            only.into_iter().for_each(|only| self.push(only));
+            if let Some(only) = only {
+                self.push(only);
+            }
         }
     }
 }

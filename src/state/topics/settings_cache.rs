@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use crate::domain::topic_settings::TopicSettings;
 
-/// More than most clusters have policies. A miss only costs a topic its own copy.
+/// The cache size, which exceeds the number of policies in most clusters. After a miss, a topic merely gets its own
+/// copy.
 const CACHED_MAX: usize = 32;
 
-/// The settings that topics were last given, newest first. Not a part of the state.
+/// The distinct settings that were most recently given to topics, newest first. The cache is not replicated.
 #[derive(Debug, Default)]
 pub(in crate::state) struct SettingsCache(VecDeque<Arc<TopicSettings>>);
 

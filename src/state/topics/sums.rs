@@ -4,8 +4,8 @@ use super::queue::Queue;
 use super::topic::MessageMeta;
 use crate::state::persist::digest::Digest;
 
-/// Block `n` has the seqs from `n * BLOCK_MESSAGES` on. Adding them up takes some microseconds. Small in tests, so that their
-/// topics have blocks.
+/// The number of messages in a block. Block `n` starts at seq `n * BLOCK_MESSAGES`, and summing it takes a few
+/// microseconds. Tests use a small value, so that their topics have complete blocks.
 const BLOCK_MESSAGES: u64 = if cfg!(test) { 3 } else { 2_048 };
 
 /// The size and the digest of some messages.
@@ -33,19 +33,22 @@ impl Sums {
     }
 }
 
-/// The sums of consecutive blocks, by their numbers. Not a part of the state. Boxed, since most topics retain less than a block.
+/// The sums of consecutive blocks, by block number. They are not replicated. The queue is boxed, because most topics
+/// retain less than a block.
 #[derive(Debug, Default)]
 pub(in crate::state) struct BlockSums(Option<Box<Queue<Sums>>>);
 
 impl BlockSums {
-    /// Adds the blocks that have become complete, and forgets those that no longer are.
+    /// Adds the sums of newly completed blocks, and drops those of blocks from which messages were evicted.
     pub(in crate::state) fn update(&mut self, retained: &Queue<MessageMeta>) {
         let seqs = retained.numbers();
         let complete = seqs.start.div_ceil(BLOCK_MESSAGES)..seqs.end / BLOCK_MESSAGES;
         self.0.take_if(|blocks| blocks.numbers().end <= complete.start);
+
         if complete.is_empty() {
             return;
         }
+
         let blocks = self.0.get_or_insert_with(|| Box::new(Queue::starting_at(complete.start)));
         blocks.remove_before(complete.start);
         for block in blocks.numbers().end..complete.end {
@@ -54,20 +57,31 @@ impl BlockSums {
         }
     }
 
-    /// The fewest oldest messages that are enough, or else all: the seq after them, and their sums. `is_enough` gets that seq and
-    /// their size; more than enough must be enough too.
+    /// Finds the shortest prefix of the messages that satisfies `is_enough`, or else takes all messages. Returns the
+    /// seq after the prefix, and the prefix's sums. `is_enough` gets that seq and the prefix's size, and must stay true
+    /// for longer prefixes.
     pub(in crate::state) fn oldest(
         &self,
         retained: &Queue<MessageMeta>,
         is_enough: impl Fn(u64, u64) -> bool,
     ) -> (u64, Sums) {
-        let (mut end, mut sums) = (retained.numbers().start, Sums::default());
-        while let Some(next) = retained.get(end).filter(|_| !is_enough(end, sums.bytes)) {
-            let block =
-                self.0.as_ref().filter(|_| end % BLOCK_MESSAGES == 0).and_then(|all| all.get(end / BLOCK_MESSAGES));
-            let with_block = block.map(|block| (end + BLOCK_MESSAGES, sums.plus(*block)));
-            let with_block = with_block.filter(|(end, sums)| !is_enough(*end, sums.bytes));
-            (end, sums) = with_block.unwrap_or_else(|| (end + 1, sums.plus(Sums::of(next))));
+        let mut end = retained.numbers().start;
+        let mut sums = Sums::default();
+        while let Some(next) = retained.get(end)
+            && !is_enough(end, sums.bytes)
+        {
+            // Take a whole block at once if even that isn't enough.
+            if end.is_multiple_of(BLOCK_MESSAGES)
+                && let Some(blocks) = &self.0
+                && let Some(block) = blocks.get(end / BLOCK_MESSAGES)
+                && !is_enough(end + BLOCK_MESSAGES, sums.bytes + block.bytes)
+            {
+                end += BLOCK_MESSAGES;
+                sums = sums.plus(*block);
+            } else {
+                end += 1;
+                sums = sums.plus(Sums::of(next));
+            }
         }
         (end, sums)
     }

@@ -13,13 +13,13 @@ use crate::state::persist::row_set::RowSet;
 /// their positions are known.
 pub const TOMBSTONES_MAX: usize = 10_000;
 
-/// How many are dropped together, since each time all summaries are merged anew.
+/// Tombstones are dropped in batches of this size, because each drop merges all summaries again.
 const DROPPED_AT_ONCE: usize = 1_000;
 
 /// The last positions of one or more deleted topics of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct LastOffsets {
-    /// No message has a higher position. Zero if there was none.
+    /// An upper bound for the positions of the deleted messages, or zero if there were none.
     pub(in crate::state) last_position: Position,
     /// The last position assigned before the last deletion. `None` if there was none, or its tombstone was dropped.
     pub(in crate::state) deleted_at: Option<Position>,
@@ -36,9 +36,10 @@ impl LastOffsets {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(in crate::state) struct Tombstone {
     pub(in crate::state) name: TopicName,
-    /// Includes earlier topics of the same name.
+    /// The last positions of this topic and of earlier topics with the same name.
     pub(in crate::state) offsets: LastOffsets,
-    /// Whether it had ended, and then expired. Nothing more is to come, so a publish doesn't create it anew. Since version 9.
+    /// Whether the topic had ended before it expired. A publish doesn't recreate such a topic. Format 9 added this
+    /// field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::state) is_gone: bool,
 }
@@ -80,6 +81,7 @@ impl Tombstones {
     pub(in crate::state) fn add(&mut self, tombstone: Tombstone, format: FormatVersion) {
         self.names.insert(&tombstone.name, self.rows.next());
         self.rows.insert(tombstone);
+
         let excess = self.rows.len().saturating_sub(TOMBSTONES_MAX);
         if format < FormatVersion::ADDED {
             for (_, last) in self.drop_oldest(excess) {

@@ -47,7 +47,7 @@ pub(crate) struct TopicInfo {
     pub(crate) name: TopicName,
     #[serde(with = "settings_in_outcome")]
     pub(crate) settings: TopicSettings,
-    /// Whether a final message has closed the topic. Not in an outcome for another node.
+    /// Whether a final message has closed the topic. Outcomes that are sent to other nodes omit this field.
     #[serde(skip)]
     pub(crate) ended: bool,
     pub(crate) created_at: Timestamp,
@@ -82,12 +82,12 @@ impl MessageMeta {
         }
     }
 
-    /// For a [lost](crate::state::persist::salvage) message.
+    /// A placeholder for a [lost](crate::state::persist::salvage) message.
     pub(in crate::state) fn stand_in(position: Position, created_at: Timestamp) -> Self {
         Self { position, created_at, size_bytes: 0, checksum: 0 }
     }
 
-    /// A value has at least a byte.
+    /// Whether this entry is a placeholder. A real message's value has at least one byte.
     pub(in crate::state) fn is_stand_in(&self) -> bool {
         self.size_bytes == 0
     }
@@ -102,7 +102,7 @@ impl MessageMeta {
         self.size_bytes.into()
     }
 
-    /// Leaves out the seq, which follows from the order.
+    /// The message's digest. It omits the seq, which follows from the order of the messages.
     pub(in crate::state) fn digest(&self) -> Digest {
         let Self { position, created_at, size_bytes, checksum } = *self;
         let payload = u64::from(size_bytes) << 32 | u64::from(checksum);
@@ -113,7 +113,7 @@ impl MessageMeta {
 /// The newest evicted message of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct Evicted {
-    /// Zero if there was none.
+    /// The message's position, or zero if no message was evicted.
     pub(in crate::state) position: Position,
     pub(in crate::state) created_at: Timestamp,
 }
@@ -130,22 +130,23 @@ pub(in crate::state) struct Topic {
     predecessor_position: Position,
     rare: Option<Box<RareFields>>,
     pub(in crate::state) evicted: Evicted,
-    /// [`Payloads::evictions`] after its last one. Not a part of the state.
+    /// The value of [`Payloads::evictions`] after this topic's last eviction. It is not replicated.
     pub(in crate::state) last_eviction: u64,
     pub(in crate::state) retained: Retained,
     pub(in crate::state) keys: IdempotencyKeys,
     pub(in crate::state) expiry_check: ExpiryCheck,
-    /// The digest of its row, so that comparing nodes needn't encode all topics. Maintained by
-    /// [`super::topic_map::TopicMap`].
+    /// The digest of the topic's row, cached so that comparing nodes needn't encode all topics.
+    /// [`super::topic_map::TopicMap`] maintains it.
     pub(in crate::state) row_digest: Digest,
 }
 
-/// What only a topic has that was changed, created again, or given numbered messages.
+/// Fields that are allocated only for a topic that was reconfigured or recreated, or that uses writer seqs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(in crate::state) struct RareFields {
-    /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
+    /// When the expiry was set. Idle time counts from then at the earliest, so that setting an expiry doesn't delete an
+    /// idle topic at once.
     pub(in crate::state) expiry_set_at: Timestamp,
-    /// As `expiry_set_at`, for [`crate::domain::Ending::after_seconds`].
+    /// When [`crate::domain::Ending::after_seconds`] was set. Idle time counts from then at the earliest.
     pub(in crate::state) end_set_at: Timestamp,
     predecessor_deleted_at: Option<Position>,
     /// See [`Topic::writer_seq`].
@@ -204,7 +205,7 @@ impl Topic {
         self.rare.as_deref().copied().unwrap_or(usual)
     }
 
-    /// The highest number that a writer has given one of its messages, evicted or not. Zero if there was none.
+    /// The highest writer seq that the topic has accepted, even if its message was evicted, or zero if there was none.
     pub(in crate::state) fn writer_seq(&self) -> WriterSeq {
         self.rare().writer_seq
     }
@@ -214,7 +215,7 @@ impl Topic {
         self.retained.newest().map_or(self.evicted.position, |meta| meta.position)
     }
 
-    /// The first cursor after which it has neither a message nor a gap.
+    /// The lowest cursor after which the topic has neither a message nor a gap.
     pub(in crate::state) fn quiet_from(&self) -> Position {
         self.last_position().max(self.predecessor_offsets().quiet_from())
     }
@@ -240,13 +241,14 @@ impl Topic {
     }
 
     pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
-        let (expiry, expiry_set_at, closed) = (self.settings.expiry, self.rare().expiry_set_at, self.closed);
-        let expires = expiry != Expiry::Never;
-        TopicLifetime { expiry, expiry_set_at: if expires { expiry_set_at } else { Timestamp::default() }, closed }
+        let expiry = self.settings.expiry;
+        let expiry_set_at = if expiry == Expiry::Never { Timestamp::default() } else { self.rare().expiry_set_at };
+        TopicLifetime { expiry, expiry_set_at, closed: self.closed }
     }
 
     pub(in crate::state) fn additions(&self) -> TopicAdditions {
-        let end_set_at = self.settings.end.after_seconds.map(|_| self.rare().end_set_at).unwrap_or_default();
+        let ends_when_idle = self.settings.end.after_seconds.is_some();
+        let end_set_at = if ends_when_idle { self.rare().end_set_at } else { Timestamp::default() };
         let settings = Settings9 { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
         TopicAdditions {
             settings,
@@ -270,12 +272,15 @@ impl Topic {
         payloads: &mut Payloads,
     ) -> Arc<Message> {
         let NewMessage { value, headers, kind, end: is_final, key } = message;
-        let (topic, seq) = (self.name.clone(), self.next_seq());
+        let topic = self.name.clone();
+        let seq = self.next_seq();
         let message = Arc::new(Message { position, topic, seq, created_at, value, headers, kind, end: is_final });
+
         self.closed |= is_final;
         if let Some((key, fingerprint)) = key {
             self.keys.insert(IdempotencyRecord::of(&message, key, fingerprint));
         }
+
         self.retained.push(MessageMeta::of(&message));
         payloads.push(self.id, Arc::clone(&message));
         self.evict_excess(payloads);
@@ -288,9 +293,12 @@ impl Topic {
         self.evict_until(|_, _| false, payloads);
     }
 
-    /// Evicts all that exceeds the limits, which may have been lowered by millions of messages.
+    /// Evicts all messages that exceed the retention limits. It works in bulk, because a lowered limit may evict
+    /// millions.
     pub(in crate::state) fn enforce_retention(&mut self, now: Timestamp, payloads: &mut Payloads) {
-        let (Retention { max_messages, max_bytes, .. }, max_age) = (self.settings.retention, self.max_age());
+        let Retention { max_messages, max_bytes, .. } = self.settings.retention;
+        let max_age = self.max_age();
+
         let first_unexpired = self.retained.partition_point(|meta| is_expired(meta.created_at, max_age, now));
         let first_allowed = first_unexpired.max(self.retained.numbers().end.saturating_sub(max_messages));
         let excess_bytes = self.bytes().saturating_sub(max_bytes);
@@ -302,10 +310,13 @@ impl Topic {
         let start = self.retained.numbers().start;
         let (end, evicted) = self.retained.oldest_until(is_enough);
         let Some(last) = self.retained.range(start..end).next_back().copied() else { return };
+
+        // The older of the evicted messages may be in the store, and the newer ones in the current memtable.
         let unstored = self.retained.partition_point(|meta| meta.position < payloads.first_unstored()).min(end);
         let (_, stored) = self.retained.oldest_until(|first, _| first >= unstored);
         payloads.evict_stored(self.id, unstored - start, stored.bytes);
         payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
+
         self.evicted = Evicted { position: last.position, created_at: last.created_at };
         self.last_eviction = payloads.evictions();
         self.retained.remove_before(end, evicted);
@@ -321,15 +332,18 @@ impl Topic {
         }
     }
 
-    /// The size that it would have with more messages of these sizes.
+    /// The size that the topic would retain after appending messages of these sizes.
     pub(in crate::state) fn bytes_with(&self, sizes: &[u64]) -> u64 {
         let new = || sizes.iter().copied();
-        let (mut count, mut bytes) = (self.retained.len() + sizes.len() as u64, self.bytes() + new().sum::<u64>());
+        let mut count = self.retained.len() + sizes.len() as u64;
+        let mut bytes = self.bytes() + new().sum::<u64>();
+
         for oldest in self.retained.range(self.retained.numbers()).map(MessageMeta::size_bytes).chain(new()) {
             if count <= self.settings.retention.max_messages && bytes <= self.settings.retention.max_bytes {
                 break;
             }
-            (count, bytes) = (count - 1, bytes - oldest);
+            count -= 1;
+            bytes -= oldest;
         }
         bytes
     }
@@ -365,15 +379,18 @@ impl Topic {
         self.last_eviction = payloads.evictions();
     }
 
-    /// The next expiry of a message, an idempotency key, or the topic itself, or its end.
+    /// The earliest time at which a message, an idempotency key or the topic itself expires, or at which the idle topic
+    /// ends.
     pub(in crate::state) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
         let message = self.retained.oldest().and_then(|meta| expires_at(meta.created_at, self.max_age()));
         let key = self.keys.next_expiry(window);
         message.into_iter().chain(key).chain(self.expires_at()).chain(self.ends_at()).min()
     }
 
-    /// When the topic expires unless something is published before. `None` while it holds idempotency keys: a retried
-    /// publish would be stored again. Nor before it has ended by itself, or its readers would not learn why.
+    /// When the topic expires, unless something is published first.
+    ///
+    /// Returns `None` while the topic holds idempotency keys, because a retried publish would be stored again. It also
+    /// returns `None` while the topic has yet to end automatically, because its readers wouldn't learn why it stopped.
     pub(in crate::state) fn expires_at(&self) -> Option<Timestamp> {
         let Expiry::AfterSeconds(after) = self.settings.expiry else { return None };
         if !self.keys.retained().is_empty() || self.ends_at().is_some() {
@@ -382,13 +399,16 @@ impl Topic {
         expires_at(self.published_at().max(self.rare().expiry_set_at), Duration::from_secs(after))
     }
 
-    /// When the topic ends by itself unless something is published before.
+    /// When the topic ends automatically, unless something is published first.
     pub(super) fn ends_at(&self) -> Option<Timestamp> {
-        let after = self.settings.end.after_seconds.filter(|_| !self.closed)?;
+        if self.closed {
+            return None;
+        }
+        let after = self.settings.end.after_seconds?;
         expires_at(self.published_at().max(self.rare().end_set_at), Duration::from_secs(after.into()))
     }
 
-    /// Ends a topic whose writer has fallen silent.
+    /// Ends a topic that has been idle for too long, by appending a final message.
     pub(in crate::state) fn end_idle(
         &mut self,
         position: Position,
@@ -399,7 +419,8 @@ impl Topic {
         self.append(message.closing_topic(), position, now, payloads)
     }
 
-    /// Whether it will be [gone](super::tombstones::Tombstone::is_gone).
+    /// Whether the topic has ended and has an expiry, so that it will become
+    /// [gone](super::tombstones::Tombstone::is_gone).
     pub(super) fn has_ended_and_expires(&self) -> bool {
         self.closed && self.settings.expiry != Expiry::Never
     }
@@ -412,15 +433,17 @@ impl Topic {
         Duration::from_secs(self.settings.retention.max_age_seconds)
     }
 
-    /// The first retained message since `time`, or the newest evicted one if that isn't older.
+    /// The position of the first retained message published at `time` or later. If the newest evicted message is also
+    /// that recent, its position is returned instead.
     pub(in crate::state) fn first_since(&self, time: Timestamp) -> Option<Position> {
         if self.evicted.position > Position::ZERO && self.evicted.created_at >= time {
             return Some(self.evicted.position);
         }
-        Some(self.retained.get(self.retained.partition_point(|meta| meta.created_at < time))?.position)
+        let seq = self.retained.partition_point(|meta| meta.created_at < time);
+        Some(self.retained.get(seq)?.position)
     }
 
-    /// The last position that it shows to be from before `time`, or zero.
+    /// The highest position that this topic's timestamps prove to be older than `time`, or zero.
     pub(in crate::state) fn last_before(&self, time: Timestamp) -> Position {
         let since = self.retained.partition_point(|meta| meta.created_at < time);
         let retained = self.retained.range(self.retained.numbers().start..since).next_back().map(|meta| meta.position);

@@ -20,10 +20,10 @@ use crate::state::DedupWindow;
 use crate::state::persist::topic_digests::TopicDigests;
 use crate::state::persist::{checkpoint, rows};
 
-/// What ending a topic costs, in steps of expiry: its message is stored and delivered.
+/// How many expiry steps ending a topic counts for, since its final message has to be stored and delivered.
 const END_STEPS: usize = 10;
 
-/// About what an idempotency key takes in a store, if it has a row to itself.
+/// The approximate disk space of an idempotency key that is alone in its row.
 const KEY_DISK_BYTES: u64 = 100;
 
 /// The topics, with the bookkeeping that must stay consistent with them: which are due for an expiry check, and which have
@@ -39,15 +39,16 @@ pub(in crate::state) struct TopicMap {
     next_id: TopicId,
     /// The store has no rows (key-value records) of topics from this id on.
     first_unstored_id: TopicId,
-    /// The rows that differ from the store's. Each change encodes one for its digest anyway. Fetching them all from their topics
-    /// at a checkpoint would keep entries waiting.
+    /// The encoded rows of the topics that have changed since the last checkpoint. Each change encodes the row for its
+    /// digest anyway, and encoding all rows at the checkpoint would delay log entries.
     changed: BTreeMap<TopicId, Vec<u8>>,
-    /// Their disk space, and that of the new idempotency keys.
+    /// The disk space of the changed rows and of the new idempotency keys.
     changed_bytes: u64,
-    /// Those of them that have got or lost idempotency keys.
+    /// The topics that have gained or lost idempotency keys since the last checkpoint.
     changed_keys: BTreeSet<TopicId>,
     deleted: Vec<TopicId>,
-    /// Whether some topic [has ended and expires](Topic::has_ended_and_expires), or did. Not a part of the state.
+    /// Whether any topic has been seen that [has ended and expires](Topic::has_ended_and_expires). This flag is not
+    /// replicated.
     pub(in crate::state) has_ended_and_expiring: bool,
 }
 
@@ -59,7 +60,7 @@ pub(in crate::state) struct TopicChanges {
     pub(in crate::state) deleted: Vec<TopicId>,
 }
 
-/// What a topic is due for.
+/// The action that is due for an idle topic.
 #[derive(Debug)]
 pub(in crate::state) enum Due {
     End(TopicId),
@@ -85,10 +86,10 @@ impl TopicMap {
         }
     }
 
-    /// With the topics of the store.
+    /// Builds the map from the topics that were read from the store.
     ///
     /// # Errors
-    /// The id of a topic whose name is taken.
+    /// If two topics have the same name, returns the id of one of them.
     pub(in crate::state) fn restore(next_id: TopicId, topics: UnindexedTopics) -> Result<Self, TopicId> {
         let (by_id, names) = topics.index()?;
         let mut map = Self { names, ..Self::new(next_id) };
@@ -101,7 +102,7 @@ impl TopicMap {
         Ok(Self { by_id, ..map })
     }
 
-    /// Leaves no topics.
+    /// Removes and returns all topics.
     pub(in crate::state) fn take(&mut self) -> UnindexedTopics {
         let Self { by_id, names, .. } = std::mem::replace(self, Self::new(self.next_id));
         UnindexedTopics::new(by_id, names)
@@ -109,8 +110,15 @@ impl TopicMap {
 
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
         let hint = self.hints.of(name)?;
-        let hinted = self.by_id(hint.get(self.next_id)).filter(|topic| topic.name == *name);
-        hinted.or_else(|| self.by_id(TopicId::new(self.names.get(name)?)).inspect(|topic| hint.set(topic.id)))
+        if let Some(topic) = self.by_id(hint.get(self.next_id))
+            && topic.name == *name
+        {
+            return Some(topic);
+        }
+
+        let topic = self.by_id(TopicId::new(self.names.get(name)?))?;
+        hint.set(topic.id);
+        Some(topic)
     }
 
     pub(in crate::state) fn contains(&self, name: &TopicName) -> bool {
@@ -121,7 +129,7 @@ impl TopicMap {
         self.by_id.get(id)
     }
 
-    /// Sorted by id.
+    /// All topics, sorted by id.
     pub(in crate::state) fn all(&self) -> impl Iterator<Item = &Topic> {
         self.by_id.all()
     }
@@ -168,11 +176,15 @@ impl TopicMap {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
         let topic = Topic::new(id, name, self.settings.share(settings), created_at, predecessor_offsets);
+
         self.names.insert(&topic.name, id.get());
         self.digests.insert(&topic);
         self.hints.fit(self.by_id.len() + 1);
-        self.hints.of(&topic.name).inspect(|hint| hint.set(id));
+        if let Some(hint) = self.hints.of(&topic.name) {
+            hint.set(id);
+        }
         self.by_id.insert(topic);
+
         self.change(id, |topic| topic.expiry_check = ExpiryCheck::new(topic.ends_at().or(topic.expires_at())));
         self.by_id(id).expect("just inserted")
     }
@@ -182,6 +194,7 @@ impl TopicMap {
         self.hints.fit(self.by_id.len());
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
+
         self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::numbered_disk_bytes(row.len()));
         self.changed_keys.remove(&topic.id);
         if topic.id < self.first_unstored_id {
@@ -223,10 +236,12 @@ impl TopicMap {
         {
             steps_left -= 1;
             checks_left -= 1;
+
             let check = |topic: &mut Topic| {
                 steps_left -= topic.expire(now, window, steps_left, payloads);
-                let [has_ended, has_expired] =
-                    [topic.ends_at(), topic.expires_at()].map(|at| at.is_some_and(|at| at <= now));
+
+                let has_ended = topic.ends_at().is_some_and(|at| at <= now);
+                let has_expired = topic.expires_at().is_some_and(|at| at <= now);
                 if has_ended {
                     expired.push(Due::End(id));
                     steps_left = steps_left.saturating_sub(END_STEPS);
@@ -234,7 +249,10 @@ impl TopicMap {
                     expired.push(Due::Deletion(topic.name.clone()));
                     steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
                 }
-                topic.expiry_check = ExpiryCheck::new(topic.next_expiry(window).filter(|_| !has_ended && !has_expired));
+
+                // A topic that the caller will end or delete must not come up again in this loop.
+                let next_check = if has_ended || has_expired { None } else { topic.next_expiry(window) };
+                topic.expiry_check = ExpiryCheck::new(next_check);
             };
             self.change(id, check).expect("only topics that exist are due");
         }
@@ -245,7 +263,7 @@ impl TopicMap {
         &self.keys
     }
 
-    /// Forgets the oldest keys of the topics that have the most, within the limit for one entry.
+    /// Evicts the oldest idempotency keys of the topics with the most keys, within the work limit for one entry.
     pub(in crate::state) fn forget_keys(&mut self, total_max: u64, window: DedupWindow) {
         for _ in 0..EXPIRY_STEPS_PER_ENTRY_MAX {
             let Some(id) = self.keys.next_to_forget(total_max) else { return };
@@ -260,7 +278,7 @@ impl TopicMap {
         }
     }
 
-    /// About the disk space of the topics and keys that a checkpoint would write now.
+    /// Estimates the disk space of the topics and keys that a checkpoint would write now.
     pub(in crate::state) fn changed_bytes(&self) -> u64 {
         self.changed_bytes
     }
@@ -272,7 +290,9 @@ impl TopicMap {
 
     /// The changes since the last call, or since the state machine was restored.
     pub(in crate::state) fn take_changes(&mut self) -> TopicChanges {
-        (self.first_unstored_id, self.changed_bytes) = (self.next_id, 0);
+        self.first_unstored_id = self.next_id;
+        self.changed_bytes = 0;
+
         let take_keys = |id| Some((id, self.by_id.get_mut(id)?.keys.take_changes()));
         TopicChanges {
             rows: std::mem::take(&mut self.changed),
@@ -286,12 +306,14 @@ impl TopicMap {
         self.by_id.update(id, |topic| {
             let keys = topic.keys.retained();
             let result = change(topic);
+
             if topic.keys.retained() != keys {
                 self.keys.change(id, keys.end - keys.start, topic.keys.len());
                 self.changed_keys.insert(id);
                 self.changed_bytes += (topic.keys.retained().end - keys.end) * KEY_DISK_BYTES;
             }
             self.has_ended_and_expiring |= topic.has_ended_and_expires();
+
             let row = checkpoint::encoded_row(topic);
             self.digests.update(topic, &row);
             self.changed_bytes += rows::numbered_disk_bytes(row.len());

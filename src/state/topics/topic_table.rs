@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::topic::{Topic, TopicId};
 use crate::domain::{Position, Timestamp};
 
-/// The ids of a page: as many as fill one of the allocator's sizes.
+/// The number of ids per page, chosen so that a full page fills the allocator's 8 KiB size class.
 const PAGE_IDS: usize = 8 * 1024 / size_of::<Topic>();
 
 const _: () = assert!(PAGE_IDS <= u64::BITS as usize, "a page has a bit for each id");
@@ -15,7 +15,7 @@ const _: () = assert!(PAGE_IDS <= u64::BITS as usize, "a page has a bit for each
 pub(in crate::state) struct TopicTable {
     pages: BTreeMap<u64, Page>,
     len: usize,
-    /// The first of each page.
+    /// The earliest expiry check of each page.
     due: BTreeSet<DueTopic>,
 }
 
@@ -26,7 +26,7 @@ type DueTopic = (Timestamp, TopicId);
 struct Page {
     /// A bit for each id that has a topic.
     taken: u64,
-    /// Sorted by id, and not empty.
+    /// The page's topics, sorted by id. An empty page is removed.
     topics: Vec<Topic>,
     first_due: Option<DueTopic>,
     /// An upper bound for [`Topic::quiet_from`].
@@ -48,12 +48,13 @@ impl TopicTable {
         self.due.first().copied()
     }
 
-    /// Changes a topic, and what its page knows of it.
+    /// Changes a topic, and updates its page's `quiet_from` and `first_due`.
     pub(super) fn update<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
         let page = self.pages.get_mut(&page_of(id))?;
         let topic = page.find(id).and_then(|index| page.topics.get_mut(index))?;
         let check = topic.expiry_check;
         let result = change(topic);
+
         page.quiet_from = page.quiet_from.max(topic.quiet_from());
         if topic.expiry_check != check {
             page.reschedule(&mut self.due);
@@ -61,7 +62,7 @@ impl TopicTable {
         Some(result)
     }
 
-    /// Ends a restore, which doesn't go through [`Self::update`]: all pages look at their topics anew.
+    /// Recomputes `quiet_from` and `first_due` of all pages after a restore, which bypasses [`Self::update`].
     pub(super) fn reindex(&mut self) {
         for page in self.pages.values_mut() {
             page.quiet_from = page.topics.iter().map(Topic::quiet_from).max().unwrap_or_default();
@@ -69,29 +70,32 @@ impl TopicTable {
         }
     }
 
-    /// For a restore, or for what changes neither messages nor the expiry check.
+    /// Borrows a topic without updating its page. Use this only during a restore, or for changes that affect neither
+    /// messages nor the expiry check.
     pub(in crate::state) fn get_mut(&mut self, id: TopicId) -> Option<&mut Topic> {
         let page = self.pages.get_mut(&page_of(id))?;
         page.find(id).and_then(|index| page.topics.get_mut(index))
     }
 
-    /// Sorted by id.
+    /// All topics, sorted by id.
     pub(in crate::state) fn all(&self) -> impl Iterator<Item = &Topic> {
         self.pages.values().flat_map(|page| &page.topics)
     }
 
-    /// For a restore. Sorted by id.
+    /// Borrows all topics in the order of their ids, without updating their pages. Use this only during a restore.
     pub(in crate::state) fn all_mut(&mut self) -> impl Iterator<Item = &mut Topic> {
         self.pages.values_mut().flat_map(|page| &mut page.topics)
     }
 
-    /// Its id must be free. Follow it with [`Self::update`], and set its expiry check there.
+    /// Adds a topic whose id is unused. The caller must then set the topic's expiry check through [`Self::update`], or
+    /// call [`Self::reindex`].
     pub(super) fn insert(&mut self, topic: Topic) {
         let id = topic.id;
         if let Some((_, newest)) = self.pages.iter_mut().next_back().filter(|(number, _)| **number < page_of(id)) {
-            // Ids only rise, so it gets no more.
+            // Ids only increase, so the previous page will get no more topics.
             newest.topics.shrink_to_fit();
         }
+
         let page = self.pages.entry(page_of(id)).or_insert_with(Page::new);
         page.taken |= bit_of(id);
         self.len += 1;
@@ -103,6 +107,7 @@ impl TopicTable {
         let topic = page.topics.remove(page.find(id)?);
         page.taken &= !bit_of(id);
         self.len -= 1;
+
         if page.first_due.is_some_and(|(_, first)| first == id) {
             page.reschedule(&mut self.due);
         }
@@ -114,7 +119,8 @@ impl TopicTable {
         Some(topic)
     }
 
-    /// Each page from this number on: its number, and its topics unless all are quiet after the cursor.
+    /// Yields the number and the topics of each page from `first` on. The topics are `None` if the page is known to
+    /// have no message or gap after the cursor.
     pub(in crate::state) fn pages_from(
         &self,
         first: u64,
@@ -152,10 +158,10 @@ impl Page {
     }
 
     fn find(&self, id: TopicId) -> Option<usize> {
-        (self.taken & bit_of(id) != 0).then(|| self.rank(id))
+        if self.taken & bit_of(id) == 0 { None } else { Some(self.rank(id)) }
     }
 
-    /// How many of its topics have a lower id.
+    /// The number of topics in this page that have a lower id.
     fn rank(&self, id: TopicId) -> usize {
         (self.taken & (bit_of(id) - 1)).count_ones() as usize
     }

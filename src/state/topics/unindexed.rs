@@ -6,13 +6,16 @@ use super::name_index::NameIndex;
 use super::topic::{Topic, TopicId};
 use super::topic_table::TopicTable;
 
-/// Topics that a restore writes over, in the order of their ids. Those that it has again keep their entries in the index of names.
+/// The topics of an earlier state, which a restore overwrites in the order of their ids. A topic that exists in both
+/// states keeps its entries in the name index.
 ///
-/// Freeing them first would not do: the allocator keeps freed memory for the thread that has allocated it.
+/// Freeing the old topics first wouldn't save memory, because the allocator keeps freed memory for the thread that
+/// allocated it.
 #[derive(Debug, Default)]
 pub(crate) struct UnindexedTopics {
     pub(in crate::state) by_id: TopicTable,
-    /// Gets new names only at the end. Until then, an earlier topic may still have one of them.
+    /// The name index. New names are added only at the end, because until then a topic of the earlier state may still
+    /// have the same name.
     names: NameIndex,
     /// The first topic that `names` lacks, and how many it lacks.
     new: Option<(TopicId, usize)>,
@@ -23,7 +26,7 @@ impl UnindexedTopics {
         Self { by_id, names, new: None }
     }
 
-    /// Inserts a topic without messages. It takes the memory of any other with its id.
+    /// Inserts a topic that has no messages yet. If an earlier topic has the same id, its memory is reused.
     pub(in crate::state) fn overwrite(&mut self, topic: Topic) {
         let id = topic.id;
         if let Some(place) = self.by_id.get_mut(id) {
@@ -37,10 +40,12 @@ impl UnindexedTopics {
         } else {
             self.by_id.insert(topic);
         }
-        self.new.get_or_insert((id, 0)).1 += 1;
+
+        let (_, new_count) = self.new.get_or_insert((id, 0));
+        *new_count += 1;
     }
 
-    /// Removes earlier topics.
+    /// Removes the earlier state's topics with these ids.
     pub(in crate::state) fn remove_range(&mut self, ids: &Range<TopicId>) {
         let first =
             |table: &TopicTable| table.from(ids.start).next().map(|topic| topic.id).filter(|id| ids.contains(id));
@@ -51,13 +56,15 @@ impl UnindexedTopics {
         }
     }
 
-    /// Adds the new names. If most are new, it builds the index at once, which is faster but needs memory for sorting all.
+    /// Adds the new names to the index. If most names are new, the index is rebuilt in bulk, which is faster but needs
+    /// memory to sort all names.
     ///
     /// # Errors
-    /// The id of a topic whose name is taken.
+    /// If two topics have the same name, returns the higher of their ids.
     pub(super) fn index(self) -> Result<(TopicTable, NameIndex), TopicId> {
         let Self { mut by_id, mut names, new } = self;
         by_id.reindex();
+
         let Some((first, count)) = new else { return Ok((by_id, names)) };
         if count > by_id.len() / 2 {
             let ids = by_id.all().map(|topic| (topic.name.clone(), topic.id.get()));
