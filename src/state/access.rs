@@ -7,11 +7,10 @@ use super::persist::expiring_map::{ExpiringMap, Item};
 use super::{Machine, Quotas};
 use crate::domain::{MemberData, Pattern, RevocationTarget, TicketId, Timestamp, TokenIdentity};
 
-/// Tickets that exist at the same time in the cluster, unless the leader has another setting. Each takes a few kilobytes at most.
+/// The default limit on tickets in the cluster. Each ticket takes a few kilobytes at most.
 pub const TICKETS_MAX: u64 = 50_000;
 
-/// Revocations in force at the same time, unless the leader has another setting. None is dropped before it expires: that would
-/// restore access.
+/// The default limit on revocations in force. A revocation is never evicted, because that would restore access.
 pub const REVOCATIONS_MAX: u64 = 10_000;
 
 /// Temporary read access, for clients that can't send a token. It is revoked together with the token that created it.
@@ -26,7 +25,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// The subject and the id of its token. The first that it has is its owner for the quota.
+    /// The subject and the id of the ticket's token. The ticket counts towards the quota of the first of these that is
+    /// present.
     fn names(&self) -> [Option<&str>; 2] {
         [self.bearer.subject.as_deref(), self.bearer.token.as_deref()]
     }
@@ -56,7 +56,7 @@ impl From<&RevocationItem> for Revocation {
 pub(super) struct Access {
     pub(super) tickets: ExpiringMap<TicketId, Ticket>,
     pub(super) revocations: ExpiringMap<RevocationTarget, RevokedAt>,
-    /// See [`Machine::revocations`]. Not a part of the state.
+    /// See [`Machine::revocations`]. This counter is not replicated.
     revocations_applied: u64,
 }
 
@@ -93,6 +93,7 @@ impl Access {
             // Revoking a token or subject deletes its tickets.
             return self.tickets.get(ticket).is_none();
         }
+
         let by_token =
             token.clone().is_some_and(|token| self.revocations.get(&RevocationTarget::Token(token)).is_some());
         let by_subject = subject.clone().and_then(|subject| self.revocations.get(&RevocationTarget::Subject(subject)));
@@ -113,17 +114,20 @@ impl Machine {
         if self.access.is_revoked(&ticket.bearer) {
             return Err(Refusal::Revoked);
         }
+
         let is_new = self.access.tickets.get(&key).is_none();
         let is_full = is_new && self.access.tickets.len() >= self.limits.tickets;
-        let displaced = self.access.tickets.giving_way_to(&ticket).copied().filter(|_| is_full && self.shares_places());
-        if is_full && displaced.is_none() {
+        let evicted =
+            if is_full && self.shares_places() { self.access.tickets.giving_way_to(&ticket).copied() } else { None };
+        if is_full && evicted.is_none() {
             return Err(Refusal::TicketsFull);
         }
         if is_new && self.access.tickets.count_for_owner(&ticket) >= quotas.subject_tickets {
             return Err(Refusal::SubjectTicketsFull);
         }
-        if let Some(displaced) = displaced {
-            self.access.tickets.remove(&displaced);
+
+        if let Some(evicted) = evicted {
+            self.access.tickets.remove(&evicted);
         }
         self.access.tickets.insert(Item { key, value: ticket, expires_at });
         Ok(Reply::TicketCreated)
@@ -131,10 +135,13 @@ impl Machine {
 
     pub(super) fn revoke(&mut self, key: RevocationTarget, until: Timestamp) -> Outcome {
         let known = self.access.revocations.get(&key).map(|known| known.expires_at);
+
+        // A revoked ticket is simply deleted, so it needs no revocation record.
         let needs_record = !matches!(key, RevocationTarget::Ticket(_));
         if needs_record && known.is_none() && self.access.revocations.len() >= self.limits.revocations {
             return Err(Refusal::RevocationsFull);
         }
+
         match &key {
             RevocationTarget::Ticket(ticket) => self.access.tickets.remove(ticket),
             RevocationTarget::Token(id) => {
@@ -144,6 +151,7 @@ impl Machine {
                 self.access.tickets.remove_named(subject, |ticket| ticket.bearer.subject.as_ref() == Some(subject));
             }
         }
+
         if needs_record {
             let expires_at = known.map_or(until, |known| known.max(until));
             self.access.revocations.insert(Item { key, value: self.time, expires_at });
@@ -168,7 +176,7 @@ impl Machine {
         self.access.revocations.get(target).map(Revocation::from)
     }
 
-    /// Oldest first.
+    /// All revocations in force, oldest first.
     pub(crate) fn all_revocations(&self) -> Vec<Revocation> {
         self.access.revocations.rows.values().map(Revocation::from).collect()
     }

@@ -1,3 +1,5 @@
+//! Applies log entries: expiry, dispatch of commands, and the creation, change and deletion of topics.
+
 use std::collections::BTreeMap;
 
 use super::log::{Command, Entry, Event, Outcome, Published, Refusal, Reply};
@@ -10,12 +12,12 @@ use super::{DedupWindow, FormatVersion, Machine};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicSettings};
 use crate::domain::{Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, TopicName, WriterSeq};
 
-/// What to do with one message of a batch. Decided for all of them before anything changes.
+/// What to do with one message of a batch. The whole batch is decided before the state changes.
 enum Decision {
     Store,
-    /// Its idempotency key is known: reply with the first message.
+    /// The topic knows the message's idempotency key, so the reply describes the original message.
     Duplicate(Published),
-    /// It has the key of an earlier message of the batch, with this index.
+    /// The message has the same idempotency key as the earlier message with this index in the batch.
     SameAs(usize),
 }
 
@@ -28,7 +30,7 @@ impl Decision {
 /// The topic that a batch is published to.
 enum Target {
     Existing(TopicId),
-    /// To be created.
+    /// The topic has to be created with these settings.
     New(TopicSettings),
 }
 
@@ -42,8 +44,10 @@ impl Machine {
         self.skip(index);
         self.time = self.time.max(entry.time);
         let Entry { time: _, key_window: dedup_window, quotas, commands } = entry;
-        (self.quotas, self.window) = (quotas, dedup_window);
+        self.quotas = quotas;
+        self.window = dedup_window;
         self.format = commands.iter().map(Command::format).fold(self.format, FormatVersion::max);
+
         let checks_max = self.expiry_checks_max(&commands);
         for due in self.topics.expire(self.time, dedup_window, checks_max, &mut self.payloads) {
             match due {
@@ -57,6 +61,7 @@ impl Machine {
             }
         }
         self.access.expire(self.time);
+
         let apply = |command| {
             let first_event = events.len();
             let outcome = self.execute(command, dedup_window, events);
@@ -64,6 +69,7 @@ impl Machine {
             outcome
         };
         let outcomes = commands.into_iter().map(apply).collect();
+
         self.timeline.add(self.time, self.position);
         outcomes
     }
@@ -73,8 +79,8 @@ impl Machine {
         self.applied = index;
     }
 
-    /// Why a command that may begin a format would be refused now, by the limits of the last entry. Applying it would begin the
-    /// format all the same.
+    /// Predicts whether a command that may raise the data format would be refused, given the limits of the last entry.
+    /// Once applied, even a refused command raises the format.
     pub(crate) fn refusal_of(&self, command: &Command) -> Option<Refusal> {
         match command {
             Command::CreateTopic { name, settings, .. } => self.plan_creation(name, settings).err(),
@@ -87,7 +93,7 @@ impl Machine {
                 self.plan_publish(topic, messages, *create, Some(*first), self.window).err()
             }
             Command::PublishLines(lines) => self.first_refused(lines).map(|refused| Refusal::Lines(Some(refused))),
-            // These are never refused, or never begin a format.
+            // These commands are never refused, or never raise the data format.
             Command::Feed { .. }
             | Command::Advance { .. }
             | Command::Lift(_)
@@ -176,7 +182,7 @@ impl Machine {
         Ok(Reply::TopicCreated(self.create(name, settings, events).info()))
     }
 
-    /// The topic if it exists as it is wanted, and `None` if it can be created.
+    /// Returns the topic if it already exists with the wanted settings, and `None` if it can be created.
     fn plan_creation(&self, name: &TopicName, wanted: &SettingsChange) -> Result<Option<&Topic>, Refusal> {
         match self.topics.get(name) {
             Some(topic) if wanted.applied_to(&topic.settings) == *topic.settings => Ok(Some(topic)),
@@ -195,12 +201,13 @@ impl Machine {
     }
 
     pub(super) fn create(&mut self, name: &TopicName, settings: TopicSettings, events: &mut Vec<Event>) -> &Topic {
-        // Where deleted topics of the same name ended, to tell resuming clients what they missed.
+        // The topic inherits where deleted topics of the same name ended, to tell resuming clients what they missed.
         let predecessor_offsets = self.tombstones.take_last_offsets(name);
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
         if settings.presence {
             self.presence.count_reset(name.clone());
         }
+
         self.topics.create(name.clone(), settings, self.time, predecessor_offsets)
     }
 
@@ -212,15 +219,18 @@ impl Machine {
         events: &mut Vec<Event>,
     ) -> Outcome {
         let topic = self.topics.get(name).ok_or(Refusal::TopicNotFound)?;
-        let (id, before) = (topic.id, topic.settings.clone());
+        let id = topic.id;
+        let before = topic.settings.clone();
         let settings = self.topics.settings.share(change.applied_to(&before));
+
         if settings.presence != before.presence {
             self.reset_presence(id, window, events);
         }
         if settings.presence_log != before.presence_log {
             self.move_presence_log(id, settings.presence_log.clone(), window, events);
         }
-        let (now, payloads) = (self.time, &mut self.payloads);
+
+        let now = self.time;
         let info = self.topics.update(id, window, |topic| {
             if settings.end.after_seconds != before.end.after_seconds {
                 topic.change_rare(|rare| rare.end_set_at = now);
@@ -229,7 +239,7 @@ impl Machine {
                 topic.change_rare(|rare| rare.expiry_set_at = now);
             }
             topic.settings = settings;
-            topic.enforce_retention(now, payloads);
+            topic.enforce_retention(now, &mut self.payloads);
             topic.info()
         });
         Ok(Reply::TopicChanged(info.expect("the topic is there")))
@@ -237,9 +247,9 @@ impl Machine {
 
     fn end_idle_topic(&mut self, id: TopicId, window: DedupWindow, events: &mut Vec<Event>) {
         self.position = self.position.next();
-        let (now, position, payloads) = (self.time, self.position, &mut self.payloads);
-        events
-            .extend(self.topics.update(id, window, |topic| Event::Published(topic.end_idle(position, now, payloads))));
+        let message =
+            self.topics.update(id, window, |topic| topic.end_idle(self.position, self.time, &mut self.payloads));
+        events.extend(message.map(Event::Published));
     }
 
     fn delete_topic(
@@ -249,19 +259,24 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let id = self.topics.get(&name).filter(|topic| topic.settings.presence).map(|topic| topic.id);
-        if let Some(id) = id {
-            self.reset_presence(id, window, events);
+        if let Some(topic) = self.topics.get(&name)
+            && topic.settings.presence
+        {
+            self.reset_presence(topic.id, window, events);
         }
-        // A topic that was never created may have had members, too.
+
+        // This precedes the check that the topic exists, because a topic that was never created may have had members
+        // too.
         self.presence.hide_events_of(&name);
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
+
         let last_position = topic.last_position().max(topic.predecessor_offsets().last_position);
         if !topic.keys.retained().is_empty() {
             self.lost_keys.add(name.clone(), self.time);
         }
         self.deleted_messages.add(topic.published_at(), topic.last_position());
         topic.evict_all(&mut self.payloads);
+
         let offsets = LastOffsets { last_position, deleted_at: Some(self.position) };
         self.tombstones.add(Tombstone { name: name.clone(), offsets, is_gone }, self.format);
         events.push(Event::TopicDeleted { name, position: self.position });
@@ -278,19 +293,22 @@ impl Machine {
         events: &mut Vec<Event>,
     ) -> Outcome {
         let (target, decisions) = self.plan_publish(name, &messages, create, first, window)?;
-        let highest = first.and_then(|first| Some(first.plus(decisions.iter().rposition(Decision::stores)?)));
+        let highest_writer_seq = first.and_then(|first| {
+            let last_stored = decisions.iter().rposition(Decision::stores)?;
+            Some(first.plus(last_stored))
+        });
         let id = match target {
             Target::Existing(id) => id,
             Target::New(new) => self.create(name, new, events).id,
         };
-        let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
+
         let published = self.topics.update(id, window, |topic| {
             let mut published: Vec<Published> = Vec::with_capacity(decisions.len());
             for (message, decision) in messages.into_iter().zip(decisions) {
                 published.push(match decision {
                     Decision::Store => {
-                        *position = position.next();
-                        let message = topic.append(message, *position, now, payloads);
+                        self.position = self.position.next();
+                        let message = topic.append(message, self.position, self.time, &mut self.payloads);
                         let published = Published::of(&message);
                         events.push(Event::Published(message));
                         published
@@ -302,8 +320,9 @@ impl Machine {
                     }
                 });
             }
+
             topic.keys.prune_excess(window);
-            if let Some(highest) = highest {
+            if let Some(highest) = highest_writer_seq {
                 topic.change_rare(|rare| rare.writer_seq = highest);
             }
             published
@@ -327,6 +346,7 @@ impl Machine {
             self.check_topic_quota(name)?;
             return Ok((Target::New(self.new_topic(name, default)), plan(messages, |_| None)?));
         };
+
         let decisions = plan(messages, |key| topic.keys.get(key, window, self.time))?;
         // A batch of duplicates always succeeds.
         if let Some(line) = decisions.iter().position(Decision::stores) {
@@ -353,6 +373,7 @@ fn plan<'a>(
             decisions.push(Decision::Store);
             continue;
         };
+
         let (first, decision) = if let Some(record) = known(key) {
             (record.fingerprint, Decision::Duplicate(record.duplicate_reply()))
         } else if let Some((index, fingerprint)) = earlier.get(key) {
@@ -361,9 +382,11 @@ fn plan<'a>(
             earlier.insert(key, (index, *fingerprint));
             (*fingerprint, Decision::Store)
         };
+
         if first != *fingerprint {
             return Err(Refusal::KeyReused { line: index });
         }
+
         decisions.push(decision);
     }
     Ok(decisions)

@@ -1,7 +1,8 @@
-//! Who holds the places that a limit counts, so that nobody fills it for the others.
+//! Tracks who holds the items that a limit counts, so that one user can't exhaust the limit for everyone else.
 //!
-//! At the limit, a newcomer gets a place of whoever has the most, if that is at least two more than the newcomer has. So nobody
-//! loses their only place, and no two take a place from each other in turn (max-min fairness).
+//! At the limit, a new item evicts an item of the largest holder, provided that this holder has at least two more than
+//! the newcomer. So nobody loses their only item, and two users never evict each other's items in turn (max-min
+//! fairness).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,12 +15,12 @@ use crate::domain::{Offset, SortedSet};
 pub(super) struct Holders {
     rows: SortedSet<(Arc<str>, u64)>,
     len: usize,
-    /// Those who have several rows, by how many. Most have one, and take no memory here.
+    /// The holders of more than one row, sorted by row count. Most holders have one row, and take no memory here.
     ranking: BTreeSet<(usize, Arc<str>)>,
 }
 
 impl Holders {
-    /// The rows of all.
+    /// The total number of rows.
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -28,24 +29,24 @@ impl Holders {
         self.rows.count(&self.range(holder))
     }
 
-    /// Oldest first.
+    /// The ids of a holder's rows, oldest first.
     pub(super) fn rows(&self, holder: &str) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
         self.rows.range(self.range(holder)).map(|(_, row_id)| *row_id)
     }
 
-    /// Who has the most rows. Of several, the last by name.
+    /// The holder with the most rows. A tie goes to the name that sorts last.
     pub(super) fn largest(&self) -> Option<&str> {
         let with_one = || self.rows.range(self.rows.all()).next_back().map(|(holder, _)| &**holder);
         self.ranking.last().map(|(_, holder)| &**holder).or_else(with_one)
     }
 
-    /// Who has to give a place to this newcomer, if anybody.
+    /// The holder who must lose a row to make room for `newcomer`, if any.
     pub(super) fn giving_way_to(&self, newcomer: &str) -> Option<&str> {
         let (most, holder) = self.ranking.last()?;
         (*most > self.count(newcomer) + 1).then_some(&**holder)
     }
 
-    /// The row must be new.
+    /// Adds a row, which must not be present yet.
     pub(super) fn insert(&mut self, holder: Arc<str>, row_id: u64) {
         let count = self.count(&holder);
         self.rank(&holder, count, count + 1);
@@ -53,12 +54,13 @@ impl Holders {
         self.len += 1;
     }
 
-    /// Does nothing unless the row is this holder's.
+    /// Removes a row if it belongs to this holder.
     pub(super) fn remove(&mut self, holder: &str, row_id: u64) {
         let at = self.rows.partition_point(|(other, id)| (&**other, *id) < (holder, row_id));
         let Some(row) = self.rows.get(at).filter(|(other, id)| (&**other, *id) == (holder, row_id)).cloned() else {
             return;
         };
+
         let count = self.count(holder);
         self.rank(&row.0, count, count - 1);
         self.rows.remove(&row);

@@ -1,14 +1,16 @@
 //! The limits of members, tickets, revocations and the hub's subscriptions.
 //!
-//! The header of an entry, which has the leader's [other limits](super::Quotas), has no room for them. So they are a part of the
-//! state, and the leader sets them when its settings differ. Before their format they have their defaults, as in older releases.
+//! The leader's [other limits](super::Quotas) travel in each entry's header, which has no fields for these four. They
+//! are therefore part of the replicated state, and the leader updates them when its settings differ. Before
+//! [`FormatVersion::LIMITS`], they have their default values, as in older releases.
 
 use serde::{Deserialize, Serialize};
 
 use super::log::{Outcome, Reply};
 use super::{FormatVersion, MEMBERS_MAX, Machine, REVOCATIONS_MAX, TICKETS_MAX};
 
-/// How many of each there may be, or [are](Machine::usage). Lowering a limit removes nothing.
+/// The maximum number of items of each kind, or their [current number](Machine::usage). Lowering a limit removes
+/// nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Limits {
     pub(crate) members: u64,
@@ -18,7 +20,7 @@ pub(crate) struct Limits {
 }
 
 impl Default for Limits {
-    /// These never change: a checkpoint leaves them out.
+    /// The defaults must never change, because a checkpoint omits limits that equal them.
     fn default() -> Self {
         Self { members: MEMBERS_MAX as u64, tickets: TICKETS_MAX, revocations: REVOCATIONS_MAX, subscriptions: 100_000 }
     }
@@ -40,7 +42,7 @@ impl Machine {
     pub(crate) fn usage(&self) -> Limits {
         let subscriptions = self.presence.subscription_count() as u64;
         Limits {
-            // In older formats subscriptions take places of members, too.
+            // In older formats, the hub's subscriptions also count towards the member limit.
             members: self.member_count() as u64 - if self.shares_places() { subscriptions } else { 0 },
             tickets: self.access.tickets.len(),
             revocations: self.access.revocations.len(),
@@ -48,23 +50,24 @@ impl Machine {
         }
     }
 
-    /// Whether a limit is reached at which somebody could give way, once the format for that has begun.
+    /// Whether a limit is reached at which fair eviction would apply, but the data format doesn't support it yet.
     pub(crate) fn needs_to_share_places(&self) -> bool {
-        let (usage, limits) = (self.usage(), self.limits);
+        let usage = self.usage();
+        let limits = self.limits;
         !self.shares_places()
             && (usage.members >= limits.members
                 || usage.tickets >= limits.tickets
                 || usage.subscriptions >= limits.subscriptions)
     }
 
-    /// Whether, at a limit, [whoever holds the most](super::holders) gives way to a newcomer.
+    /// Whether a new item at a limit evicts an item of the [largest holder](super::holders).
     pub(super) fn shares_places(&self) -> bool {
         self.format >= FormatVersion::LIMITS
     }
 
     pub(super) fn set_limits(&mut self, limits: Limits) -> Outcome {
         self.limits = limits;
-        // Users who were left out may have a place now.
+        // Users who were rejected by the old limits may be admitted now.
         self.presence.count_reset_of_all();
         Ok(Reply::Done)
     }

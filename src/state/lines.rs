@@ -11,7 +11,7 @@ use super::{DedupWindow, Machine};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName};
 
-/// A message, and the topic that it is for.
+/// One item of a batch that publishes to many topics: a message and its topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
     pub(crate) topic: TopicName,
@@ -20,7 +20,7 @@ pub(crate) struct Line {
     pub(crate) create: Option<DefaultSettings>,
 }
 
-/// The messages of a publish that are for one topic, or some of them.
+/// A topic, and messages that a publish sends to it. A publish may have several of these for the same topic.
 pub(crate) type Part<'a> = (&'a TopicName, &'a [NewMessage]);
 
 /// Why a [`Line`] can't be stored.
@@ -30,24 +30,24 @@ pub(crate) enum LineRefusal {
     TopicEnded,
     TopicsFull,
     KeyReused,
-    /// It alone has more than its topic retains.
+    /// The message alone exceeds its topic's retention limit in bytes.
     TooLarge {
         bytes_max: u64,
     },
 }
 
-/// What to do with a line that is accepted.
+/// What to do with an accepted item.
 #[derive(Debug)]
 pub(super) enum Decision {
-    /// In this topic, unless it is new.
+    /// Store the message in this topic. The id is `None` if the topic didn't exist before the batch.
     Store(Option<TopicId>),
-    /// Its idempotency key is known: reply with the first message.
+    /// The topic knows the item's idempotency key, so the reply describes the original message.
     Duplicate(Published),
-    /// It has the key of an earlier line: the one with this index among those accepted.
+    /// The item has the same topic and idempotency key as the item with this index among the accepted items.
     SameAs(usize),
 }
 
-/// What the lines accepted so far will have changed.
+/// The changes that the items accepted so far will make once they are stored.
 #[derive(Debug, Default)]
 struct Plan<'a> {
     accepted: usize,
@@ -69,7 +69,7 @@ impl Machine {
         Ok(Reply::Published(self.store_lines(lines.into_iter().zip(decisions), window, events)))
     }
 
-    /// The index of the first line that would be refused now, by the leader's limits, and why.
+    /// The index of the first item that would be refused under the limits of the last entry, and the reason.
     pub(crate) fn first_refused(&self, lines: &[Line]) -> Option<(usize, LineRefusal)> {
         self.decide_all(lines, self.window).err()
     }
@@ -79,14 +79,18 @@ impl Machine {
         decisions.map(|(index, decision)| decision.map_err(|refusal| (index, refusal))).collect()
     }
 
-    /// Decides on each line as if the earlier ones that it accepts were stored.
+    /// Decides what to do with each item, as if the accepted items before it were already stored.
     pub(super) fn decide<'a>(
         &'a self,
         lines: impl Iterator<Item = &'a Line>,
         window: DedupWindow,
     ) -> impl Iterator<Item = Result<Decision, LineRefusal>> {
         let mut plan = Plan::default();
-        lines.map(move |line| plan.add(self, line, window).inspect(|_| plan.accepted += 1))
+        lines.map(move |line| {
+            let decision = plan.add(self, line, window)?;
+            plan.accepted += 1;
+            Ok(decision)
+        })
     }
 
     pub(super) fn store_lines(
@@ -99,6 +103,7 @@ impl Machine {
         for (Line { topic, message, create }, decision) in accepted {
             published.push(match decision {
                 Decision::Store(id) => {
+                    // An earlier item of the batch may have created the topic.
                     let id = id.or_else(|| Some(self.topics.get(&topic)?.id)).unwrap_or_else(|| {
                         let new = self.new_topic(&topic, create.expect("its topic may be created"));
                         self.create(&topic, new, events).id
@@ -123,12 +128,12 @@ impl Machine {
         events: &mut Vec<Event>,
     ) -> Published {
         self.position = self.position.next();
-        let (now, position, payloads) = (self.time, self.position, &mut self.payloads);
         let message = self.topics.update(id, window, |topic| {
-            let message = topic.append(message, position, now, payloads);
+            let message = topic.append(message, self.position, self.time, &mut self.payloads);
             topic.keys.prune_excess(window);
             message
         });
+
         let message = message.expect("the topic exists");
         let published = Published::of(&message);
         events.push(Event::Published(message));
@@ -140,6 +145,8 @@ impl<'a> Plan<'a> {
     fn add(&mut self, machine: &Machine, line: &'a Line, window: DedupWindow) -> Result<Decision, LineRefusal> {
         let Line { topic: name, message, create } = line;
         let topic = machine.topics.get(name);
+
+        // Duplicates are detected first, so that a retry succeeds even if the topic has ended since.
         if let Some((key, content)) = &message.key {
             let stored = topic.and_then(|topic| topic.keys.get(key, window, machine.time));
             let stored = stored.map(|record| (record.fingerprint, Decision::Duplicate(record.duplicate_reply())));
@@ -148,6 +155,7 @@ impl<'a> Plan<'a> {
                 return if first == *content { Ok(decision) } else { Err(LineRefusal::KeyReused) };
             }
         }
+
         let (retention, has_ended) = match topic {
             Some(topic) => (topic.settings.retention, topic.closed),
             None => {
@@ -161,14 +169,20 @@ impl<'a> Plan<'a> {
         if !retention.can_hold(message.size_bytes()) {
             return Err(LineRefusal::TooLarge { bytes_max: retention.max_bytes });
         }
+
         if topic.is_none() && !self.created.contains(name) {
             if (machine.topic_count() + self.created.len()) as u64 >= machine.quotas.topics {
                 return Err(LineRefusal::TopicsFull);
             }
             self.created.insert(name);
         }
-        self.ended.extend(message.end.then_some(name));
-        self.keys.extend(message.key.as_ref().map(|(key, content)| ((key, name), (self.accepted, *content))));
+
+        if message.end {
+            self.ended.insert(name);
+        }
+        if let Some((key, content)) = &message.key {
+            self.keys.insert((key, name), (self.accepted, *content));
+        }
         Ok(Decision::Store(topic.map(|topic| topic.id)))
     }
 }

@@ -46,14 +46,15 @@ pub struct Machine {
     /// See [`Self::webhook_cursor`].
     pub(super) webhook: Option<(Epoch, Position)>,
     pub(super) limits: Limits,
-    /// This and the window are those of the last entry. Not a part of the state.
+    /// The quotas of the last applied entry. Checkpoints don't store them.
     pub(super) quotas: Quotas,
+    /// The deduplication window of the last applied entry. Checkpoints don't store it.
     pub(super) window: DedupWindow,
     pub(super) lost_changes: LostChanges,
     pub(super) lost_keys: LostKeys,
     pub(super) deleted_messages: DeletedMessages,
     pub(super) timeline: Timeline,
-    /// The entry as of which it was restored, or 0.
+    /// The last entry of the checkpoint that this state machine was restored from, or 0.
     pub(super) restored: LogIndex,
     pub(super) stand_ins: BTreeMap<TopicId, StandIns>,
     pub(super) lost_topics: Vec<LostTopic>,
@@ -68,7 +69,8 @@ impl Machine {
     /// The state of a new cluster.
     #[must_use]
     pub fn new() -> Self {
-        let (first_row_id, presence_version) = (0, 0);
+        let first_row_id = 0;
+        let presence_version = 0;
         Self {
             format: FormatVersion::FIRST,
             applied: LogIndex::default(),
@@ -97,8 +99,8 @@ impl Machine {
         }
     }
 
-    /// Reserves the id of a node, so that only higher ones are allocated. For nodes that bootstrap a cluster together:
-    /// they have ids from the start.
+    /// Reserves the id of a node, so that only higher ids are allocated. Nodes that bootstrap a cluster together need
+    /// this, because they have their ids from the start.
     pub fn reserve_node_id(&mut self, node: NodeId) {
         self.highest_node_id = self.highest_node_id.max(node);
     }
@@ -155,11 +157,16 @@ impl Machine {
                 .flat_map(|(name, messages)| messages.iter().map(|message| (*name, message.size_bytes() as u64)))
         };
         let exceeds = |bytes: u64| bytes > 0 && self.retained_bytes() + bytes > bytes_max;
+
+        // The usual case needs no lookup of topics: the messages fit even if they evict nothing.
         if !exceeds(sizes().map(|(_, bytes)| bytes).sum()) {
             return false;
         }
+
         let mut by_topic: BTreeMap<&TopicName, Vec<u64>> = BTreeMap::new();
-        sizes().for_each(|(name, bytes)| by_topic.entry(name).or_default().push(bytes));
+        for (name, bytes) in sizes() {
+            by_topic.entry(name).or_default().push(bytes);
+        }
         let growth = |(name, sizes): (&TopicName, Vec<u64>)| match self.topics.get(name) {
             Some(topic) => topic.bytes_with(&sizes).saturating_sub(topic.bytes()),
             None => sizes.iter().sum(),
@@ -177,12 +184,12 @@ impl Machine {
         self.topics.contains(name)
     }
 
-    /// The webhook needs the messages after this cursor. `None` if there has never been one.
+    /// The cursor after which the webhook still needs messages, or `None` if the cluster has never had a webhook.
     pub(crate) fn webhook_cursor(&self) -> Option<Cursor> {
         self.webhook.map(|(epoch, position)| Cursor { epoch, position })
     }
 
-    /// Whether the topic has stored a message with this key and content, as far as it remembers.
+    /// Whether the topic retains this idempotency key for a message with this content.
     pub(crate) fn has_stored(&self, topic: &TopicName, key: &IdempotencyKey, content: Fingerprint) -> bool {
         self.topics.get(topic).and_then(|topic| topic.keys.find(key)).is_some_and(|first| first.fingerprint == content)
     }
@@ -194,19 +201,23 @@ impl Machine {
 
     /// The command that the state needs next to stay within its limits, if any.
     pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<Command> {
-        // One entry can delete thousands of topics.
+        // Upgrade well before tombstones are dropped, because one entry can delete thousands of topics.
         let may_drop_tombstones = self.topics.len() + self.tombstones.rows.len() >= TOMBSTONES_MAX / 10 * 9;
         let needs_upgrade = may_drop_tombstones || self.topics.has_ended_and_expiring;
-        let upgrade =
-            (needs_upgrade && self.format < FormatVersion::ADDED).then_some(Command::Upgrade(FormatVersion::ADDED));
-        let forget = self.topics.key_counts().next_to_forget(keys_max);
+        if needs_upgrade && self.format < FormatVersion::ADDED {
+            return Some(Command::Upgrade(FormatVersion::ADDED));
+        }
+
+        if self.topics.key_counts().next_to_forget(keys_max).is_some() {
+            return Some(Command::ForgetKeys { total_max: keys_max });
+        }
+
+        // This upgrade comes last, because it may have to wait for other nodes or for a week.
         let needs_pacing = self.topics.len() >= PACED_TOPICS_MIN && self.format < FormatVersion::MISSING_TOPICS;
-        // Last, since it may have to wait for other nodes or for a week.
-        let pace = needs_pacing.then_some(Command::Upgrade(FormatVersion::MISSING_TOPICS));
-        upgrade.or(forget.map(|_| Command::ForgetKeys { total_max: keys_max })).or(pace)
+        needs_pacing.then_some(Command::Upgrade(FormatVersion::MISSING_TOPICS))
     }
 
-    /// Excludes the Mercure hub's internal topics, as topic listings do.
+    /// The number of topics. Like topic listings, it excludes the Mercure hub's internal topics.
     #[must_use]
     pub fn topic_count(&self) -> usize {
         self.topics.len() - TopicName::hub_topics().iter().filter_map(|name| self.topics.get(name)).count()
@@ -227,6 +238,7 @@ impl Machine {
         let new = || Some(self.new_topic(topic, create?).retention);
         let topic = self.topics.get(topic);
         let retention = topic.map(|topic| topic.settings.retention).or_else(new)?;
+
         let is_duplicate = |message: &NewMessage| {
             message.key.as_ref().is_some_and(|(key, _)| topic.is_some_and(|topic| topic.keys.find(key).is_some()))
         };
@@ -234,9 +246,11 @@ impl Machine {
         messages.iter().position(is_too_large).map(|index| (index, retention.max_bytes))
     }
 
-    /// How far back duplicates of these messages are detected. That is less than the configured window while the
-    /// topic's limit on idempotency keys evicts them early, or after some were lost or a topic of its name was deleted,
-    /// unless it still has the keys of all these messages.
+    /// How far back duplicates of these messages are detected.
+    ///
+    /// If the topic has the idempotency keys of all these messages, the result is the configured window. Otherwise it
+    /// is shorter if keys were evicted early by a limit, lost to damage, or deleted with an earlier topic of the same
+    /// name.
     #[must_use]
     pub fn effective_dedup_window(
         &self,
@@ -245,30 +259,47 @@ impl Machine {
         window: DedupWindow,
         now: Timestamp,
     ) -> Duration {
-        let (name, topic, now) = (topic, self.topics.get(topic), now.max(self.time));
+        let name = topic;
+        let topic = self.topics.get(name);
+        let now = now.max(self.time);
+
         let is_known = |message: &NewMessage| {
             message.key.as_ref().zip(topic).is_some_and(|((key, _), topic)| topic.keys.get(key, window, now).is_some())
         };
         if messages.iter().all(is_known) {
             return window.max_age();
         }
+
+        let mut effective = window.max_age();
+        if let Some(topic) = topic {
+            effective = topic.keys.effective_window(window, now);
+            if let Some((_, published_at)) = self.newest_lost_key(topic) {
+                effective = effective.min(now.since(published_at));
+            }
+        }
+
+        // An earlier topic of this name may have been deleted with its keys, at the latest when the current topic was
+        // created.
         let deleted = self.deleted_offsets(name, topic);
         let lost_at = self.lost_keys.last(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
-        let has_lost = deleted.last_position > Position::ZERO && lost_at > Timestamp::default();
-        let own = topic.map_or(window.max_age(), |topic| topic.keys.effective_window(window, now));
-        let own = topic.and_then(|topic| self.newest_lost_key(topic)).map_or(own, |(_, at)| own.min(now.since(at)));
-        if has_lost { own.min(now.since(lost_at)) } else { own }
+        if deleted.last_position > Position::ZERO && lost_at > Timestamp::default() {
+            effective = effective.min(now.since(lost_at));
+        }
+        effective
     }
 
     /// The position of the final message of a topic that has ended, even if it is [gone](Self::is_gone).
     pub(crate) fn final_position(&self, name: &TopicName) -> Option<Position> {
         match self.topics.get(name) {
             Some(topic) => topic.closed.then_some(topic.last_position()),
-            None => self.tombstones.get(name).filter(|one| one.is_gone).map(|one| one.offsets.last_position),
+            None => {
+                let tombstone = self.tombstones.get(name)?;
+                tombstone.is_gone.then_some(tombstone.offsets.last_position)
+            }
         }
     }
 
-    /// Whether a topic has ended and then expired, as far as its deletion is remembered.
+    /// Whether a topic has ended and then expired. This is known only while its tombstone is kept.
     pub(crate) fn is_gone(&self, name: &TopicName) -> bool {
         self.tombstones.get(name).is_some_and(|tombstone| tombstone.is_gone)
     }
@@ -279,6 +310,7 @@ impl Machine {
             Some(after) if after.as_str() >= prefix => Bound::Excluded(after.as_str()),
             Some(_) | None => Bound::Included(prefix),
         };
+
         self.topics
             .from(start)
             .take_while(|topic| topic.name.as_str().starts_with(prefix))

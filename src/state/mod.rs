@@ -26,9 +26,10 @@
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
 //! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
 //! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has passed.
-//! - Reading by patterns costs what they match, not what exists. A [`Search`] or a [`Survey`] does it in short steps.
+//! - The cost of reading by patterns depends on the topics that match, not on the number of all topics. A [`Search`] or
+//!   a [`Survey`] reads in short steps.
 //!
-//! It is *not* the log (`storage`), doesn't wake subscribers (`broker`), and knows nothing of Raft.
+//! This module is *not* the log (`storage`), doesn't wake subscribers (`broker`), and knows nothing of Raft.
 
 mod access;
 mod apply;
