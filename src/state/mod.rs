@@ -41,6 +41,7 @@ mod machine;
 mod outbox;
 mod persist;
 mod presence;
+mod publish;
 mod read;
 #[cfg(test)]
 mod tests;

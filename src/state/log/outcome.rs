@@ -147,3 +147,17 @@ pub enum Event {
         since: Option<Timestamp>,
     },
 }
+
+impl Event {
+    /// The position of the message, or the last one assigned before the event.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        match self {
+            Self::TopicCreated { position, .. }
+            | Self::TopicDeleted { position, .. }
+            | Self::Presence { position, .. }
+            | Self::Status { position, .. } => *position,
+            Self::Published(message) => message.position,
+        }
+    }
+}

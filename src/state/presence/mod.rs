@@ -6,21 +6,22 @@
 //! here depends on time: timeouts are applied before a command is proposed.
 
 mod admission;
+mod apply;
 mod large_rooms;
 mod log;
 mod missing;
+mod queries;
 mod recent;
 mod rosters;
 mod row;
 mod selectors;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::admission::MemberLimit;
-use self::admission::{Place, subscriber_of};
+use self::admission::subscriber_of;
 pub(crate) use self::large_rooms::EncodedList;
 use self::large_rooms::LargeRooms;
 pub(super) use self::log::LostChanges;
@@ -32,11 +33,8 @@ pub(super) use self::row::MemberRow;
 use self::row::Nodes;
 use self::selectors::Selectors;
 use super::holders::Holders;
-use super::log::{Event, Outcome, Reply};
 use super::persist::row_set::RowSet;
-use super::topics::topic::TopicId;
-use super::{DedupWindow, Machine};
-use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
+use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
 
 /// The limit on a topic's members. It is needed because every new presence subscriber receives the whole member list.
 pub const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
@@ -116,11 +114,11 @@ pub(super) struct Presence {
     pub(super) version: u64,
     recent: RecentEvents,
     large_rooms: LargeRooms,
-    /// See [`Machine::presence_resets`]. This counter is not replicated.
+    /// See [`super::Machine::presence_resets`]. This counter is not replicated.
     resets: u64,
     /// The topics of the most recent resets. A reset of all topics clears this list.
     reset_topics: VecDeque<TopicName>,
-    /// See [`Machine::partial_leaves`]. This counter is not replicated.
+    /// See [`super::Machine::partial_leaves`]. This counter is not replicated.
     partial_leaves: u64,
     /// The row ids of the most recent partial leaves.
     partly_left: VecDeque<u64>,
@@ -333,266 +331,6 @@ impl Presence {
     }
 }
 
-impl Machine {
-    /// Applies a node's report. Joins come first, so that a user who switches topics stays online. The reply,
-    /// `Attended`, counts the joins that were skipped because of a limit.
-    pub(super) fn update_presence(
-        &mut self,
-        node: NodeId,
-        joined: Vec<PresenceEntry>,
-        left: Vec<(TopicName, UserId)>,
-        window: DedupWindow,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
-        let mut changes = Changes::default();
-        let mut skipped = 0;
-        for presence_entry in joined {
-            let Some(topic) = self.with_presence(&presence_entry.topic) else { continue };
-            if self.join(topic, presence_entry, node, &mut changes).is_err() {
-                skipped += 1;
-            }
-        }
-
-        for (topic, user) in left {
-            let row_id = self.with_presence(&topic).and_then(|topic| self.presence.rosters.row_id(&topic, &user));
-            if let Some(row_id) = row_id {
-                self.presence.leave(row_id, node, &mut changes);
-            }
-        }
-
-        self.record_hub_members(&mut changes, window, events);
-        self.emit_presence(changes, window, events);
-        Ok(Reply::Attended { passed_over: skipped })
-    }
-
-    /// Records that a user reads a topic through a node.
-    fn join(
-        &mut self,
-        topic: TopicRef,
-        entry: PresenceEntry,
-        node: NodeId,
-        changes: &mut Changes,
-    ) -> Result<(), MemberLimit> {
-        if let Some(row_id) = self.presence.rosters.row_id(&topic, &entry.user) {
-            self.presence.update(row_id, node, entry, changes);
-            return Ok(());
-        }
-
-        let place = self.find_place(&topic, &entry.topic, &entry.user, 0)?;
-        self.presence.add(topic, entry, node, self.time, changes);
-
-        // Evict after adding, so that a user who evicts their own membership stays online.
-        if let Place::Taken(row_id) = place {
-            self.presence.remove(row_id, changes);
-        }
-        Ok(())
-    }
-
-    /// Removes a node's subscribers. The reply, `Dismissed`, counts the members who left as a result.
-    pub(super) fn clear_node_presence(
-        &mut self,
-        node: NodeId,
-        window: DedupWindow,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
-        let mut changes = Changes::default();
-        for row_id in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
-            self.presence.leave(row_id, node, &mut changes);
-        }
-        self.presence.count_reset_of_all();
-
-        let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
-        self.record_hub_members(&mut changes, window, events);
-        self.emit_presence(changes, window, events);
-        Ok(Reply::Dismissed { members })
-    }
-
-    /// Removes all members of a topic that is deleted, or whose presence setting changes.
-    pub(super) fn reset_presence(&mut self, topic: TopicId, window: DedupWindow, events: &mut Vec<Event>) {
-        self.presence.count_reset(self.topics.by_id(topic).expect("the topic exists").name.clone());
-        self.remove_members(&TopicRef::Existing(topic), window, events);
-    }
-
-    fn remove_members(&mut self, topic: &TopicRef, window: DedupWindow, events: &mut Vec<Event>) {
-        let mut changes = Changes::default();
-        for row_id in self.presence.rosters.row_ids(topic) {
-            self.presence.remove(row_id, &mut changes);
-        }
-        self.emit_presence(changes, window, events);
-    }
-
-    /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are ordinary updates, which a
-    /// resuming client must not miss. They go to the hub's topic for subscriptions if it exists, and otherwise to the
-    /// hub's main topic.
-    fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
-        let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
-        let Some(change) = changes.topics.remove(&TopicRef::Existing(id)) else { return };
-
-        let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
-        let left = changes.left_data.remove(&TopicRef::Existing(id)).into_iter().flatten().map(|data| (data, false));
-        let id = self.topics.get(&TopicName::hub_subscriptions()).map_or(id, |topic| topic.id);
-
-        self.topics.update(id, window, |topic| {
-            for (data, is_present) in joined.chain(left) {
-                let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
-                self.position = self.position.next();
-                events.push(Event::Published(topic.append(message, self.position, self.time, &mut self.payloads)));
-            }
-        });
-    }
-
-    fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
-        self.log_presence(&changes.log, window, events);
-
-        let position = self.position;
-        let now = self.time;
-        let mut emit = |presence: &mut Presence, event: Event| {
-            presence.remember(event.clone(), now);
-            events.push(event);
-        };
-
-        for (topic, change) in changes.topics {
-            self.update_large_room(&topic);
-            let Some(topic) = self.name_of(&topic).cloned() else { continue };
-            for change in change.split().into_iter().map(Arc::new) {
-                self.presence.version += 1;
-                let version = self.presence.version;
-                emit(&mut self.presence, Event::Presence { topic: topic.clone(), position, version, change });
-            }
-        }
-
-        // A user who came online and left again within this command gets no status event.
-        let is_online = |user: &UserId| self.presence.is_online(user);
-        let came_online = changes.came_online.iter().filter(|user| is_online(user));
-        let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.came_online.contains(user));
-        for user in came_online.chain(gone).cloned().collect::<Vec<_>>() {
-            self.presence.version += 1;
-            let version = self.presence.version;
-            let since = self.presence.online_since(&user);
-            emit(&mut self.presence, Event::Status { user, position, version, since });
-        }
-    }
-
-    /// Whether a topic exists and has presence, or is missing and has members.
-    #[must_use]
-    pub fn has_presence(&self, topic: &TopicName) -> bool {
-        self.with_presence(topic).is_some()
-    }
-
-    /// The first `limit` members of a topic after `after`. `None` unless it [has presence](Self::has_presence).
-    #[must_use]
-    pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
-        let topic = self.with_presence(topic)?;
-        let Presence { rows, rosters, version, .. } = &self.presence;
-        let rows = rosters.members(&topic, after).take(limit).filter_map(|(_, row_id)| rows.get(row_id));
-        Some(Roster {
-            version: *version,
-            count: rosters.count(&topic),
-            members: rows.map(|row| row.member()).collect(),
-        })
-    }
-
-    #[must_use]
-    pub fn online_since(&self, user: &UserId) -> Option<Timestamp> {
-        self.presence.online_since(user)
-    }
-
-    /// See [`Roster::version`].
-    #[must_use]
-    pub fn presence_version(&self) -> u64 {
-        self.presence.version
-    }
-
-    /// Where a user is online. `None` if offline.
-    #[must_use]
-    pub fn user_status(&self, user: &UserId) -> Option<UserStatus> {
-        let rows = self.presence.users.rows(user.as_str()).filter_map(|row_id| self.presence.rows.get(row_id));
-        let topics = rows.filter_map(|row| {
-            let name = self.name_of(&row.topic)?.clone();
-            Some((name, row.since, row.nodes.as_slice().to_vec()))
-        });
-        Some(UserStatus { since: self.presence.online_since(user)?, topics: topics.collect() })
-    }
-
-    /// The data of a user who reads a topic through a node. `None` if the user isn't known to do so.
-    #[must_use]
-    pub fn presence_entry(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
-        let (data, nodes) = self.member(topic, user)?;
-        nodes.contains(&node).then_some(data)
-    }
-
-    /// The data of a member, and the nodes through which they read the topic.
-    pub(crate) fn member(&self, topic: &TopicName, user: &UserId) -> Option<(Option<&MemberData>, &[NodeId])> {
-        let row_id = self.presence.rosters.row_id(&self.with_presence(topic)?, user)?;
-        let row = self.presence.rows.get(row_id)?;
-        Some((row.data.as_ref(), row.nodes.as_slice()))
-    }
-
-    /// The users who read topics through a node.
-    pub fn presence_entries(&self, node: NodeId) -> impl Iterator<Item = (&TopicName, &UserId)> {
-        self.presence_entries_from(node, 0).map(|(_, topic, user)| (topic, user))
-    }
-
-    /// Like [`Self::presence_entries`], but starts at `row_id`. Each entry comes with the row id at which to continue.
-    pub(crate) fn presence_entries_from(
-        &self,
-        node: NodeId,
-        row_id: u64,
-    ) -> impl Iterator<Item = (u64, &TopicName, &UserId)> {
-        let row_ids = self.presence.nodes.get(&node).into_iter().flat_map(move |row_ids| row_ids.range(row_id..));
-        row_ids.filter_map(|row_id| {
-            let row = self.presence.rows.get(*row_id)?;
-            Some((row_id + 1, self.name_of(&row.topic)?, &row.user))
-        })
-    }
-
-    /// The nodes that have subscribers.
-    pub fn nodes_with_presence(&self) -> impl Iterator<Item = NodeId> {
-        self.presence.nodes.keys().copied()
-    }
-
-    /// The number of members of all topics.
-    #[must_use]
-    pub fn member_count(&self) -> usize {
-        self.presence.rows.len()
-    }
-
-    /// Increases when nodes may have to report their subscribers again: presence was enabled on a topic, or cleared for
-    /// a node that may still be running.
-    #[must_use]
-    pub fn presence_resets(&self) -> u64 {
-        self.presence.resets
-    }
-
-    /// The topics that were reset since [`Self::presence_resets`] had this value. Returns `None` if any topic may have
-    /// been reset.
-    pub(crate) fn topics_reset_since(&self, resets: u64) -> Option<Vec<TopicName>> {
-        let count = self.presence.resets.checked_sub(resets)?;
-        Some(last_n(&self.presence.reset_topics, count)?.cloned().collect())
-    }
-
-    /// Counts *partial leaves*: a member leaves one node, but stays on another node that may have different data for
-    /// them. The remaining node then reports its data again.
-    pub(crate) fn partial_leaves(&self) -> u64 {
-        self.presence.partial_leaves
-    }
-
-    /// The members with a partial leave since [`Self::partial_leaves`] had this value. Returns `None` if they are no
-    /// longer all known.
-    pub(crate) fn partly_left_since(&self, leaves: u64) -> Option<Vec<(TopicName, UserId)>> {
-        let count = self.presence.partial_leaves.checked_sub(leaves)?;
-        let row_ids = last_n(&self.presence.partly_left, count)?;
-        let rows = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id));
-        Some(rows.filter_map(|row| Some((self.name_of(&row.topic)?.clone(), row.user.clone()))).collect())
-    }
-}
-
-/// The last `count` items, or `None` if there are fewer.
-fn last_n<T>(items: &VecDeque<T>, count: u64) -> Option<impl Iterator<Item = &T>> {
-    let start = items.len().checked_sub(usize::try_from(count).ok()?)?;
-    Some(items.range(start..))
-}
-
 impl RosterChange {
     fn users(&self) -> usize {
         self.joined.len() + self.updated.len() + self.left.len()
@@ -610,20 +348,6 @@ impl RosterChange {
             self.updated.chunks(MEMBERS_PER_EVENT_MAX).map(|part| Self { updated: part.to_vec(), ..Self::default() });
         let left = self.left.chunks(MEMBERS_PER_EVENT_MAX).map(|part| Self { left: part.to_vec(), ..Self::default() });
         joined.chain(updated).chain(left).collect()
-    }
-}
-
-impl Event {
-    /// The position of the message, or the last one assigned before the event.
-    #[must_use]
-    pub fn position(&self) -> Position {
-        match self {
-            Self::TopicCreated { position, .. }
-            | Self::TopicDeleted { position, .. }
-            | Self::Presence { position, .. }
-            | Self::Status { position, .. } => *position,
-            Self::Published(message) => message.position,
-        }
     }
 }
 

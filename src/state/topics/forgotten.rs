@@ -69,7 +69,6 @@ impl Forgotten {
         let same = self.starting_with(start.to_owned());
         let same = same.take_while(move |(pattern, _)| is_prefix || pattern.as_str() == start);
 
-
         // A summary may also have a wildcard in place of any level.
         let level_starts = std::iter::once(0).chain(start.match_indices(':').map(|(at, _)| at + 1));
         let parents = level_starts.filter_map(|at| start.get(..at));

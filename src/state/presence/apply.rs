@@ -1,0 +1,150 @@
+//! Applies presence commands, and turns their changes into events.
+
+use std::sync::Arc;
+
+use super::admission::Place;
+use super::{Changes, MemberLimit, Presence, PresenceEntry, TopicRef};
+use crate::domain::{Headers, NewMessage, NodeId, TopicName, UserId};
+use crate::state::log::{Event, Outcome, Reply};
+use crate::state::{DedupWindow, Machine, TopicId};
+
+impl Machine {
+    /// Applies a node's report. Joins come first, so that a user who switches topics stays online. The reply,
+    /// `Attended`, counts the joins that were skipped because of a limit.
+    pub(in crate::state) fn update_presence(
+        &mut self,
+        node: NodeId,
+        joined: Vec<PresenceEntry>,
+        left: Vec<(TopicName, UserId)>,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let mut changes = Changes::default();
+        let mut skipped = 0;
+        for presence_entry in joined {
+            let Some(topic) = self.with_presence(&presence_entry.topic) else { continue };
+            if self.join(topic, presence_entry, node, &mut changes).is_err() {
+                skipped += 1;
+            }
+        }
+
+        for (topic, user) in left {
+            let row_id = self.with_presence(&topic).and_then(|topic| self.presence.rosters.row_id(&topic, &user));
+            if let Some(row_id) = row_id {
+                self.presence.leave(row_id, node, &mut changes);
+            }
+        }
+
+        self.record_hub_members(&mut changes, window, events);
+        self.emit_presence(changes, window, events);
+        Ok(Reply::Attended { passed_over: skipped })
+    }
+
+    /// Records that a user reads a topic through a node.
+    pub(super) fn join(
+        &mut self,
+        topic: TopicRef,
+        entry: PresenceEntry,
+        node: NodeId,
+        changes: &mut Changes,
+    ) -> Result<(), MemberLimit> {
+        if let Some(row_id) = self.presence.rosters.row_id(&topic, &entry.user) {
+            self.presence.update(row_id, node, entry, changes);
+            return Ok(());
+        }
+
+        let place = self.find_place(&topic, &entry.topic, &entry.user, 0)?;
+        self.presence.add(topic, entry, node, self.time, changes);
+
+        // Evict after adding, so that a user who evicts their own membership stays online.
+        if let Place::Taken(row_id) = place {
+            self.presence.remove(row_id, changes);
+        }
+        Ok(())
+    }
+
+    /// Removes a node's subscribers. The reply, `Dismissed`, counts the members who left as a result.
+    pub(in crate::state) fn clear_node_presence(
+        &mut self,
+        node: NodeId,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let mut changes = Changes::default();
+        for row_id in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
+            self.presence.leave(row_id, node, &mut changes);
+        }
+        self.presence.count_reset_of_all();
+
+        let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
+        self.record_hub_members(&mut changes, window, events);
+        self.emit_presence(changes, window, events);
+        Ok(Reply::Dismissed { members })
+    }
+
+    /// Removes all members of a topic that is deleted, or whose presence setting changes.
+    pub(in crate::state) fn reset_presence(&mut self, topic: TopicId, window: DedupWindow, events: &mut Vec<Event>) {
+        self.presence.count_reset(self.topics.by_id(topic).expect("the topic exists").name.clone());
+        self.remove_members(&TopicRef::Existing(topic), window, events);
+    }
+
+    pub(super) fn remove_members(&mut self, topic: &TopicRef, window: DedupWindow, events: &mut Vec<Event>) {
+        let mut changes = Changes::default();
+        for row_id in self.presence.rosters.row_ids(topic) {
+            self.presence.remove(row_id, &mut changes);
+        }
+        self.emit_presence(changes, window, events);
+    }
+
+    /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are ordinary updates, which a
+    /// resuming client must not miss. They go to the hub's topic for subscriptions if it exists, and otherwise to the
+    /// hub's main topic.
+    fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
+        let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
+        let Some(change) = changes.topics.remove(&TopicRef::Existing(id)) else { return };
+
+        let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
+        let left = changes.left_data.remove(&TopicRef::Existing(id)).into_iter().flatten().map(|data| (data, false));
+        let id = self.topics.get(&TopicName::hub_subscriptions()).map_or(id, |topic| topic.id);
+
+        self.topics.update(id, window, |topic| {
+            for (data, is_present) in joined.chain(left) {
+                let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
+                self.position = self.position.next();
+                events.push(Event::Published(topic.append(message, self.position, self.time, &mut self.payloads)));
+            }
+        });
+    }
+
+    pub(super) fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
+        self.log_presence(&changes.log, window, events);
+
+        let position = self.position;
+        let now = self.time;
+        let mut emit = |presence: &mut Presence, event: Event| {
+            presence.remember(event.clone(), now);
+            events.push(event);
+        };
+
+        for (topic, change) in changes.topics {
+            self.update_large_room(&topic);
+            let Some(topic) = self.name_of(&topic).cloned() else { continue };
+            for change in change.split().into_iter().map(Arc::new) {
+                self.presence.version += 1;
+                let version = self.presence.version;
+                emit(&mut self.presence, Event::Presence { topic: topic.clone(), position, version, change });
+            }
+        }
+
+        // A user who came online and left again within this command gets no status event.
+        let is_online = |user: &UserId| self.presence.is_online(user);
+        let came_online = changes.came_online.iter().filter(|user| is_online(user));
+        let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.came_online.contains(user));
+        for user in came_online.chain(gone).cloned().collect::<Vec<_>>() {
+            self.presence.version += 1;
+            let version = self.presence.version;
+            let since = self.presence.online_since(&user);
+            emit(&mut self.presence, Event::Status { user, position, version, since });
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Publishing a batch of messages to one topic.
+
+use std::collections::BTreeMap;
+
+use super::log::{Event, Outcome, Published, Refusal, Reply};
+use super::topics::keys::IdempotencyRecord;
+use super::topics::topic::TopicId;
+use super::{DedupWindow, Machine};
+use crate::domain::topic_settings::{DefaultSettings, TopicSettings};
+use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName, WriterSeq};
+
+/// What to do with one message of a batch. The whole batch is decided before the state changes.
+pub(super) enum Decision {
+    Store,
+    /// The topic knows the message's idempotency key, so the reply describes the original message.
+    Duplicate(Published),
+    /// The message has the same idempotency key as the earlier message with this index in the batch.
+    SameAs(usize),
+}
+
+impl Decision {
+    fn stores(&self) -> bool {
+        matches!(self, Self::Store)
+    }
+}
+
+/// The topic that a batch is published to.
+pub(super) enum Target {
+    Existing(TopicId),
+    /// The topic has to be created with these settings.
+    New(TopicSettings),
+}
+
+impl Machine {
+    /// Publishes all messages, or none. `first` is the writer seq of the first message, if the publisher assigns them.
+    pub(super) fn publish(
+        &mut self,
+        name: &TopicName,
+        messages: Vec<NewMessage>,
+        create: Option<DefaultSettings>,
+        first: Option<WriterSeq>,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let (target, decisions) = self.plan_publish(name, &messages, create, first, window)?;
+        let highest_writer_seq = first.and_then(|first| {
+            let last_stored = decisions.iter().rposition(Decision::stores)?;
+            Some(first.plus(last_stored))
+        });
+        let id = match target {
+            Target::Existing(id) => id,
+            Target::New(new) => self.create(name, new, events).id,
+        };
+
+        let published = self.topics.update(id, window, |topic| {
+            let mut published: Vec<Published> = Vec::with_capacity(decisions.len());
+            for (message, decision) in messages.into_iter().zip(decisions) {
+                published.push(match decision {
+                    Decision::Store => {
+                        self.position = self.position.next();
+                        let message = topic.append(message, self.position, self.time, &mut self.payloads);
+                        let published = Published::of(&message);
+                        events.push(Event::Published(message));
+                        published
+                    }
+                    Decision::Duplicate(first) => first,
+                    Decision::SameAs(index) => {
+                        let first = published.get(index).expect("an earlier message of the batch");
+                        Published { repeated: true, ..*first }
+                    }
+                });
+            }
+
+            topic.keys.prune_excess(window);
+            if let Some(highest) = highest_writer_seq {
+                topic.change_rare(|rare| rare.writer_seq = highest);
+            }
+            published
+        });
+        Ok(Reply::Published(published.expect("the topic was there, or was created")))
+    }
+
+    /// Validates a publish and finds its duplicates, without changing the state.
+    pub(super) fn plan_publish(
+        &self,
+        name: &TopicName,
+        messages: &[NewMessage],
+        create: Option<DefaultSettings>,
+        first: Option<WriterSeq>,
+        window: DedupWindow,
+    ) -> Result<(Target, Vec<Decision>), Refusal> {
+        let Some(topic) = self.topics.get(name) else {
+            let default = create.ok_or(Refusal::TopicNotFound)?;
+            if self.is_gone(name) {
+                return Err(Refusal::TopicEnded);
+            }
+            self.check_topic_quota(name)?;
+            return Ok((Target::New(self.new_topic(name, default)), plan(messages, |_| None)?));
+        };
+
+        let decisions = plan(messages, |key| topic.keys.get(key, window, self.time))?;
+        // A batch of duplicates always succeeds.
+        if let Some(line) = decisions.iter().position(Decision::stores) {
+            if first.is_some_and(|first| first.plus(line) <= topic.writer_seq()) {
+                return Err(Refusal::WriterSeqReused { line });
+            }
+            if topic.closed {
+                return Err(Refusal::TopicEnded);
+            }
+        }
+        Ok((Target::Existing(topic.id), decisions))
+    }
+}
+
+/// Decides what to do with each message of a batch, given the known idempotency keys.
+fn plan<'a>(
+    messages: &[NewMessage],
+    known: impl Fn(&IdempotencyKey) -> Option<&'a IdempotencyRecord>,
+) -> Result<Vec<Decision>, Refusal> {
+    let mut earlier: BTreeMap<&IdempotencyKey, (usize, Fingerprint)> = BTreeMap::new();
+    let mut decisions = Vec::with_capacity(messages.len());
+    for (index, message) in messages.iter().enumerate() {
+        let Some((key, fingerprint)) = &message.key else {
+            decisions.push(Decision::Store);
+            continue;
+        };
+
+        let (first, decision) = if let Some(record) = known(key) {
+            (record.fingerprint, Decision::Duplicate(record.duplicate_reply()))
+        } else if let Some((index, fingerprint)) = earlier.get(key) {
+            (*fingerprint, Decision::SameAs(*index))
+        } else {
+            earlier.insert(key, (index, *fingerprint));
+            (*fingerprint, Decision::Store)
+        };
+
+        if first != *fingerprint {
+            return Err(Refusal::KeyReused { line: index });
+        }
+
+        decisions.push(decision);
+    }
+    Ok(decisions)
+}
