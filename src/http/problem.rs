@@ -413,7 +413,7 @@ impl From<Refusal> for Problem {
                 format!("There are {POLICIES_MAX} policies already. Use patterns that match more topics."),
             ),
             // `POST /messages` names the line and the cause.
-            Refusal::Lines(_) => Self::new(Code::InvalidBody, "Nothing was stored: a line was refused."),
+            Refusal::Item(_) => Self::new(Code::InvalidBody, "Nothing was stored: a line was refused."),
             Refusal::Revoked => Self::new(Code::InvalidToken, "The token was revoked."),
             Refusal::KeyReused { .. } => Self::new(
                 Code::KeyReused,

@@ -10,7 +10,7 @@ use super::requester::Requester;
 use super::{App, Code, Problem, ProblemType};
 use crate::domain::{Timestamp, TopicName};
 use crate::node::{Addition, CreationLock, Stored};
-use crate::state::Part;
+use crate::state::TopicMessages;
 
 /// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so it stays taken.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl App {
     }
 
     /// Call it just before the write.
-    pub(super) fn charge(&self, requester: &Requester, parts: &[Part<'_>]) -> Result<Charge<'_>, Problem> {
+    pub(super) fn charge(&self, requester: &Requester, parts: &[TopicMessages<'_>]) -> Result<Charge<'_>, Problem> {
         let addition = self.node.growth().addition(parts);
         let user = has_quotas(&requester.caller).then(|| requester.limit_key()).flatten();
         if let Some(user) = &user {

@@ -11,7 +11,7 @@ use crate::consensus::Consensus;
 use crate::control::ClusterState;
 use crate::domain::{NewMessage, TopicName};
 use crate::health::{Finding, Growth, Ranking};
-use crate::state::Part;
+use crate::state::TopicMessages;
 
 /// The counts are halved this often, so that recent growth stands out.
 const HALF_LIFE: Duration = Duration::from_secs(6 * 3_600);
@@ -61,7 +61,7 @@ impl GrowthTracker {
     }
 
     /// Duplicates add nothing, and neither do the messages of a topic that keeps none.
-    pub(crate) fn addition(&self, parts: &[Part<'_>]) -> Addition {
+    pub(crate) fn addition(&self, parts: &[TopicMessages<'_>]) -> Addition {
         let mut addition = Addition::default();
         self.consensus.replica().read(|machine| {
             for &(topic, messages) in parts {

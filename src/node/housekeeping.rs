@@ -68,7 +68,7 @@ pub(super) async fn apply_limits(writer: &Writer) {
     let limits = settings.limits;
     let format = FormatVersion::LIMITS;
     let (differ, is_full) =
-        consensus.replica().read(|machine| (machine.limits() != limits, machine.needs_to_share_places()));
+        consensus.replica().read(|machine| (machine.limits() != limits, machine.needs_fair_eviction()));
     if differ && formats.has_node_older_than(format) {
         WARNED.call_once(|| {
                 warn!(

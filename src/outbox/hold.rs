@@ -17,7 +17,7 @@ use tracing::warn;
 use crate::domain::{Position, Selection, TopicName};
 use crate::node::write::WriteError;
 use crate::node::{Node, ReadAheadRows};
-use crate::state::Line;
+use crate::state::BatchItem;
 use crate::webhook::{Reading, keeps_a_request};
 
 /// The budget for each [`Wait`]. It is for all rows together, from one time that the outbox has caught up to the next.
@@ -77,7 +77,7 @@ impl Hold {
     pub(super) async fn admit(
         &mut self,
         node: &Node,
-        lines: &mut Vec<Line>,
+        lines: &mut Vec<BatchItem>,
         deadline: Instant,
     ) -> Result<Option<(TopicName, Wait)>, WriteError> {
         let reading = *self.reading.borrow_and_update();
@@ -87,7 +87,7 @@ impl Hold {
             return Ok(Some((first, Wait::Acknowledgement)));
         }
         lines.truncate(self.lines_within_read(node, lines, reading));
-        let harmless = node.lines_before_eviction(lines, &self.topics, node.webhook_position(), |_, _| true);
+        let harmless = node.items_before_eviction(lines, &self.topics, node.webhook_position(), |_, _| true);
         let evicting = lines.iter().skip(harmless).filter(|line| self.topics.contains(&line.topic));
         self.evicting_topics = evicting.map(|line| line.topic.clone()).collect();
         Ok(lines.is_empty().then_some((first, Wait::Read)))
@@ -132,7 +132,7 @@ impl Hold {
     async fn lines_within_acknowledged(
         &self,
         node: &Node,
-        lines: &[Line],
+        lines: &[BatchItem],
         reading: Reading,
         deadline: Instant,
     ) -> Result<usize, WriteError> {
@@ -140,7 +140,7 @@ impl Hold {
             return Ok(lines.len());
         }
         // The next leader starts at the saved cursor, and would report what was evicted after that as a gap.
-        let count = || node.lines_before_eviction(lines, &self.topics, node.webhook_position(), keeps_a_request);
+        let count = || node.items_before_eviction(lines, &self.topics, node.webhook_position(), keeps_a_request);
         match (count(), reading.acknowledged) {
             (admitted, Some(cursor)) if admitted < lines.len() => {
                 node.save_webhook(cursor, deadline).await.map(|()| count())
@@ -150,7 +150,7 @@ impl Hold {
     }
 
     /// How many of the first lines need not wait for the webhook to read.
-    fn lines_within_read(&mut self, node: &Node, lines: &[Line], reading: Reading) -> usize {
+    fn lines_within_read(&mut self, node: &Node, lines: &[BatchItem], reading: Reading) -> usize {
         self.live_up_to = self.live_up_to.max(take_last_position(node, &mut self.live_topics));
         if self.is_spent(Wait::Read) {
             return lines.len();
@@ -158,13 +158,13 @@ impl Hold {
         if reading.position < self.live_up_to {
             return lines.iter().take_while(|line| !self.topics.contains(&line.topic)).count();
         }
-        let harmless = node.lines_before_eviction(lines, &self.topics, reading.position, |_, _| true);
+        let harmless = node.items_before_eviction(lines, &self.topics, reading.position, |_, _| true);
         if harmless == lines.len() || !reading.is_caught_up {
             return harmless;
         }
         // The webhook gets these as they are published, also those that evict each other.
         let (mut live, mut bytes) = (0, 0);
-        for Line { topic, message, .. } in lines {
+        for BatchItem { topic, message, .. } in lines {
             if self.topics.contains(topic) {
                 if bytes >= LIVE_BYTES_MAX {
                     break;

@@ -10,7 +10,7 @@ use crate::domain::{
     TopicNameError,
 };
 use crate::node::Node;
-use crate::state::{LineRefusal, OutboxRow};
+use crate::state::{ItemRefusal, OutboxRow};
 
 /// The columns of a row that make its message.
 pub(super) struct Content<'a> {
@@ -56,14 +56,14 @@ pub(super) enum Reason {
     Incomplete,
 }
 
-impl From<&LineRefusal> for Reason {
-    fn from(refusal: &LineRefusal) -> Self {
+impl From<&ItemRefusal> for Reason {
+    fn from(refusal: &ItemRefusal) -> Self {
         match *refusal {
-            LineRefusal::TopicNotFound => Self::TopicNotFound,
-            LineRefusal::TopicEnded => Self::TopicEnded,
-            LineRefusal::TopicsFull => Self::TopicsFull,
-            LineRefusal::KeyReused => Self::KeyReused,
-            LineRefusal::TooLarge { bytes_max } => Self::TooLargeForTopic { bytes_max },
+            ItemRefusal::TopicNotFound => Self::TopicNotFound,
+            ItemRefusal::TopicEnded => Self::TopicEnded,
+            ItemRefusal::TopicsFull => Self::TopicsFull,
+            ItemRefusal::KeyReused => Self::KeyReused,
+            ItemRefusal::TooLarge { bytes_max } => Self::TooLargeForTopic { bytes_max },
         }
     }
 }

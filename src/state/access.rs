@@ -118,7 +118,7 @@ impl Machine {
         let is_new = self.access.tickets.get(&key).is_none();
         let is_full = is_new && self.access.tickets.len() >= self.limits.tickets;
         let evicted =
-            if is_full && self.shares_places() { self.access.tickets.giving_way_to(&ticket).copied() } else { None };
+            if is_full && self.evicts_fairly() { self.access.tickets.victim_for(&ticket).copied() } else { None };
         if is_full && evicted.is_none() {
             return Err(Refusal::TicketsFull);
         }

@@ -28,7 +28,7 @@ impl Machine {
             match due {
                 Due::End(topic) => self.end_idle_topic(topic, dedup_window, events),
                 Due::Deletion(name) => {
-                    let is_gone = self.format >= FormatVersion::ADDED && self.final_position(&name).is_some();
+                    let is_gone = self.format >= FormatVersion::V9 && self.final_position(&name).is_some();
                     self.keep_members(&name);
                     let deleted = self.delete_topic(name, is_gone, dedup_window, events);
                     debug_assert_eq!(deleted, Ok(Reply::TopicDeleted));
@@ -67,7 +67,7 @@ impl Machine {
             Command::PublishNumbered { topic, messages, create, first } => {
                 self.plan_publish(topic, messages, *create, Some(*first), self.window).err()
             }
-            Command::PublishLines(lines) => self.first_refused(lines).map(|refused| Refusal::Lines(Some(refused))),
+            Command::PublishItems(items) => self.first_refused(items).map(|refused| Refusal::Item(Some(refused))),
             // These commands are never refused, or never raise the data format.
             Command::Feed { .. }
             | Command::Advance { .. }
@@ -101,7 +101,7 @@ impl Machine {
             Command::PublishNumbered { topic, messages, create, first } => {
                 self.publish(&topic, messages, create, Some(first), window, events)
             }
-            Command::PublishLines(lines) => self.publish_lines(lines, window, events),
+            Command::PublishItems(items) => self.publish_items(items, window, events),
             Command::Feed { after_batch, rows } => {
                 self.feed(after_batch, rows, window, events);
                 Ok(Reply::Done)
@@ -153,7 +153,7 @@ impl Machine {
         if let Some(topic) = self.plan_creation(name, wanted)? {
             return Ok(Reply::TopicExists(topic.info()));
         }
-        let settings = wanted.applied_to(&self.new_topic(name, default));
+        let settings = wanted.applied_to(&self.new_topic_settings(name, default));
         Ok(Reply::TopicCreated(self.create(name, settings, events).info()))
     }
 
@@ -180,7 +180,7 @@ impl Machine {
         let predecessor_offsets = self.tombstones.take_last_offsets(name);
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
         if settings.presence {
-            self.presence.count_reset(name.clone());
+            self.presence.request_topic_report(name.clone());
         }
 
         self.topics.create(name.clone(), settings, self.time, predecessor_offsets)
@@ -208,10 +208,10 @@ impl Machine {
         let now = self.time;
         let info = self.topics.update(id, window, |topic| {
             if settings.end.after_seconds != before.end.after_seconds {
-                topic.change_rare(|rare| rare.end_set_at = now);
+                topic.update_rare_fields(|rare| rare.end_set_at = now);
             }
             if settings.expiry != before.expiry {
-                topic.change_rare(|rare| rare.expiry_set_at = now);
+                topic.update_rare_fields(|rare| rare.expiry_set_at = now);
             }
             topic.settings = settings;
             topic.enforce_retention(now, &mut self.payloads);

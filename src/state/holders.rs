@@ -36,12 +36,12 @@ impl Holders {
 
     /// The holder with the most rows. A tie goes to the name that sorts last.
     pub(super) fn largest(&self) -> Option<&str> {
-        let with_one = || self.rows.range(self.rows.all()).next_back().map(|(holder, _)| &**holder);
-        self.ranking.last().map(|(_, holder)| &**holder).or_else(with_one)
+        let last_by_name = || self.rows.range(self.rows.all()).next_back().map(|(holder, _)| &**holder);
+        self.ranking.last().map(|(_, holder)| &**holder).or_else(last_by_name)
     }
 
     /// The holder who must lose a row to make room for `newcomer`, if any.
-    pub(super) fn giving_way_to(&self, newcomer: &str) -> Option<&str> {
+    pub(super) fn victim_for(&self, newcomer: &str) -> Option<&str> {
         let (most, holder) = self.ranking.last()?;
         (*most > self.count(newcomer) + 1).then_some(&**holder)
     }
@@ -49,7 +49,7 @@ impl Holders {
     /// Adds a row, which must not be present yet.
     pub(super) fn insert(&mut self, holder: Arc<str>, row_id: u64) {
         let count = self.count(&holder);
-        self.rank(&holder, count, count + 1);
+        self.update_ranking(&holder, count, count + 1);
         self.rows.insert((holder, row_id));
         self.len += 1;
     }
@@ -62,12 +62,12 @@ impl Holders {
         };
 
         let count = self.count(holder);
-        self.rank(&row.0, count, count - 1);
+        self.update_ranking(&row.0, count, count - 1);
         self.rows.remove(&row);
         self.len -= 1;
     }
 
-    fn rank(&mut self, holder: &Arc<str>, before: usize, after: usize) {
+    fn update_ranking(&mut self, holder: &Arc<str>, before: usize, after: usize) {
         if before > 1 {
             self.ranking.remove(&(before, Arc::clone(holder)));
         }
@@ -107,7 +107,7 @@ mod tests {
                 prop_assert_eq!((holders.len(), holders.largest()), (model.len(), largest));
                 prop_assert_eq!(Vec::from_iter(holders.rows(&name)), rows(&name));
                 let giving_way = largest.filter(|holder| rows(holder).len() >= rows(&name).len() + 2);
-                prop_assert_eq!(holders.giving_way_to(&name), giving_way);
+                prop_assert_eq!(holders.victim_for(&name), giving_way);
             }
         }
     }

@@ -43,7 +43,7 @@ impl Machine {
         let subscriptions = self.presence.subscription_count() as u64;
         Limits {
             // In older formats, the hub's subscriptions also count towards the member limit.
-            members: self.member_count() as u64 - if self.shares_places() { subscriptions } else { 0 },
+            members: self.member_count() as u64 - if self.evicts_fairly() { subscriptions } else { 0 },
             tickets: self.access.tickets.len(),
             revocations: self.access.revocations.len(),
             subscriptions,
@@ -51,24 +51,24 @@ impl Machine {
     }
 
     /// Whether a limit is reached at which fair eviction would apply, but the data format doesn't support it yet.
-    pub(crate) fn needs_to_share_places(&self) -> bool {
+    pub(crate) fn needs_fair_eviction(&self) -> bool {
         let usage = self.usage();
         let limits = self.limits;
-        !self.shares_places()
+        !self.evicts_fairly()
             && (usage.members >= limits.members
                 || usage.tickets >= limits.tickets
                 || usage.subscriptions >= limits.subscriptions)
     }
 
     /// Whether a new item at a limit evicts an item of the [largest holder](super::holders).
-    pub(super) fn shares_places(&self) -> bool {
+    pub(super) fn evicts_fairly(&self) -> bool {
         self.format >= FormatVersion::LIMITS
     }
 
     pub(super) fn set_limits(&mut self, limits: Limits) -> Outcome {
         self.limits = limits;
         // Users who were rejected by the old limits may be admitted now.
-        self.presence.count_reset_of_all();
+        self.presence.request_full_report();
         Ok(Reply::Done)
     }
 }

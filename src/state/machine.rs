@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::access::Access;
 use super::log::Command;
 use super::persist::digest::RecentDigests;
-use super::persist::salvage::{LostTopic, StandIns};
+use super::persist::salvage::{LostTopic, Placeholders};
 use super::presence::{LostChanges, Presence};
 use super::read::timeline::Timeline;
 use super::topics::deleted_messages::DeletedMessages;
@@ -20,7 +20,7 @@ use super::topics::policies::Policies;
 use super::topics::tombstones::{TOMBSTONES_MAX, Tombstones};
 use super::topics::topic::{Topic, TopicId, TopicInfo};
 use super::topics::topic_map::TopicMap;
-use super::{DedupWindow, FormatVersion, Limits, OutboxBatch, Part, Quotas};
+use super::{DedupWindow, FormatVersion, Limits, OutboxBatch, Quotas, TopicMessages};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{
     Cursor, Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, Timestamp, TopicName,
@@ -56,7 +56,7 @@ pub struct Machine {
     pub(super) timeline: Timeline,
     /// The last entry of the checkpoint that this state machine was restored from, or 0.
     pub(super) restored: LogIndex,
-    pub(super) stand_ins: BTreeMap<TopicId, StandIns>,
+    pub(super) placeholders: BTreeMap<TopicId, Placeholders>,
     pub(super) lost_topics: Vec<LostTopic>,
     /// Recent hashes of the state, to compare nodes.
     pub(super) recent_digests: RecentDigests,
@@ -93,7 +93,7 @@ impl Machine {
             deleted_messages: DeletedMessages::default(),
             timeline: Timeline::default(),
             restored: LogIndex::default(),
-            stand_ins: BTreeMap::new(),
+            placeholders: BTreeMap::new(),
             lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
         }
@@ -150,9 +150,9 @@ impl Machine {
 
     /// Whether publishing these messages would grow the topics beyond `bytes_max` together. A topic that is at its own limits
     /// doesn't grow.
-    pub(crate) fn exceeds_total(&self, parts: &[Part<'_>], bytes_max: u64) -> bool {
+    pub(crate) fn exceeds_total(&self, batch: &[TopicMessages<'_>], bytes_max: u64) -> bool {
         let sizes = || {
-            parts
+            batch
                 .iter()
                 .flat_map(|(name, messages)| messages.iter().map(|message| (*name, message.size_bytes() as u64)))
         };
@@ -168,7 +168,7 @@ impl Machine {
             by_topic.entry(name).or_default().push(bytes);
         }
         let growth = |(name, sizes): (&TopicName, Vec<u64>)| match self.topics.get(name) {
-            Some(topic) => topic.bytes_with(&sizes).saturating_sub(topic.bytes()),
+            Some(topic) => topic.bytes_after_append(&sizes).saturating_sub(topic.bytes()),
             None => sizes.iter().sum(),
         };
         exceeds(by_topic.into_iter().map(growth).sum())
@@ -203,9 +203,9 @@ impl Machine {
     pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<Command> {
         // Upgrade well before tombstones are dropped, because one entry can delete thousands of topics.
         let may_drop_tombstones = self.topics.len() + self.tombstones.rows.len() >= TOMBSTONES_MAX / 10 * 9;
-        let needs_upgrade = may_drop_tombstones || self.topics.has_ended_and_expiring;
-        if needs_upgrade && self.format < FormatVersion::ADDED {
-            return Some(Command::Upgrade(FormatVersion::ADDED));
+        let needs_upgrade = may_drop_tombstones || self.topics.has_ended_expiring_topic;
+        if needs_upgrade && self.format < FormatVersion::V9 {
+            return Some(Command::Upgrade(FormatVersion::V9));
         }
 
         if self.topics.key_counts().next_to_forget(keys_max).is_some() {
@@ -235,7 +235,7 @@ impl Machine {
         messages: &[NewMessage],
         create: Option<DefaultSettings>,
     ) -> Option<(usize, u64)> {
-        let new = || Some(self.new_topic(topic, create?).retention);
+        let new = || Some(self.new_topic_settings(topic, create?).retention);
         let topic = self.topics.get(topic);
         let retention = topic.map(|topic| topic.settings.retention).or_else(new)?;
 

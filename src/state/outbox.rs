@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::log::Event;
-use super::{DedupWindow, Line, LineRefusal, Machine};
+use super::{BatchItem, DedupWindow, ItemRefusal, Machine};
 use crate::domain::{Position, Retention, Selection};
 
 /// Identifies a row of the outbox table. The id alone isn't enough, because ids are reused after the database is
@@ -25,7 +25,7 @@ pub(crate) struct OutboxBatch {
     /// The batch's sequence number, which is zero before the first batch.
     pub(crate) number: u64,
     /// The batch's rows, each with the reason why it was refused, or `None` if it was published.
-    pub(crate) rows: Vec<(OutboxRow, Option<LineRefusal>)>,
+    pub(crate) rows: Vec<(OutboxRow, Option<ItemRefusal>)>,
 }
 
 impl Machine {
@@ -34,37 +34,37 @@ impl Machine {
     }
 
     /// Counts the items before the first item that would end a topic for which an earlier item is refused.
-    pub(crate) fn lines_before_early_end(&self, lines: &[Line]) -> usize {
-        if !lines.iter().any(|line| line.message.end) {
-            return lines.len();
+    pub(crate) fn items_before_early_end(&self, items: &[BatchItem]) -> usize {
+        if !items.iter().any(|item| item.message.end) {
+            return items.len();
         }
 
         let mut incomplete = BTreeSet::new();
-        for (index, (line, decision)) in lines.iter().zip(self.decide(lines.iter(), self.window)).enumerate() {
+        for (index, (item, decision)) in items.iter().zip(self.decide(items.iter(), self.window)).enumerate() {
             if decision.is_err() {
-                incomplete.insert(&line.topic);
-            } else if line.message.end && incomplete.contains(&line.topic) {
+                incomplete.insert(&item.topic);
+            } else if item.message.end && incomplete.contains(&item.topic) {
                 return index;
             }
         }
-        lines.len()
+        items.len()
     }
 
     /// Counts the items before the first item that would evict a message after `position` from one of `topics`. The
     /// evicted message may be the item's own. An eviction is ignored unless `applies` holds for the topic's retention
     /// and the item's size in bytes.
-    pub(crate) fn lines_before_eviction(
+    pub(crate) fn items_before_eviction(
         &self,
-        lines: &[Line],
+        items: &[BatchItem],
         topics: &Selection,
         position: Position,
         applies: fn(Retention, usize) -> bool,
     ) -> usize {
         // The number and size of the messages that each topic must keep.
         let mut needed = BTreeMap::new();
-        let mut fits = |Line { topic: name, message, create }: &'_ Line| {
+        let mut fits = |BatchItem { topic: name, message, create }: &'_ BatchItem| {
             let topic = self.topics.get(name);
-            let new = || Some(self.new_topic(name, (*create)?).retention);
+            let new = || Some(self.new_topic_settings(name, (*create)?).retention);
             let Some(retention) = topic.map(|topic| topic.settings.retention).or_else(new) else { return true };
             let (count, bytes) =
                 needed.entry(name.clone()).or_insert_with(|| topic.map_or((0, 0), |topic| topic.size_after(position)));
@@ -81,7 +81,7 @@ impl Machine {
             keeps_all || !applies(retention, message.size_bytes())
         };
 
-        lines.iter().take_while(|line| !topics.contains(&line.topic) || fits(line)).count()
+        items.iter().take_while(|item| !topics.contains(&item.topic) || fits(item)).count()
     }
 
     /// Records the outbox's next batch, and stores the items that aren't refused. Does nothing unless `after_batch` is
@@ -89,7 +89,7 @@ impl Machine {
     pub(super) fn feed(
         &mut self,
         after_batch: u64,
-        rows: Vec<(OutboxRow, Line)>,
+        rows: Vec<(OutboxRow, BatchItem)>,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) {
@@ -97,11 +97,11 @@ impl Machine {
             return;
         }
 
-        let decisions: Vec<_> = self.decide(rows.iter().map(|(_, line)| line), window).collect();
+        let decisions: Vec<_> = self.decide(rows.iter().map(|(_, item)| item), window).collect();
         let results = rows.iter().zip(&decisions).map(|((row, _), decision)| (*row, decision.as_ref().err().copied()));
         self.outbox = Arc::new(OutboxBatch { number: after_batch + 1, rows: results.collect() });
 
-        let accepted = rows.into_iter().zip(decisions).filter_map(|((_, line), decision)| Some((line, decision.ok()?)));
-        self.store_lines(accepted, window, events);
+        let accepted = rows.into_iter().zip(decisions).filter_map(|((_, item), decision)| Some((item, decision.ok()?)));
+        self.store_items(accepted, window, events);
     }
 }

@@ -73,7 +73,7 @@ impl Machine {
 
             topic.keys.prune_excess(window);
             if let Some(highest) = highest_writer_seq {
-                topic.change_rare(|rare| rare.writer_seq = highest);
+                topic.update_rare_fields(|rare| rare.writer_seq = highest);
             }
             published
         });
@@ -95,7 +95,7 @@ impl Machine {
                 return Err(Refusal::TopicEnded);
             }
             self.check_topic_quota(name)?;
-            return Ok((Target::New(self.new_topic(name, default)), plan(messages, |_| None)?));
+            return Ok((Target::New(self.new_topic_settings(name, default)), plan(messages, |_| None)?));
         };
 
         let decisions = plan(messages, |key| topic.keys.get(key, window, self.time))?;

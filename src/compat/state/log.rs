@@ -269,8 +269,8 @@ pub(in crate::compat) fn released_outcome(outcome: log::Outcome) -> Outcome {
         Ok(log::Reply::Marked { entry }) => Ok(Reply::Marked { entry }),
         Ok(log::Reply::TicketCreated) => Ok(Reply::TicketCreated),
         Ok(log::Reply::Revoked) => Ok(Reply::Revoked),
-        Ok(log::Reply::Attended { passed_over }) => Ok(Reply::Attended { passed_over }),
-        Ok(log::Reply::Dismissed { members }) => Ok(Reply::Dismissed { members }),
+        Ok(log::Reply::PresenceUpdated { passed_over }) => Ok(Reply::Attended { passed_over }),
+        Ok(log::Reply::PresenceCleared { members }) => Ok(Reply::Dismissed { members }),
         Ok(log::Reply::PolicySet { is_new }) => Ok(Reply::PolicySet { is_new }),
         Ok(log::Reply::PolicyDeleted) => Ok(Reply::PolicyDeleted),
         Err(log::Refusal::TopicNotFound) => Err(Refusal::TopicNotFound),
@@ -286,7 +286,7 @@ pub(in crate::compat) fn released_outcome(outcome: log::Outcome) -> Outcome {
         Err(log::Refusal::TopicEnded) => Err(Refusal::TopicEnded),
         Err(log::Refusal::PolicyNotFound) => Err(Refusal::PolicyNotFound),
         Err(log::Refusal::PoliciesFull) => Err(Refusal::PoliciesFull),
-        Err(log::Refusal::Lines(_)) => Ok(Reply::Published(Vec::new())),
+        Err(log::Refusal::Item(_)) => Ok(Reply::Published(Vec::new())),
     }
 }
 

@@ -8,7 +8,7 @@ use tracing::error;
 use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
 use crate::consensus::codec;
-use crate::state::{self, Census, Contents, Machine, MachineBuilder, RestoreError, Salvage, UnindexedTopics, rows};
+use crate::state::{self, Contents, Machine, MachineBuilder, RestoreError, RowCounts, Salvage, UnindexedTopics, rows};
 use crate::storage::{Row, Store, StoreError, exported_rows};
 
 type Loaded = Result<(Machine, StoreMetadata), SnapshotError>;
@@ -25,7 +25,7 @@ pub(super) fn open<E: From<StoreError>>(
 
 /// From a store that is open, into the memory of earlier topics. Of messages, it reads only the summaries.
 pub(super) fn load(store: &Store, earlier: UnindexedTopics) -> Loaded {
-    let mut builder = MachineBuilder::over(earlier);
+    let mut builder = MachineBuilder::reusing(earlier);
     for row in store.range(&[], &rows::MESSAGE_ROWS.start, false).chain(store.range(
         &rows::MESSAGE_ROWS.end,
         &[u8::MAX],
@@ -43,12 +43,15 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
     let mut rows = store.all();
     while let Some((key, value)) = rows.next_with_key() {
         match value {
-            Err(StoreError::Damaged { .. }) if salvage.lose(&key, &store.remains(&key)) => {}
+            Err(StoreError::Damaged { .. }) if salvage.add_damaged(&key, &store.remains(&key)) => {}
             value => salvage.add(&key, &value?).map_err(snapshot_error)?,
         }
     }
-    if salvage.given_up() > 0 {
-        error!(rows = salvage.given_up(), "giving up topics, members, tickets or tombstones whose rows are damaged");
+    if salvage.discarded_rows() > 0 {
+        error!(
+            rows = salvage.discarded_rows(),
+            "giving up topics, members, tickets or tombstones whose rows are damaged"
+        );
     }
     Ok((salvage.finish().map_err(|error| snapshot_error(error.into()))?, metadata(store)?))
 }
@@ -71,13 +74,13 @@ pub(super) fn check(file: &Path) -> Result<(Contents, StoreMetadata), SnapshotEr
 }
 
 /// What a store should hold, according to its metadata row.
-pub(super) fn census(store: &Store) -> Result<Census, SnapshotError> {
-    let mut builder = MachineBuilder::over(UnindexedTopics::default());
+pub(super) fn census(store: &Store) -> Result<RowCounts, SnapshotError> {
+    let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
     for row in store.range(&[], &rows::TOPIC_ROWS.start, false) {
         let (key, value) = row?;
         builder.row(&key, &value).map_err(snapshot_error)?;
     }
-    Ok(builder.census())
+    Ok(builder.row_counts())
 }
 
 /// Only Raft's metadata.

@@ -299,7 +299,7 @@ impl Recovery {
                 for LostTopic { id, names } in machine.lost_topics() {
                     error!(topic = ?names, "topic {id} is lost with its messages: both copies of its row are damaged");
                 }
-                if (machine.has_stand_ins() || !machine.lost_topics().is_empty())
+                if (machine.has_placeholders() || !machine.lost_topics().is_empty())
                     && log.state().last().map(LogIndex::get) > metadata.applied.map(|id| id.index)
                 {
                     warn!(

@@ -10,7 +10,7 @@ use super::replica::{CheckpointError, Replica};
 use crate::consensus::Consensus;
 use crate::domain::TopicName;
 use crate::state::rows::PackedKey;
-use crate::state::{Hurt, Machine, MissingMessages, PackedRows, RowContent};
+use crate::state::{Machine, MissingMessages, PackedRows, RowContent, TopicLoss};
 use crate::storage::{Change, DamagedRow, Store, StoreError};
 use crate::task;
 
@@ -124,7 +124,7 @@ impl Consensus {
     /// Removes the segments that were unreadable at the start, once all that they held is evicted.
     pub(crate) async fn forget_unreadable(&self) -> Result<(), StoreError> {
         let (replica, store) = (&self.inner.replica, self.inner.replica.store());
-        if store.unreadable().is_none() || replica.read(Machine::has_stand_ins) {
+        if store.unreadable().is_none() || replica.read(Machine::has_placeholders) {
             return Ok(());
         }
         if self.checkpoint(replica.read_state(|state| state.applied)).await && checkpoint::has_room(replica).await {
@@ -134,8 +134,8 @@ impl Consensus {
     }
 
     /// The topics that have lost something. Of very many damaged rows, it looks at some.
-    pub(crate) fn hurt_topics(&self) -> BTreeMap<TopicName, Hurt> {
+    pub(crate) fn hurt_topics(&self) -> BTreeMap<TopicName, TopicLoss> {
         let damaged = self.inner.replica.store().damaged_rows(ROWS_MAX);
-        self.inner.replica.read(|machine| machine.hurt_topics(damaged.into_iter().map(|row| (row.key, row.next))))
+        self.inner.replica.read(|machine| machine.damaged_topics(damaged.into_iter().map(|row| (row.key, row.next))))
     }
 }

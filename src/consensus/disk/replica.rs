@@ -134,7 +134,7 @@ impl Replica {
     /// Why some of the retained messages or keys can't be read, if that is so.
     pub(crate) fn damage(&self) -> Option<StoreError> {
         let store = self.store();
-        let lacking = || self.read(Machine::has_stand_ins).then(|| store.lacks("what was damaged at the start"));
+        let lacking = || self.read(Machine::has_placeholders).then(|| store.lacks("what was damaged at the start"));
         store.damage().or_else(lacking)
     }
 

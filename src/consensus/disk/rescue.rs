@@ -18,7 +18,7 @@ use super::{checkpoint, loading, recovery};
 use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, RaftEntry, RaftNode};
 use crate::domain::{LogIndex, NodeId, Timestamp};
-use crate::state::{self, Census, Machine, Salvage, UnindexedTopics};
+use crate::state::{self, Machine, RowCounts, Salvage, UnindexedTopics};
 use crate::storage::{self, DataDir, Log, LogOptions, LogRemains, Store, StoreError, StoreRemains};
 
 /// Data that a directory once had, or may have had, and that a rescue can't keep.
@@ -57,7 +57,7 @@ struct Checkpoint {
     store: Store,
     applied: LogId,
     metadata: StoreMetadata,
-    census: Census,
+    census: RowCounts,
     lacks_segments: bool,
     /// The intact part of the state, if the store is damaged.
     salvaged: Option<Machine>,
@@ -223,12 +223,12 @@ impl Checkpoint {
 
     fn losses(&self) -> Vec<Loss> {
         let Some(machine) = &self.salvaged else { return Vec::new() };
-        let kept = machine.census();
+        let kept = machine.row_counts();
         let topics = self.census.topics.saturating_sub(kept.topics);
         let revocations = self.census.revocations.saturating_sub(kept.revocations);
         let policies = self.census.policies.saturating_sub(kept.policies);
         let rows = (topics + revocations + policies > 0).then_some(Loss::Rows { topics, revocations, policies });
-        rows.into_iter().chain(machine.has_stand_ins().then_some(Loss::Messages)).collect()
+        rows.into_iter().chain(machine.has_placeholders().then_some(Loss::Messages)).collect()
     }
 }
 

@@ -102,7 +102,7 @@ pub(super) fn all_commands() -> BTreeSet<String> {
         }};
     }
     names! {
-        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishNumbered PublishLines Feed Advance CreateTicket
+        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishNumbered PublishItems Feed Advance CreateTicket
         Revoke Lift UpdatePresence JoinMissing ClearPresence AllotNode Tick Mark Upgrade ForgetKeys SetLimits
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
             publish(&third, vec![message.closing_topic()]),
             Command::DeleteTopic { name: one },
             // The checker finds a phantom if the first line is stored.
-            Command::PublishLines(vec![line(&name("a"), "beside a refused line"), refused_line()]),
+            Command::PublishItems(vec![line(&name("a"), "beside a refused line"), refused_line()]),
         ];
         client.apply_all(commands).await;
         if stop.is_cancelled() {

@@ -10,7 +10,7 @@ use super::subscriber::{message_of, retained};
 use super::world::WriteResult;
 use crate::domain::{Headers, IdempotencyKey, JsonText, NewMessage, NodeId, Position, Selection, TopicName};
 use crate::state::log::{Command, Reply};
-use crate::state::{Line, OutboxRow};
+use crate::state::{BatchItem, OutboxRow};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
@@ -78,17 +78,17 @@ impl Publisher {
         let count = if self.source != Source::Hub && rng.u32(..3) == 0 { rng.usize(2..5) } else { 1 };
         let mut any_topic = || rng.choice(&self.topics).expect("a topic").clone();
         let messages: Vec<_> = (0..count).map(|index| (any_topic(), format!("{publisher}-{number}-{index}"))).collect();
-        let mut lines: Vec<Line> = messages.iter().map(|(topic, key)| line(topic, key)).collect();
+        let mut lines: Vec<BatchItem> = messages.iter().map(|(topic, key)| line(topic, key)).collect();
         let command = match self.source {
             Source::Outbox => {
                 lines.insert(rng.usize(..=count), refused_line());
-                let row = |(id, mut line): (i64, Line)| {
+                let row = |(id, mut line): (i64, BatchItem)| {
                     line.message.key = None;
                     (OutboxRow { id, key: number.into() }, line)
                 };
                 Command::Feed { after_batch: number, rows: (0..).zip(lines).map(row).collect() }
             }
-            Source::Api if rng.bool() => Command::PublishLines(lines),
+            Source::Api if rng.bool() => Command::PublishItems(lines),
             Source::Api | Source::Hub => {
                 let topic = messages[0].0.clone();
                 return self.for_one_topic(&topic, messages.into_iter().map(|(_, key)| key).collect());
@@ -151,13 +151,13 @@ impl Publisher {
     }
 }
 
-pub(super) fn line(topic: &TopicName, key: &str) -> Line {
+pub(super) fn line(topic: &TopicName, key: &str) -> BatchItem {
     let value = JsonText::parse(&format!("\"{key}\"")).expect("JSON");
     let message = NewMessage::new(value, Headers::default(), None, Some(IdempotencyKey::parse(key).expect("a key")));
-    Line { topic: topic.clone(), message, create: Some(keep_all()) }
+    BatchItem { topic: topic.clone(), message, create: Some(keep_all()) }
 }
 
 /// Its topic never exists.
-pub(super) fn refused_line() -> Line {
-    Line { create: None, ..line(&name("missing"), "refused") }
+pub(super) fn refused_line() -> BatchItem {
+    BatchItem { create: None, ..line(&name("missing"), "refused") }
 }

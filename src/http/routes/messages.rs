@@ -27,7 +27,7 @@ use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::node::{LinesError, Stored};
 use crate::state::log::Refusal;
-use crate::state::{Line, LineRefusal};
+use crate::state::{BatchItem, ItemRefusal};
 
 /// A message to publish, and its topic.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -167,7 +167,7 @@ async fn store(
             about(problem.retry_after(rates.wait(requester.limit_key(), creations.len())), *index, topic)
         })?;
     }
-    let parts: Vec<_> = lines.iter().map(Line::part).collect();
+    let parts: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
     let deadline = app.publish_deadline(&parts, age).await?;
     app.node.capacity().check_room(&parts)?;
     let charge = app.charge(requester, &parts)?;
@@ -220,13 +220,13 @@ impl App {
         Ok((topic, message))
     }
 
-    fn refuse_line(&self, requester: &Requester, index: usize, refusal: LineRefusal) -> Problem {
+    fn refuse_line(&self, requester: &Requester, index: usize, refusal: ItemRefusal) -> Problem {
         match refusal {
-            LineRefusal::TopicNotFound => Refusal::TopicNotFound.into(),
-            LineRefusal::TopicEnded => Refusal::TopicEnded.into(),
-            LineRefusal::KeyReused => Refusal::KeyReused { line: index }.into(),
-            LineRefusal::TooLarge { bytes_max } => publish::exceeds_retention_bytes(bytes_max),
-            LineRefusal::TopicsFull => {
+            ItemRefusal::TopicNotFound => Refusal::TopicNotFound.into(),
+            ItemRefusal::TopicEnded => Refusal::TopicEnded.into(),
+            ItemRefusal::KeyReused => Refusal::KeyReused { line: index }.into(),
+            ItemRefusal::TooLarge { bytes_max } => publish::exceeds_retention_bytes(bytes_max),
+            ItemRefusal::TopicsFull => {
                 self.metrics.refused(Limit::Topics, requester);
                 Refusal::TopicsFull.into()
             }

@@ -32,7 +32,7 @@ use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::node::Stored;
 use crate::node::write::WriteError;
-use crate::state::Part;
+use crate::state::TopicMessages;
 use crate::state::log::Refusal;
 
 /// Limit on lines per batch. With the byte limit, it bounds the size of a log entry, since a batch is one entry.
@@ -417,7 +417,7 @@ impl App {
     /// The write deadline. A retry must also complete before its idempotency keys leave the deduplication window.
     pub(super) async fn publish_deadline(
         &self,
-        parts: &[Part<'_>],
+        parts: &[TopicMessages<'_>],
         age: Option<(Duration, Instant)>,
     ) -> Result<Instant, Problem> {
         let deadline = self.write_deadline();

@@ -15,7 +15,7 @@ use crate::control::capacity::{
 };
 use crate::domain::NodeId;
 use crate::health::{DiskUse, Finding};
-use crate::state::{Machine, Part};
+use crate::state::{Machine, TopicMessages};
 use crate::storage::{Ballast, DeadBytes, Space};
 use crate::task;
 
@@ -50,7 +50,7 @@ impl Capacity {
     }
 
     /// Whether there is room for these messages. Duplicates need none, and their publishers must learn that they are stored.
-    pub(crate) fn check_room(&self, parts: &[Part<'_>]) -> Result<(), NoRoom> {
+    pub(crate) fn check_room(&self, parts: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
         let consensus = &self.consensus;
         let bytes: u64 =
             parts.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();

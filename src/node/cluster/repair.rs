@@ -14,7 +14,7 @@ use crate::domain::{Position, TopicName};
 use crate::health::Finding;
 use crate::node::{HistoryQuery, Inner, Node};
 use crate::rpc::Channel;
-use crate::state::{self, Hurt, LostTopic, MissingMessages, PackedRows};
+use crate::state::{self, LostTopic, MissingMessages, PackedRows, TopicLoss};
 use crate::storage::{SetAside, StoreError};
 use crate::task;
 use crate::text::with_causes;
@@ -136,7 +136,9 @@ impl Node {
             return Vec::new();
         }
         let hurt = consensus.hurt_topics();
-        topics.filter(|topic| matches!(hurt.get(topic), Some(Hurt::Messages { last, .. }) if *last > after)).collect()
+        topics
+            .filter(|topic| matches!(hurt.get(topic), Some(TopicLoss::Messages { last, .. }) if *last > after))
+            .collect()
     }
 
     async fn repair_known_damage(&self) -> Result<(), StoreError> {
@@ -177,10 +179,10 @@ impl Node {
 }
 
 /// For the cause of a finding, which only operators see.
-fn name_topics(topics: &BTreeMap<TopicName, Hurt>) -> String {
-    let name = |(topic, hurt): (&TopicName, &Hurt)| match hurt {
-        Hurt::Messages { intact, .. } => format!("{:?} (the newest {intact} are intact)", topic.as_str()),
-        Hurt::Keys => format!("{:?} (only idempotency keys)", topic.as_str()),
+fn name_topics(topics: &BTreeMap<TopicName, TopicLoss>) -> String {
+    let name = |(topic, hurt): (&TopicName, &TopicLoss)| match hurt {
+        TopicLoss::Messages { intact, .. } => format!("{:?} (the newest {intact} are intact)", topic.as_str()),
+        TopicLoss::Keys => format!("{:?} (only idempotency keys)", topic.as_str()),
     };
     list(topics.iter().map(name)).map(|names| format!(". Topics: {names}")).unwrap_or_default()
 }

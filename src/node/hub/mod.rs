@@ -129,7 +129,7 @@ impl Node {
                 continue;
             }
             // First, so that the first subscription is recorded there.
-            if self.formats().may_use_unasked(FormatVersion::ADDED).await {
+            if self.formats().may_use_unasked(FormatVersion::V9).await {
                 let (name, own) = (TopicName::hub_subscriptions(), settings.retention.into());
                 // A node of which nothing is known must not keep subscriptions from being listed.
                 if let Err(WriteError::NoLeader | WriteError::Unknown { .. }) =

@@ -96,7 +96,7 @@ impl PresenceExpiry {
             earlier += BATCH_MAX;
         }
         let cleared = self.writer.write(&Command::ClearPresence { node }, Instant::now() + WRITE_TIMEOUT).await;
-        if let Ok(Reply::Dismissed { members }) = cleared {
+        if let Ok(Reply::PresenceCleared { members }) = cleared {
             // Unlike `members`, the earlier batches include those who are back on other nodes.
             let in_earlier_batches = (earlier > 0).then_some(earlier);
             info!(peer = node.get(), members, in_earlier_batches, "removed the members of a lost node");

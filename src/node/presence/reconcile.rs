@@ -54,7 +54,7 @@ impl PresenceReporter {
             let (resets, topics, partly_left) = replica.read(|machine| {
                 let topics = compared.and_then(|(seen, _)| machine.topics_reset_since(seen));
                 let seen = mem::replace(&mut partial_leaves, machine.partial_leaves());
-                (machine.presence_resets(), topics, machine.partly_left_since(seen))
+                (machine.presence_resets(), topics, machine.partial_leaves_since(seen))
             });
             let with_data = partly_left.is_none();
             presence.lock().report_data_again(partly_left.unwrap_or_default());

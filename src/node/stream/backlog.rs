@@ -13,7 +13,7 @@ use crate::broker::Chunk;
 use crate::broker::frame::{self, GapReason};
 use crate::domain::{Message, Position, TopicName};
 use crate::node::history::{self, ReadError};
-use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit, Surveyed};
+use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit, SurveyContext};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
@@ -28,7 +28,7 @@ pub(super) struct Replay {
     /// The next messages to send, and where their topics and others continue after them.
     pub(super) backlog: VecDeque<MessageRef>,
     pub(super) window: Window,
-    pub(super) surveyed: Surveyed,
+    pub(super) surveyed: SurveyContext,
     /// The work of the last survey.
     pub(super) work: usize,
     /// Gaps that were reported, and that the stream has not passed yet.

@@ -8,13 +8,13 @@ use crate::domain::{NewMessage, Position, Retention, Selection, TopicName};
 use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
 use crate::state::log::{Command, Refusal, Reply};
-use crate::state::{Line, LineRefusal, Machine, OutboxBatch, OutboxRow};
+use crate::state::{BatchItem, ItemRefusal, Machine, OutboxBatch, OutboxRow};
 
 /// Why lines were not acknowledged.
 #[derive(Debug)]
 pub(crate) enum LinesError {
     /// Nothing was stored, because of the line with this index and topic.
-    Refused(usize, TopicName, LineRefusal),
+    Refused(usize, TopicName, ItemRefusal),
     Write(WriteError),
 }
 
@@ -31,11 +31,11 @@ impl Node {
         &self,
         messages: Vec<(TopicName, NewMessage)>,
         deadline: Instant,
-    ) -> Result<Vec<Line>, WriteError> {
+    ) -> Result<Vec<BatchItem>, WriteError> {
         self.hold_for_policies(deadline).await?;
         let (replica, new_topics) = (self.inner.consensus.replica(), &self.inner.settings.new_topics);
         let mut lines: Vec<_> =
-            messages.into_iter().map(|(topic, message)| Line { topic, message, create: None }).collect();
+            messages.into_iter().map(|(topic, message)| BatchItem { topic, message, create: None }).collect();
         let mut decide = |machine: &Machine| {
             for line in &mut lines {
                 line.create = new_topics.on_publish(machine, &line.topic);
@@ -51,9 +51,9 @@ impl Node {
     }
 
     /// The index of each line whose topic this node doesn't have, and that would create it.
-    pub(crate) fn creating_lines(&self, lines: &[Line]) -> Vec<usize> {
+    pub(crate) fn creating_lines(&self, lines: &[BatchItem]) -> Vec<usize> {
         self.inner.consensus.replica().read(|machine| {
-            let creates = |line: &Line| line.create.is_some() && !machine.has_topic(&line.topic);
+            let creates = |line: &BatchItem| line.create.is_some() && !machine.has_topic(&line.topic);
             lines.iter().enumerate().filter_map(|(index, line)| creates(line).then_some(index)).collect()
         })
     }
@@ -61,13 +61,13 @@ impl Node {
     /// Publishes all lines, in this order and in one log entry, or none. Retries as [`Self::publish_messages`] does.
     pub(crate) async fn publish_lines(
         &self,
-        mut lines: Vec<Line>,
+        mut lines: Vec<BatchItem>,
         deadline: Instant,
     ) -> Result<Vec<Stored>, LinesError> {
         loop {
-            let command = Command::PublishLines(lines);
+            let command = Command::PublishItems(lines);
             let written = self.write(&command, deadline).await;
-            let Command::PublishLines(same) = command else { unreachable!("it was just made") };
+            let Command::PublishItems(same) = command else { unreachable!("it was just made") };
             lines = same;
             let refused = match written {
                 Ok(Reply::Published(published)) => {
@@ -75,7 +75,7 @@ impl Node {
                     return Ok(stored.map(|(line, at)| stored_message(&line.topic, line.message, at)).collect());
                 }
                 Ok(reply) => unreachable!("unexpected reply to a publish: {reply:?}"),
-                Err(WriteError::Refused(Refusal::Lines(refused))) => refused,
+                Err(WriteError::Refused(Refusal::Item(refused))) => refused,
                 Err(error) => return Err(LinesError::Write(error)),
             };
             // The leader can't tell another node why. If this node finds no reason, a later entry has removed it.
@@ -92,15 +92,15 @@ impl Node {
         self.inner.consensus.replica().read(Machine::outbox_batch)
     }
 
-    /// See [`Machine::lines_before_eviction`].
-    pub(crate) fn lines_before_eviction(
+    /// See [`Machine::items_before_eviction`].
+    pub(crate) fn items_before_eviction(
         &self,
-        lines: &[Line],
+        lines: &[BatchItem],
         topics: &Selection,
         position: Position,
         applies: fn(Retention, usize) -> bool,
     ) -> usize {
-        self.inner.consensus.replica().read(|machine| machine.lines_before_eviction(lines, topics, position, applies))
+        self.inner.consensus.replica().read(|machine| machine.items_before_eviction(lines, topics, position, applies))
     }
 
     /// The position of a topic's newest message.
@@ -116,22 +116,25 @@ impl Node {
         &self,
         after_batch: u64,
         rows: Vec<OutboxRow>,
-        mut lines: Vec<Line>,
+        mut lines: Vec<BatchItem>,
         deadline: Instant,
     ) -> Result<usize, FeedError> {
-        lines.truncate(self.inner.consensus.replica().read(|machine| machine.lines_before_early_end(&lines)));
+        lines.truncate(self.inner.consensus.replica().read(|machine| machine.items_before_early_end(&lines)));
         // Refusals don't stay in the last batch, or the next connection would mark a row again that somebody has reset.
         if lines.is_empty() && self.outbox_batch().rows.iter().all(|(_, refusal)| refusal.is_none()) {
             return Ok(0);
         }
-        while let Err(no_room) = self.capacity().check_room(&lines.iter().map(Line::part).collect::<Vec<_>>()) {
+        while let Err(no_room) =
+            self.capacity().check_room(&lines.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
+        {
             if lines.len() <= 1 {
                 return Err(FeedError::NoRoom(no_room));
             }
             lines.truncate(lines.len() / 2);
         }
         let taken = lines.len();
-        self.growth().record(None, &self.growth().addition(&lines.iter().map(Line::part).collect::<Vec<_>>()));
+        self.growth()
+            .record(None, &self.growth().addition(&lines.iter().map(BatchItem::topic_messages).collect::<Vec<_>>()));
         let command = Command::Feed { after_batch, rows: rows.into_iter().zip(lines).collect() };
         self.write(&command, deadline).await.map(|_| taken).map_err(FeedError::Write)
     }

@@ -131,8 +131,7 @@ impl Node {
             let Some(derived) = key.derived(scope) else { continue };
             let is_stored =
                 |key| self.inner.consensus.replica().read(|machine| machine.has_stored(topic, key, *content));
-            let is_mixed =
-                *has_older_node.get_or_insert_with(|| self.formats().has_node_older_than(FormatVersion::ADDED));
+            let is_mixed = *has_older_node.get_or_insert_with(|| self.formats().has_node_older_than(FormatVersion::V9));
             if is_stored(&derived) || !is_mixed && !is_stored(key) {
                 *key = derived;
             }

@@ -83,9 +83,9 @@ impl Node {
         self.write(&Command::DeleteTopic { name }, deadline).await.map(drop)
     }
 
-    /// See [`crate::state::FormatVersion::without_needless`].
+    /// See [`crate::state::FormatVersion::omit_unsupported_defaults`].
     async fn without_needless(&self, change: SettingsChange, deadline: Instant) -> Result<SettingsChange, WriteError> {
-        let needed = || self.formats().current().without_needless(change.clone());
+        let needed = || self.formats().current().omit_unsupported_defaults(change.clone());
         if needed() != change {
             // Another node may have raised the version a moment ago.
             self.read_barrier(deadline).await?;

@@ -16,7 +16,7 @@ use crate::node::wire::ReadIndex;
 use crate::node::{Drain, Formats, NodeSettings};
 use crate::rpc::Channel;
 use crate::state::log::{Command, Outcome, Refusal, Reply};
-use crate::state::{EncodedCommand, FormatVersion, Part};
+use crate::state::{EncodedCommand, FormatVersion, TopicMessages};
 use crate::trace::{self, Kind, Span};
 
 /// How long a write that found no leader waits before it is retried, unless the leader changes first.
@@ -62,7 +62,7 @@ impl Writer {
             if writes.is_closed() && !may_be_written {
                 return Err(WriteError::Stopping);
             }
-            if may_be_written && let parts @ [_, ..] = &*command.parts() {
+            if may_be_written && let parts @ [_, ..] = &*command.topic_messages() {
                 let dedup_window = self.shortest_dedup_window(parts, deadline).await.map_err(|_| unknown())?;
                 if dedup_window <= started.elapsed() {
                     return Err(unknown());
@@ -161,7 +161,7 @@ impl Writer {
     /// [`WriteError::NoLeader`]: it is not known which keys other nodes have stored since.
     pub(crate) async fn shortest_dedup_window(
         &self,
-        parts: &[Part<'_>],
+        parts: &[TopicMessages<'_>],
         deadline: Instant,
     ) -> Result<Duration, WriteError> {
         self.read_barrier(deadline).await?;

@@ -8,7 +8,7 @@ use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy
 use crate::domain::{
     Epoch, NewMessage, NodeId, Pattern, Position, RevocationTarget, TicketId, Timestamp, TopicName, UserId, WriterSeq,
 };
-use crate::state::{Limits, Line, OutboxRow, Part, PresenceEntry, Ticket};
+use crate::state::{BatchItem, Limits, OutboxRow, PresenceEntry, Ticket, TopicMessages};
 
 /// A change of the state. [`super::encoding`] defines how it is serialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,11 +56,11 @@ pub(crate) enum Command {
         first: WriterSeq,
     },
     /// Publishes messages to any topics, in order, all or none of them.
-    PublishLines(Vec<Line>),
+    PublishItems(Vec<BatchItem>),
     /// Publishes the next batch of the outbox.
     Feed {
         after_batch: u64,
-        rows: Vec<(OutboxRow, Line)>,
+        rows: Vec<(OutboxRow, BatchItem)>,
     },
     /// Advances the webhook's cursor: the webhook no longer needs the messages up to `to`. The position never
     /// decreases.
@@ -126,9 +126,11 @@ impl Command {
     /// Whether the command may be sent again after an unknown outcome.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
-            Self::Publish { .. } | Self::PublishNumbered { .. } | Self::PublishLines(_) => {
-                self.parts().into_iter().flat_map(|(_, messages)| messages).all(|message| message.key.is_some())
-            }
+            Self::Publish { .. } | Self::PublishNumbered { .. } | Self::PublishItems(_) => self
+                .topic_messages()
+                .into_iter()
+                .flat_map(|(_, messages)| messages)
+                .all(|message| message.key.is_some()),
             // A retry for a subject would also revoke the tokens issued between the two attempts.
             Self::Revoke { whom, .. } => !matches!(whom, RevocationTarget::Subject(_)),
             Self::CreateTopic { .. }
@@ -153,11 +155,11 @@ impl Command {
     }
 
     /// The messages of a publish, which rely on idempotency keys for deduplication. Empty for all other commands.
-    pub(crate) fn parts(&self) -> Vec<Part<'_>> {
+    pub(crate) fn topic_messages(&self) -> Vec<TopicMessages<'_>> {
         if let Self::Publish { topic, messages, .. } | Self::PublishNumbered { topic, messages, .. } = self {
             vec![(topic, messages)]
-        } else if let Self::PublishLines(lines) = self {
-            lines.iter().map(Line::part).collect()
+        } else if let Self::PublishItems(items) = self {
+            items.iter().map(BatchItem::topic_messages).collect()
         } else {
             Vec::new()
         }
@@ -194,11 +196,11 @@ impl EncodedCommand {
     }
 
     pub(crate) fn format(&self) -> FormatVersion {
-        self.parts().0
+        self.format_and_body().0
     }
 
     /// The format version, and the bytes after it: an entry has one version for all of its commands.
-    pub(super) fn parts(&self) -> (FormatVersion, &[u8]) {
+    pub(super) fn format_and_body(&self) -> (FormatVersion, &[u8]) {
         FormatVersion::take(&self.0).expect("it was encoded or checked")
     }
 }

@@ -37,7 +37,7 @@ enum Tag {
     DeletePolicy,
     CreateTopicWithExpiry,
     ChangeTopicWithExpiry,
-    Of9(Tag9),
+    Format9(Tag9),
     UpgradeTo10,
     JoinMissing,
     UpgradeTo11,
@@ -52,7 +52,7 @@ enum Tag9 {
     ForgetKeys,
     WithSettings,
     Lift,
-    PublishLines,
+    PublishItems,
     Feed,
     Advance,
 }
@@ -79,7 +79,7 @@ impl Command {
         };
 
         match self {
-            _ if self.change_9().is_some() => Some(Cause::Settings),
+            _ if self.format_9_change().is_some() => Some(Cause::Settings),
             Self::CreateTopic { name, settings: change, .. } | Self::ChangeTopic { name, change } => {
                 if change.expiry.is_some() { Some(Cause::Expiry) } else { hub_cause(name) }
             }
@@ -95,12 +95,12 @@ impl Command {
             | Self::Tick
             | Self::Mark => None,
             Self::SetPolicy { .. } | Self::DeletePolicy { .. } => Some(Cause::Policy),
-            Self::PublishLines(_) => Some(Cause::Lines),
+            Self::PublishItems(_) => Some(Cause::MultiTopicBatch),
             Self::Feed { .. } => Some(Cause::Outbox),
             Self::Advance { .. } => Some(Cause::Webhook),
             Self::Lift(_) => Some(Cause::Lift),
             Self::JoinMissing { .. } => Some(Cause::MissingTopic),
-            Self::Upgrade(FormatVersion::ADDED) => Some(Cause::Deletions),
+            Self::Upgrade(FormatVersion::V9) => Some(Cause::Deletions),
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => Some(Cause::ManyTopics),
             Self::Upgrade(_) => Some(Cause::Upgrade),
             Self::PublishNumbered { .. } => Some(Cause::Numbered),
@@ -111,9 +111,9 @@ impl Command {
     }
 
     pub(super) fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
-        match self.change_9() {
+        match self.format_9_change() {
             Some(change) => {
-                let bytes = append(bytes, &Tag::Of9(Tag9::WithSettings));
+                let bytes = append(bytes, &Tag::Format9(Tag9::WithSettings));
                 let bytes = self.append_fields(bytes);
                 append(bytes, &change)
             }
@@ -141,30 +141,30 @@ impl Command {
             Self::PublishNumbered { topic, messages, create, first } => {
                 append(bytes, &(Tag::PublishNumbered, topic, messages, create, first))
             }
-            Self::PublishLines(lines) => append(bytes, &(Tag::Of9(Tag9::PublishLines), lines)),
-            Self::Feed { after_batch, rows } => append(bytes, &(Tag::Of9(Tag9::Feed), after_batch, rows)),
-            Self::Advance { epoch, to } => append(bytes, &(Tag::Of9(Tag9::Advance), epoch, to)),
+            Self::PublishItems(items) => append(bytes, &(Tag::Format9(Tag9::PublishItems), items)),
+            Self::Feed { after_batch, rows } => append(bytes, &(Tag::Format9(Tag9::Feed), after_batch, rows)),
+            Self::Advance { epoch, to } => append(bytes, &(Tag::Format9(Tag9::Advance), epoch, to)),
             Self::CreateTicket { id, ticket, expires_at } => {
                 append(bytes, &(Tag::CreateTicket, id, ticket, expires_at))
             }
             Self::Revoke { whom, until } => append(bytes, &(Tag::Revoke, whom, until)),
-            Self::Lift(whom) => append(bytes, &(Tag::Of9(Tag9::Lift), whom)),
+            Self::Lift(whom) => append(bytes, &(Tag::Format9(Tag9::Lift), whom)),
             Self::UpdatePresence { node, joined, left } => append(bytes, &(Tag::UpdatePresence, node, joined, left)),
             Self::JoinMissing { node, joined } => append(bytes, &(Tag::JoinMissing, node, joined)),
             Self::ClearPresence { node } => append(bytes, &(Tag::ClearPresence, node)),
             Self::AllotNode => append(bytes, &Tag::AllotNode),
             Self::Tick => append(bytes, &Tag::Tick),
             Self::Mark => append(bytes, &Tag::Mark),
-            Self::Upgrade(FormatVersion::ADDED) => append(bytes, &Tag::Of9(Tag9::Upgrade)),
+            Self::Upgrade(FormatVersion::V9) => append(bytes, &Tag::Format9(Tag9::Upgrade)),
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => append(bytes, &Tag::UpgradeTo10),
             Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo11),
-            Self::ForgetKeys { total_max } => append(bytes, &(Tag::Of9(Tag9::ForgetKeys), total_max)),
+            Self::ForgetKeys { total_max } => append(bytes, &(Tag::Format9(Tag9::ForgetKeys), total_max)),
             Self::SetLimits(limits) => append(bytes, &(Tag::SetLimits, limits)),
         }
     }
 
     /// The command's settings that need format 9, if it has any.
-    fn change_9(&self) -> Option<Change9> {
+    fn format_9_change(&self) -> Option<Change9> {
         if let Self::CreateTopic { settings: change, .. } | Self::ChangeTopic { change, .. } = self {
             let change = (change.end, change.presence_log.clone());
             (change != Change9::default()).then_some(change)
@@ -179,7 +179,7 @@ impl Command {
     pub(crate) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         let mut fields = Fields(bytes);
         let command = match fields.next()? {
-            Tag::Of9(Tag9::WithSettings) => fields.command_with_settings()?,
+            Tag::Format9(Tag9::WithSettings) => fields.command_with_settings()?,
             tag => fields.command(tag)?,
         };
         Ok((command, fields.0))
@@ -222,14 +222,14 @@ impl Fields<'_> {
                 create: self.next()?,
                 first: self.next()?,
             },
-            Tag::Of9(Tag9::PublishLines) => Command::PublishLines(self.next()?),
-            Tag::Of9(Tag9::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
-            Tag::Of9(Tag9::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
+            Tag::Format9(Tag9::PublishItems) => Command::PublishItems(self.next()?),
+            Tag::Format9(Tag9::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
+            Tag::Format9(Tag9::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
             Tag::CreateTicket => {
                 Command::CreateTicket { id: self.next()?, ticket: self.next()?, expires_at: self.next()? }
             }
             Tag::Revoke => Command::Revoke { whom: self.next()?, until: self.next()? },
-            Tag::Of9(Tag9::Lift) => Command::Lift(self.next()?),
+            Tag::Format9(Tag9::Lift) => Command::Lift(self.next()?),
             Tag::UpdatePresence => {
                 Command::UpdatePresence { node: self.next()?, joined: self.next()?, left: self.next()? }
             }
@@ -238,12 +238,12 @@ impl Fields<'_> {
             Tag::AllotNode => Command::AllotNode,
             Tag::Tick => Command::Tick,
             Tag::Mark => Command::Mark,
-            Tag::Of9(Tag9::Upgrade) => Command::Upgrade(FormatVersion::ADDED),
+            Tag::Format9(Tag9::Upgrade) => Command::Upgrade(FormatVersion::V9),
             Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
             Tag::UpgradeTo11 => Command::Upgrade(FormatVersion::WRITER_SEQ),
-            Tag::Of9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
+            Tag::Format9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
             Tag::SetLimits => Command::SetLimits(self.next()?),
-            Tag::Of9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
+            Tag::Format9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
         })
     }
 
@@ -318,11 +318,11 @@ impl Settings9 {
 impl FormatVersion {
     /// Removes from `change` the settings that this format lacks, if they only request default values. Every topic
     /// already has those values, so requesting them would raise the format needlessly.
-    pub(crate) fn without_needless(self, mut change: SettingsChange) -> SettingsChange {
+    pub(crate) fn omit_unsupported_defaults(self, mut change: SettingsChange) -> SettingsChange {
         if self < Self::POLICIES && change.expiry == Some(Expiry::Never) {
             change.expiry = None;
         }
-        if self < Self::ADDED && Settings9::after(&change) == Settings9::default() {
+        if self < Self::V9 && Settings9::after(&change) == Settings9::default() {
             change.end = EndingChange::default();
             change.presence_log = None;
         }
@@ -350,16 +350,17 @@ pub(in crate::state) mod settings_in_outcome {
 pub(crate) fn serialize_outcomes<S: Serializer>(outcomes: &[Outcome], to: S) -> Result<S::Ok, S::Error> {
     let none_stored = Ok(Reply::Published(Vec::new()));
     to.collect_seq(
-        outcomes.iter().map(|outcome| if let Err(Refusal::Lines(_)) = outcome { &none_stored } else { outcome }),
+        outcomes.iter().map(|outcome| if let Err(Refusal::Item(_)) = outcome { &none_stored } else { outcome }),
     )
 }
 
 impl EncodedCommand {
     /// Interprets the leader's reply to this command. See [`serialize_outcomes`].
     pub(crate) fn outcome_of(&self, received: Outcome) -> Outcome {
-        let has_lines = || matches!(codec::take(self.parts().1), Ok(((Tag::Of9(Tag9::PublishLines), 1_u64..), _)));
+        let has_items =
+            || matches!(codec::take(self.format_and_body().1), Ok(((Tag::Format9(Tag9::PublishItems), 1_u64..), _)));
         match received {
-            Ok(Reply::Published(stored)) if stored.is_empty() && has_lines() => Err(Refusal::Lines(None)),
+            Ok(Reply::Published(stored)) if stored.is_empty() && has_items() => Err(Refusal::Item(None)),
             outcome => outcome,
         }
     }

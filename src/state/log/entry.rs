@@ -38,7 +38,7 @@ impl Entry {
         commands: &[EncodedCommand],
     ) -> Bytes {
         let header = Header { time, dedup_window, quotas, commands: commands.len() as u64 };
-        let commands = || commands.iter().map(EncodedCommand::parts);
+        let commands = || commands.iter().map(EncodedCommand::format_and_body);
         let format = commands().map(|(format, _)| format).fold(FormatVersion::FIRST, FormatVersion::max);
 
         let mut bytes = codec::encode(format.get(), &header);

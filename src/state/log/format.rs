@@ -23,7 +23,7 @@ impl FormatVersion {
     /// Adds publishes to many topics, the outbox, the webhook, lifting of revocations, the cluster-wide limit on
     /// idempotency keys, settings for ending topics, presence logs, summaries of deleted topics, and the hub's topic
     /// for subscriptions.
-    pub(crate) const ADDED: Self = Self(9);
+    pub(crate) const V9: Self = Self(9);
 
     /// Adds members of topics that don't exist, and paces the expiry of many topics.
     pub(crate) const MISSING_TOPICS: Self = Self(10);
@@ -57,7 +57,7 @@ impl FormatVersion {
         match self {
             Self::FIRST => "0.1.0",
             Self::POLICIES | Self::HUB => "0.1.0 (64f7c26)",
-            Self::ADDED => "0.2.0",
+            Self::V9 => "0.2.0",
             Self::MISSING_TOPICS => "0.3.0",
             Self(_) => "0.4.0",
         }
@@ -106,14 +106,14 @@ causes! {
     Expiry: POLICIES, "a topic that expires";
     FinalMessage: POLICIES, "a message that ends its topic";
     Hub: HUB, "an update to the Mercure hub, or a leader with `--mercure-subscriptions`";
-    Settings: ADDED, "a topic or policy with `\"endPermission\": \"manage\"`, `endAfterSeconds` or `presenceLog`";
-    Lines: ADDED, "`POST /messages`";
-    Lift: ADDED, "a lifted revocation";
-    Outbox: ADDED, "a row of the outbox";
-    Webhook: ADDED, "a leader with `--webhook-url`";
-    Deletions: ADDED, "automatically when a topic that expires has ended, or topics and remembered deletions reach 9,000";
-    KeyLimit: ADDED, "automatically when idempotency keys exceed `--key-max-total`";
-    HubSubscriptions: ADDED, "automatically with `--mercure-subscriptions`";
+    Settings: V9, "a topic or policy with `\"endPermission\": \"manage\"`, `endAfterSeconds` or `presenceLog`";
+    MultiTopicBatch: V9, "`POST /messages`";
+    Lift: V9, "a lifted revocation";
+    Outbox: V9, "a row of the outbox";
+    Webhook: V9, "a leader with `--webhook-url`";
+    Deletions: V9, "automatically when a topic that expires has ended, or topics and remembered deletions reach 9,000";
+    KeyLimit: V9, "automatically when idempotency keys exceed `--key-max-total`";
+    HubSubscriptions: V9, "automatically with `--mercure-subscriptions`";
     ManyTopics: MISSING_TOPICS, "automatically when there are 20,000 topics";
     MissingTopic: MISSING_TOPICS, "automatically when a user reads a topic that doesn't exist, and will have presence";
     Upgrade: WRITER_SEQ, "`repl cluster upgrade-format`, or a node that joins with `--ephemeral`";

@@ -9,7 +9,7 @@ use super::encoding::settings_in_outcome;
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, UserId};
 use crate::state::topics::TopicInfo;
-use crate::state::{LineRefusal, RosterChange};
+use crate::state::{ItemRefusal, RosterChange};
 
 /// The result of a command, the same on every node. It is sent to the node that has forwarded the command, which may be
 /// older. So a new variant goes to the end of its enum, and only a command of a new format may have it as its result.
@@ -38,12 +38,12 @@ pub(crate) enum Reply {
     /// The revocation is in force on each node that has applied this entry.
     Revoked,
     /// A node's presence was updated.
-    Attended {
+    PresenceUpdated {
         /// Users who were skipped because a limit was reached.
         passed_over: u64,
     },
     /// A node's presence was cleared.
-    Dismissed {
+    PresenceCleared {
         /// Members who left topics because of it.
         members: u64,
     },
@@ -108,7 +108,7 @@ pub(crate) enum Refusal {
     /// A batch for many topics was refused as a whole. Holds the index of the first refused item and the reason, or
     /// `None` if the outcome came from another node.
     #[error("a line was refused")]
-    Lines(Option<(usize, LineRefusal)>),
+    Item(Option<(usize, ItemRefusal)>),
     /// A writer seq is not above the topic's highest. No message of the batch was stored.
     #[error("the topic already has a message with the number of message {line}, or a higher one")]
     WriterSeqReused {

@@ -7,7 +7,7 @@ use crate::domain::{
     EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, NodeId, Pattern, Retention, RevocationTarget,
     TopicName, UserId, WriterSeq,
 };
-use crate::state::{Limits, Line, LineRefusal, OutboxRow, PresenceEntry};
+use crate::state::{BatchItem, ItemRefusal, Limits, OutboxRow, PresenceEntry};
 
 const RETENTION: Retention = Retention { max_messages: 1, max_bytes: 2, max_age_seconds: 3 };
 
@@ -15,9 +15,9 @@ fn name(text: &str) -> TopicName {
     TopicName::parse(text).expect("a name")
 }
 
-fn line() -> Line {
+fn line() -> BatchItem {
     let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
-    Line { topic: name("a"), message, create: Some(DefaultSettings { retention: RETENTION, presence: true }) }
+    BatchItem { topic: name("a"), message, create: Some(DefaultSettings { retention: RETENTION, presence: true }) }
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn the_encoding_of_format_version_9_is_stable() {
     let (settings, line_bytes) =
         ([1, 1, 1, 1, 60, 1, 1, 1, b'b'], [1, b'a', 1, b'1', 2, b'{', b'}', 0, 0, 1, 1, 2, 3, 1]);
     let expected: [(Command, &[&[u8]]); 8] = [
-        (Command::Upgrade(FormatVersion::ADDED), &[&[0]]),
+        (Command::Upgrade(FormatVersion::V9), &[&[0]]),
         (Command::ForgetKeys { total_max: 7 }, &[&[1, 7]]),
         (Command::ChangeTopic { name: name("a"), change }, &[&[2, 1, 1, b'a', 0, 0, 0, 0], &settings]),
         (
@@ -41,14 +41,14 @@ fn the_encoding_of_format_version_9_is_stable() {
             &[&[2, 11, 1, b'a', 0, 0, 0, 0, 0, 1, 5], &settings],
         ),
         (Command::Lift(RevocationTarget::Subject("a".to_owned())), &[&[3, 1, 1, b'a']]),
-        (Command::PublishLines(vec![line()]), &[&[4, 1], &line_bytes]),
+        (Command::PublishItems(vec![line()]), &[&[4, 1], &line_bytes]),
         (
             Command::Feed { after_batch: 7, rows: vec![(OutboxRow { id: 1, key: 8 }, line())] },
             &[&[5, 7, 1, 2, 8], &line_bytes],
         ),
     ];
-    for (command, parts) in expected {
-        let bytes = [&[9, 15], &parts.concat()[..]].concat();
+    for (command, format_and_body) in expected {
+        let bytes = [&[9, 15], &format_and_body.concat()[..]].concat();
         assert_eq!(command.encode().as_bytes()[..], bytes, "{command:?}");
         assert_eq!(Command::take(&bytes[1..]), Ok((command, &[][..])));
     }
@@ -97,8 +97,8 @@ fn only_topics_and_policies_have_settings() {
 fn asking_for_a_default_raises_no_version() {
     let end = EndingChange { permission: Some(EndPermission::Publish), after_seconds: Some(None) };
     let change = SettingsChange { expiry: Some(Expiry::Never), end, presence_log: Some(None), ..Default::default() };
-    for format in [FormatVersion::FIRST, FormatVersion::POLICIES, FormatVersion::ADDED] {
-        let change = format.without_needless(change.clone());
+    for format in [FormatVersion::FIRST, FormatVersion::POLICIES, FormatVersion::V9] {
+        let change = format.omit_unsupported_defaults(change.clone());
         assert_eq!(Command::ChangeTopic { name: name("a"), change }.format(), format);
     }
 }
@@ -106,7 +106,7 @@ fn asking_for_a_default_raises_no_version() {
 #[test]
 fn outcomes_reach_another_node_in_the_released_protocol() {
     let existing = TopicSettings { retention: RETENTION, expiry: Expiry::AfterSeconds(5), ..TopicSettings::default() };
-    let refused = Err(Refusal::Lines(Some((0, LineRefusal::TopicEnded))));
+    let refused = Err(Refusal::Item(Some((0, ItemRefusal::TopicEnded))));
     let mut serializer = postcard::Serializer { output: postcard::ser_flavors::StdVec::new() };
     serialize_outcomes(&[Ok(Reply::Done), Err(Refusal::TopicExists { existing }), refused], &mut serializer)
         .expect("a vector can grow");
@@ -115,7 +115,7 @@ fn outcomes_reach_another_node_in_the_released_protocol() {
 
     let none_stored = codec::decode_unversioned::<Vec<Outcome>>(&bytes).expect("outcomes").remove(2);
     let meaning = |command: Command| command.encode().outcome_of(none_stored.clone());
-    assert_eq!(meaning(Command::PublishLines(vec![line()])), Err(Refusal::Lines(None)));
-    assert_eq!(meaning(Command::PublishLines(Vec::new())), none_stored);
+    assert_eq!(meaning(Command::PublishItems(vec![line()])), Err(Refusal::Item(None)));
+    assert_eq!(meaning(Command::PublishItems(Vec::new())), none_stored);
     assert_eq!(meaning(Command::Publish { topic: name("a"), messages: Vec::new(), create: None }), none_stored);
 }

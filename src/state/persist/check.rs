@@ -51,7 +51,7 @@ impl Machine {
         }
 
         let (format, meta, added) = rows.take(rows::decode_meta)?;
-        let mut topics = Topics { meta: &meta, names: NameHashes::new(meta.topics), reread };
+        let mut topics = TopicPasses { meta: &meta, names: NameHashes::new(meta.topics), reread };
         let MetaRow { applied, position, time, .. } = meta;
         let mut contents = Contents { applied, position, time, topics: 0, messages: 0 };
 
@@ -65,7 +65,7 @@ impl Machine {
             Ok(())
         })?;
         topics.read_again(|id, topic| rows.check_keys(id, topic))?;
-        let mut with_members = rows.check_numbered(format, &meta, added.policies)?;
+        let mut with_members = rows.check_row_sets(format, &meta, added.policies)?;
         rows.finish()?;
 
         if !with_members.is_empty() {
@@ -83,13 +83,13 @@ impl Machine {
 }
 
 /// Makes passes over all topic rows. Each pass also checks one partition of the names for duplicates.
-struct Topics<'a, F> {
+struct TopicPasses<'a, F> {
     meta: &'a MetaRow,
     names: NameHashes,
     reread: F,
 }
 
-impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> Topics<'_, F> {
+impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> TopicPasses<'_, F> {
     fn read(
         &mut self,
         rows: &mut Cursor<impl Iterator<Item = RowResult<E>>>,
@@ -186,17 +186,17 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
     }
 
     /// Checks the metadata rows that follow the idempotency keys. Returns the topics that have members.
-    fn check_numbered(
+    fn check_row_sets(
         &mut self,
         format: FormatVersion,
         meta: &MetaRow,
         policies: PolicyCounters,
     ) -> Result<BTreeSet<TopicId>, RestoreError<E>> {
-        let mut tombstones = Numbered::new(meta.tombstones, meta.next_tombstone, Inconsistency::Tombstones);
-        let mut tickets = Numbered::new(meta.tickets, meta.next_ticket, Inconsistency::Access);
-        let mut revocations = Numbered::new(meta.revocations, meta.next_revocation, Inconsistency::Access);
-        let mut members = Numbered::new(meta.members, meta.next_member, Inconsistency::Presence);
-        let mut policies = Numbered::new(policies.count, policies.next, Inconsistency::Policies);
+        let mut tombstones = RowSetCheck::new(meta.tombstones, meta.next_tombstone, Inconsistency::Tombstones);
+        let mut tickets = RowSetCheck::new(meta.tickets, meta.next_ticket, Inconsistency::Access);
+        let mut revocations = RowSetCheck::new(meta.revocations, meta.next_revocation, Inconsistency::Access);
+        let mut members = RowSetCheck::new(meta.members, meta.next_member, Inconsistency::Presence);
+        let mut policies = RowSetCheck::new(policies.count, policies.next, Inconsistency::Policies);
         let mut with_members = BTreeSet::new();
 
         while let Some(key) = self.key {
@@ -264,7 +264,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
 
 /// Checks the rows of one [`RowSet`](super::row_set::RowSet) without keeping them, since they can take hundreds of
 /// megabytes.
-struct Numbered {
+struct RowSetCheck {
     count: u64,
     next: u64,
     /// A 128-bit hash of each row's unique key. Collisions are negligible at that size.
@@ -272,7 +272,7 @@ struct Numbered {
     mismatch: Inconsistency,
 }
 
-impl Numbered {
+impl RowSetCheck {
     fn new(count: u64, next: u64, mismatch: Inconsistency) -> Self {
         Self { count, next, keys: BTreeSet::new(), mismatch }
     }

@@ -211,11 +211,11 @@ impl Checkpoint {
             rows::pack_messages(id, messages.into_iter()).map(|(key, value)| put(key, value))
         });
 
-        let tombstones = numbered(&self.tombstones, RowKey::Tombstone);
-        let tickets = numbered(&self.tickets, RowKey::Ticket);
-        let revocations = numbered(&self.revocations, RowKey::Revocation);
-        let members = numbered(&self.members, RowKey::Member);
-        let policies = numbered(&self.policies, RowKey::Policy);
+        let tombstones = row_set_changes(&self.tombstones, RowKey::Tombstone);
+        let tickets = row_set_changes(&self.tickets, RowKey::Ticket);
+        let revocations = row_set_changes(&self.revocations, RowKey::Revocation);
+        let members = row_set_changes(&self.members, RowKey::Member);
+        let policies = row_set_changes(&self.policies, RowKey::Policy);
 
         let topic_rows = std::iter::once(meta).chain(topics).chain(evicted).chain(keys).chain(deleted).chain(messages);
         topic_rows.chain(tombstones).chain(tickets).chain(revocations).chain(members).chain(policies)
@@ -231,7 +231,10 @@ fn keys_of(id: TopicId) -> impl Fn(u64) -> RowKey {
 }
 
 /// Encodes the changes of a [`RowSet`](super::row_set::RowSet).
-fn numbered<T: Serialize>(changes: &[(u64, Option<T>)], key: fn(u64) -> RowKey) -> impl Iterator<Item = RowChange> {
+fn row_set_changes<T: Serialize>(
+    changes: &[(u64, Option<T>)],
+    key: fn(u64) -> RowKey,
+) -> impl Iterator<Item = RowChange> {
     changes.iter().map(move |(number, value)| match value {
         Some(value) => put(key(*number), codec::encode_unversioned(value)),
         None => delete(key(*number)),

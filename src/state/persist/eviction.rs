@@ -22,7 +22,7 @@ pub(crate) fn topic_key(&[_, a, b, c, d, e, f, g, h, ..]: &PackedKey) -> Vec<u8>
 }
 
 /// Whether two rows have the same kind and topic.
-pub(crate) fn are_neighbours(one: &PackedKey, other: &PackedKey) -> bool {
+pub(crate) fn same_kind_and_topic(one: &PackedKey, other: &PackedKey) -> bool {
     one.first_chunk::<9>() == other.first_chunk::<9>()
 }
 

@@ -28,9 +28,9 @@ pub(in crate::state) struct ExpiringMap<K, V> {
     due: BTreeSet<(Timestamp, u64)>,
     names: Names<V>,
     /// The hash of each name, and the row that has it.
-    named: BTreeSet<(u64, u64)>,
+    by_name: BTreeSet<(u64, u64)>,
     /// The row ids by owner. Items without an owner are listed under the empty name.
-    owned: Holders,
+    by_owner: Holders,
 }
 
 impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
@@ -40,8 +40,8 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
             row_ids: BTreeMap::new(),
             due: BTreeSet::new(),
             names,
-            named: BTreeSet::new(),
-            owned: Holders::default(),
+            by_name: BTreeSet::new(),
+            by_owner: Holders::default(),
         }
     }
 
@@ -55,14 +55,14 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
 
     /// How many items have the same owner as `value`.
     pub(in crate::state) fn count_for_owner(&self, value: &V) -> u64 {
-        self.owner(value).map_or(0, |owner| self.owned.count(owner) as u64)
+        self.owner(value).map_or(0, |owner| self.by_owner.count(owner) as u64)
     }
 
     /// The key of the item to evict to make room for `value`: the oldest item of the owner that
-    /// [`Holders::giving_way_to`] selects.
-    pub(in crate::state) fn giving_way_to(&self, value: &V) -> Option<&K> {
-        let owner = self.owned.giving_way_to(self.owner(value).unwrap_or_default())?;
-        let oldest = self.owned.rows(owner).next()?;
+    /// [`Holders::victim_for`] selects.
+    pub(in crate::state) fn victim_for(&self, value: &V) -> Option<&K> {
+        let owner = self.by_owner.victim_for(self.owner(value).unwrap_or_default())?;
+        let oldest = self.by_owner.rows(owner).next()?;
         Some(&self.rows.get(oldest)?.key)
     }
 
@@ -88,7 +88,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     /// Removes the items with this name that meet a condition.
     pub(in crate::state) fn remove_named(&mut self, name: &str, condition: impl Fn(&V) -> bool) {
         let hash = lookup_hash(name);
-        let row_ids = self.named.range((hash, 0)..=(hash, u64::MAX)).map(|(_, row_id)| *row_id);
+        let row_ids = self.by_name.range((hash, 0)..=(hash, u64::MAX)).map(|(_, row_id)| *row_id);
         let row_ids = row_ids.filter(|row_id| self.rows.get(*row_id).is_some_and(|item| condition(&item.value)));
         for row_id in row_ids.collect::<Vec<_>>() {
             self.remove_row(row_id);
@@ -117,8 +117,8 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     fn index(&mut self, row_id: u64, item: &Item<K, V>) {
         self.row_ids.insert(item.key.clone(), row_id);
         self.due.insert((item.expires_at, row_id));
-        self.named.extend((self.names)(&item.value).into_iter().flatten().map(|name| (lookup_hash(name), row_id)));
-        self.owned.insert(self.owner(&item.value).unwrap_or_default().into(), row_id);
+        self.by_name.extend((self.names)(&item.value).into_iter().flatten().map(|name| (lookup_hash(name), row_id)));
+        self.by_owner.insert(self.owner(&item.value).unwrap_or_default().into(), row_id);
     }
 
     fn remove_row(&mut self, row_id: u64) {
@@ -126,9 +126,9 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
         self.row_ids.remove(&item.key);
         self.due.remove(&(item.expires_at, row_id));
         for name in (self.names)(&item.value).into_iter().flatten() {
-            self.named.remove(&(lookup_hash(name), row_id));
+            self.by_name.remove(&(lookup_hash(name), row_id));
         }
-        self.owned.remove(self.owner(&item.value).unwrap_or_default(), row_id);
+        self.by_owner.remove(self.owner(&item.value).unwrap_or_default(), row_id);
     }
 }
 
@@ -136,7 +136,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
 impl<K: std::fmt::Debug, V> ExpiringMap<K, V> {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        let Self { row_ids, due, named, owned, rows: _, names: _ } = self;
-        (row_ids, due, named, owned)
+        let Self { row_ids, due, by_name, by_owner, rows: _, names: _ } = self;
+        (row_ids, due, by_name, by_owner)
     }
 }

@@ -14,7 +14,7 @@ const SUSPECTS_MAX: usize = 16;
 
 /// Each pass sorts one partition of the hashes. If it finds equal hashes, the next pass compares their names.
 pub(super) struct NameHashes {
-    shares: u64,
+    partitions: u64,
     pass: u64,
     hashes: Vec<u64>,
     /// Hashes that the last pass has seen twice.
@@ -28,7 +28,7 @@ impl NameHashes {
         // less.
         let capacity = names.min(NAMES_PER_PASS + NAMES_PER_PASS / 100);
         Self {
-            shares: names.div_ceil(NAMES_PER_PASS).max(1),
+            partitions: names.div_ceil(NAMES_PER_PASS).max(1),
             pass: 0,
             hashes: Vec::with_capacity(usize::try_from(capacity).expect("a few million")),
             suspects: Vec::new(),
@@ -39,7 +39,7 @@ impl NameHashes {
     /// Adds a name to the current pass. Returns `false` if the name is found to be a duplicate.
     pub(super) fn add(&mut self, name: &TopicName) -> bool {
         let hash = lookup_hash(name);
-        if hash % self.shares == self.pass {
+        if hash % self.partitions == self.pass {
             self.hashes.push(hash);
         }
         !self.suspects.contains(&hash) || self.suspect_names.insert(name.clone())
@@ -56,7 +56,7 @@ impl NameHashes {
 
     /// Whether all names are known to differ.
     pub(super) fn is_done(&self) -> bool {
-        self.pass >= self.shares && self.suspects.is_empty()
+        self.pass >= self.partitions && self.suspects.is_empty()
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     fn are_unique(numbers: &[u32]) -> bool {
-        let mut hashes = NameHashes { shares: 5, ..NameHashes::new(0) };
+        let mut hashes = NameHashes { partitions: 5, ..NameHashes::new(0) };
         while !hashes.is_done() {
             if !numbers.iter().all(|number| hashes.add(&TopicName::parse(&format!("t{number}")).expect("a name"))) {
                 return false;

@@ -26,7 +26,7 @@ pub(crate) enum RowContent {
 
 /// What a topic has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Hurt {
+pub(crate) enum TopicLoss {
     /// The topic has lost messages, the newest of them at position `last`. It has `intact` messages after that.
     Messages { intact: u64, last: Position },
     /// The topic has lost only idempotency keys.
@@ -70,10 +70,10 @@ impl Machine {
 
     /// The topics that have placeholders, or messages in damaged rows. `damaged` yields the key of each damaged row,
     /// and the key of the row after it.
-    pub(crate) fn hurt_topics(
+    pub(crate) fn damaged_topics(
         &self,
         damaged: impl Iterator<Item = (PackedKey, Option<PackedKey>)>,
-    ) -> BTreeMap<TopicName, Hurt> {
+    ) -> BTreeMap<TopicName, TopicLoss> {
         let in_rows = damaged.filter_map(|(key, next)| {
             let Some(RowKey::Messages(id, first)) = RowKey::parse(&key) else { return None };
             let topic = self.topics.by_id(id)?;
@@ -81,12 +81,12 @@ impl Machine {
         });
 
         let mut topics = BTreeMap::new();
-        for (topic, lost) in in_rows.chain(self.topics_with_stand_ins()) {
+        for (topic, lost) in in_rows.chain(self.topics_with_placeholders()) {
             let lost_messages = lost.and_then(|seq| {
                 let intact = topic.next_seq().get() - seq - 1;
-                Some(Hurt::Messages { intact, last: topic.retained.get(seq)?.position })
+                Some(TopicLoss::Messages { intact, last: topic.retained.get(seq)?.position })
             });
-            let loss = lost_messages.unwrap_or(Hurt::Keys);
+            let loss = lost_messages.unwrap_or(TopicLoss::Keys);
 
             // The loss that leaves the fewest intact messages sorts first.
             topics.entry(topic.name.clone()).and_modify(|worst| *worst = loss.min(*worst)).or_insert(loss);

@@ -84,7 +84,7 @@ impl Machine {
     /// # Errors
     /// The rows can't be read, are damaged or inconsistent, or have another version.
     pub fn restore<E>(rows: impl IntoIterator<Item = Result<(Vec<u8>, Vec<u8>), E>>) -> Result<Self, RestoreError<E>> {
-        let mut builder = MachineBuilder::over(UnindexedTopics::default());
+        let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
         for row in rows {
             let (key, value) = row.map_err(RestoreError::Read)?;
             builder.row(&key, &value)?;
@@ -92,12 +92,12 @@ impl Machine {
         Ok(builder.finish()?)
     }
 
-    pub(crate) fn census(&self) -> Census {
+    pub(crate) fn row_counts(&self) -> RowCounts {
         let MetaRow { time, topics, revocations, .. } = self.meta();
-        Census { time, topics, revocations, policies: self.policies.0.len() as u64 }
+        RowCounts { time, topics, revocations, policies: self.policies.0.len() as u64 }
     }
 
-    /// Removes and returns all topics, so that a [restore](MachineBuilder::over) can reuse their memory.
+    /// Removes and returns all topics, so that a [restore](MachineBuilder::reusing) can reuse their memory.
     pub(crate) fn take_topics(&mut self) -> UnindexedTopics {
         self.topics.take()
     }
@@ -105,7 +105,7 @@ impl Machine {
 
 /// A state's cluster time, and its row counts for the kinds of rows whose loss is reported to the operator.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Census {
+pub(crate) struct RowCounts {
     pub(crate) time: Timestamp,
     pub(crate) topics: u64,
     pub(crate) revocations: u64,
@@ -132,9 +132,9 @@ pub(crate) struct MachineBuilder {
 impl MachineBuilder {
     /// Creates a builder that reuses the memory of an earlier state's topics. If it gets no rows, it builds an empty
     /// state machine.
-    pub(crate) fn over(topics: UnindexedTopics) -> Self {
+    pub(crate) fn reusing(topics: UnindexedTopics) -> Self {
         let empty = Machine::new();
-        let new = Self::new(empty.format, empty.meta(), empty.meta_additions(), TopicsBuilder::over(topics));
+        let new = Self::new(empty.format, empty.meta(), empty.meta_additions(), TopicsBuilder::reusing(topics));
         Self { has_meta: false, ..new }
     }
 
@@ -225,19 +225,19 @@ impl MachineBuilder {
     }
 
     fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
-        let (has_topic, is_of_hub) = match &row.topic {
+        let (has_topic, is_hub_subscription) = match &row.topic {
             TopicRef::Existing(id) => {
                 self.topics.get(*id).map(|topic| (topic.settings.presence, topic.name.is_hub())).unwrap_or_default()
             }
             TopicRef::Missing(_) => (self.format >= FormatVersion::MISSING_TOPICS, false),
         };
-        check(self.presence.restore(number, row, is_of_hub) && has_topic, Inconsistency::Presence)
+        check(self.presence.restore(number, row, is_hub_subscription) && has_topic, Inconsistency::Presence)
     }
 
     /// The time and the row counts that the [`MetaRow`] records.
-    pub(crate) fn census(&self) -> Census {
+    pub(crate) fn row_counts(&self) -> RowCounts {
         let MetaRow { time, topics, revocations, .. } = self.meta;
-        Census { time, topics, revocations, policies: self.policy_count }
+        RowCounts { time, topics, revocations, policies: self.policy_count }
     }
 
     /// Sets the expected row counts to the numbers of rows added so far. `topics` is the number of topic rows.
@@ -304,7 +304,7 @@ impl MachineBuilder {
             deleted_messages: DeletedMessages::unknown_up_to(meta.time, meta.position),
             timeline,
             restored: meta.applied,
-            stand_ins: BTreeMap::new(),
+            placeholders: BTreeMap::new(),
             lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
         };

@@ -145,5 +145,5 @@ impl<T: Clone + Serialize> RowSet<T> {
 /// The digest of a row, and its disk space.
 fn measure<T: Serialize>(row: &T) -> (Digest, u64) {
     let encoded = codec::encode_unversioned(row);
-    (Digest::of_row(&[], &encoded), rows::numbered_disk_bytes(encoded.len()))
+    (Digest::of_row(&[], &encoded), rows::metadata_disk_bytes(encoded.len()))
 }

@@ -41,7 +41,7 @@ use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
 use crate::state::{FormatVersion, Limits, OutboxBatch, PolicyRow};
 
 /// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
-const SINGLE_RECORDS: u8 = 5;
+const UNPACKED_FORMAT: u8 = 5;
 
 /// The key prefix for Raft's rows: its last applied id and membership, which must change atomically with the
 /// state. [`crate::state::Machine::restore`] ignores these rows.
@@ -66,8 +66,8 @@ pub(crate) const MESSAGE_ROWS: Range<[u8; 1]> = [MESSAGES]..[KEYS];
 /// The key of a row of messages or idempotency keys.
 pub(crate) type PackedKey = [u8; 17];
 
-/// The key length of a [metadata row](is_numbered).
-pub(crate) const NUMBERED_KEY_BYTES: usize = 9;
+/// The key length of a [metadata row](is_metadata).
+pub(crate) const METADATA_KEY_BYTES: usize = 9;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowChange {
@@ -119,13 +119,13 @@ pub(crate) fn packed_key(key: &[u8]) -> Option<PackedKey> {
 
 /// Whether rows of this kind are metadata rows, which are keyed by a single id. A running node has all of them in
 /// memory.
-pub(crate) fn is_numbered(kind: u8) -> bool {
+pub(crate) fn is_metadata(kind: u8) -> bool {
     matches!(kind, TOPIC | TOMBSTONE..=POLICY)
 }
 
 /// Estimates the disk space of a metadata row. The store keeps two copies, each with the key and a checksum.
-pub(in crate::state) fn numbered_disk_bytes(value_bytes: usize) -> u64 {
-    2 * (NUMBERED_KEY_BYTES + value_bytes + 7) as u64
+pub(in crate::state) fn metadata_disk_bytes(value_bytes: usize) -> u64 {
+    2 * (METADATA_KEY_BYTES + value_bytes + 7) as u64
 }
 
 /// Encodes the index entries of a row's messages, which is all that a restart needs of the row. The result is empty for
@@ -297,17 +297,17 @@ pub(in crate::state) struct MetaAdditions {
 pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> Vec<u8> {
     let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
     let bytes = codec::encode(version, row);
-    let of_9 = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
+    let format_9_fields = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
     if *limits == Limits::default() {
-        codec::extend_twice(bytes, policies, &of_9)
+        codec::extend_twice(bytes, policies, &format_9_fields)
     } else {
-        codec::append(bytes, &(policies, of_9, limits))
+        codec::append(bytes, &(policies, format_9_fields, limits))
     }
 }
 
 pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaAdditions), CodecError> {
     let (format, rest) = match bytes.split_first() {
-        Some((&SINGLE_RECORDS, rest)) => (FormatVersion::FIRST, rest),
+        Some((&UNPACKED_FORMAT, rest)) => (FormatVersion::FIRST, rest),
         _ => FormatVersion::take(bytes)?,
     };
     let (row, rest) = codec::take(rest)?;

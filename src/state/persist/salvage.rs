@@ -31,9 +31,9 @@ use crate::state::{Inconsistency, Machine, UnindexedTopics};
 pub(crate) struct Salvage {
     builder: MachineBuilder,
     topics: Vec<(TopicId, TopicRow)>,
-    found: BTreeMap<TopicId, Found>,
+    found: BTreeMap<TopicId, IntactRecords>,
     /// The keys of the discarded metadata rows.
-    given_up: Vec<Vec<u8>>,
+    discarded_rows: Vec<Vec<u8>>,
     /// The topics whose rows are discarded, sorted by id.
     lost_topics: Vec<LostTopic>,
     is_forced: bool,
@@ -49,39 +49,39 @@ pub(crate) struct LostTopic {
 
 /// The intact records of a topic: messages sorted by seq, and idempotency keys sorted by number.
 #[derive(Debug, Default)]
-struct Found {
+struct IntactRecords {
     messages: Vec<(u64, MessageMeta)>,
     keys: Vec<(u64, IdempotencyRecord)>,
 }
 
 /// A topic's newest placeholders for a message and for an idempotency key. They are not replicated.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::state) struct StandIns {
+pub(in crate::state) struct Placeholders {
     seq: Option<u64>,
     /// The number of the key, and its time.
     key: Option<(u64, Timestamp)>,
 }
 
-impl StandIns {
+impl Placeholders {
     /// Keeps only the placeholders that the topic still retains.
-    fn within(self, topic: &Topic) -> Self {
+    fn retained_by(self, topic: &Topic) -> Self {
         let seq = self.seq.filter(|seq| topic.retained.numbers().contains(seq));
         Self { seq, key: self.key.filter(|(number, _)| topic.keys.retained().contains(number)) }
     }
 
-    fn is_any(self) -> bool {
+    fn has_any(self) -> bool {
         self.seq.is_some() || self.key.is_some()
     }
 }
 
 impl Salvage {
     pub(crate) fn new() -> Self {
-        let builder = MachineBuilder::over(UnindexedTopics::default());
+        let builder = MachineBuilder::reusing(UnindexedTopics::default());
         Self {
             builder,
             topics: Vec::new(),
             found: BTreeMap::new(),
-            given_up: Vec::new(),
+            discarded_rows: Vec::new(),
             lost_topics: Vec::new(),
             is_forced: false,
         }
@@ -93,7 +93,7 @@ impl Salvage {
         Self { is_forced: true, ..Self::new() }
     }
 
-    /// Adds an intact row. Intact and [damaged](Self::lose) rows must be added in one sequence, sorted by key.
+    /// Adds an intact row. Intact and [damaged](Self::add_damaged) rows must be added in one sequence, sorted by key.
     pub(crate) fn add<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let undecodable = |source| RestoreError::Row { key: key.to_vec(), source };
         match RowKey::parse(key) {
@@ -111,33 +111,33 @@ impl Salvage {
                 self.builder.row(key, value)?;
             }
             Some(RowKey::Member(_)) if MemberRow::decode(value).is_ok_and(|row| self.is_lost(&row.topic)) => {
-                self.give_up(key);
+                self.discard(key);
             }
             _ => self.builder.row(key, value)?,
         }
         Ok(())
     }
 
-    /// Records a damaged row. `remains` holds the damaged copies that could be read.
+    /// Records a damaged row. `copies` holds the damaged copies that could be read.
     ///
     /// Returns `false` if the row can't be discarded. Unless the salvage is forced, that includes a metadata row of
     /// which no copy could be read, because a read error may be temporary.
-    pub(crate) fn lose(&mut self, key: &[u8], remains: &[Vec<u8>]) -> bool {
+    pub(crate) fn add_damaged(&mut self, key: &[u8], copies: &[Vec<u8>]) -> bool {
         match RowKey::parse(key) {
             Some(RowKey::Messages(..) | RowKey::IdempotencyKeys(..)) => true,
-            _ if remains.is_empty() && !self.is_forced => false,
+            _ if copies.is_empty() && !self.is_forced => false,
             Some(RowKey::Topic(id)) => {
-                let names = remains.iter().filter_map(|row| Some(codec::take(row).ok()?.0)).collect();
+                let names = copies.iter().filter_map(|row| Some(codec::take(row).ok()?.0)).collect();
                 self.lost_topics.push(LostTopic { id, names });
-                self.give_up(key)
+                self.discard(key)
             }
-            _ => self.give_up(key),
+            _ => self.discard(key),
         }
     }
 
     /// The number of discarded metadata rows.
-    pub(crate) fn given_up(&self) -> usize {
-        self.given_up.len()
+    pub(crate) fn discarded_rows(&self) -> usize {
+        self.discarded_rows.len()
     }
 
     /// Builds the state machine. The caller must take a checkpoint before anything else uses the store. That checkpoint
@@ -149,17 +149,18 @@ impl Salvage {
             builder.accept_counts(self.topics.len());
         }
 
-        let taken = Taken::of(self.found.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
-        let mut stand_ins = BTreeMap::new();
+        let used =
+            UsedPositions::of(self.found.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
+        let mut placeholders = BTreeMap::new();
         let mut changed = Vec::new();
         for (id, row) in self.topics {
             let topic = builder.topics.get(id)?;
-            let Found { messages, keys } = self.found.remove(&id).unwrap_or_default();
+            let IntactRecords { messages, keys } = self.found.remove(&id).unwrap_or_default();
             let end = (row.last_position.next(), builder.meta.time);
-            let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &taken);
-            let lost = StandIns { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
-            if lost.is_any() {
-                stand_ins.insert(id, lost);
+            let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &used);
+            let lost = Placeholders { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
+            if lost.has_any() {
+                placeholders.insert(id, lost);
             }
 
             let sums = (topic.evicted, topic.bytes(), topic.retained.sums().digest, topic.keys.digest());
@@ -177,18 +178,18 @@ impl Salvage {
             machine.topics.touch(id);
         }
 
-        for key in &self.given_up {
+        for key in &self.discarded_rows {
             machine.touch_row(key);
             if matches!(RowKey::parse(key), Some(RowKey::Topic(_) | RowKey::Tombstone(_))) {
                 // The lost topic's name is uncertain. Raise the bound for all names, so that no gap goes unreported.
                 machine.tombstones.forgotten.up_to = machine.position;
             }
         }
-        Ok(Machine { stand_ins, lost_topics: self.lost_topics, ..machine })
+        Ok(Machine { placeholders, lost_topics: self.lost_topics, ..machine })
     }
 
     /// Discards a metadata row. Returns `false` if rows of its kind must not be discarded.
-    fn give_up(&mut self, key: &[u8]) -> bool {
+    fn discard(&mut self, key: &[u8]) -> bool {
         let meta = &mut self.builder.meta;
         let count = match RowKey::parse(key) {
             Some(RowKey::Topic(_)) => &mut meta.topics,
@@ -201,7 +202,7 @@ impl Salvage {
         };
 
         *count = count.saturating_sub(1);
-        self.given_up.push(key.to_vec());
+        self.discarded_rows.push(key.to_vec());
         true
     }
 
@@ -214,11 +215,11 @@ impl Salvage {
 
 impl Machine {
     /// The topics that retain placeholders, each with the seq of its newest placeholder for a message, if any.
-    pub(super) fn topics_with_stand_ins(&self) -> impl Iterator<Item = (&Topic, Option<u64>)> {
-        self.stand_ins.iter().filter_map(|(id, stand_ins)| {
+    pub(super) fn topics_with_placeholders(&self) -> impl Iterator<Item = (&Topic, Option<u64>)> {
+        self.placeholders.iter().filter_map(|(id, placeholders)| {
             let topic = self.topics.by_id(*id)?;
-            let retained = stand_ins.within(topic);
-            retained.is_any().then_some((topic, retained.seq))
+            let retained = placeholders.retained_by(topic);
+            retained.has_any().then_some((topic, retained.seq))
         })
     }
 
@@ -228,13 +229,13 @@ impl Machine {
     }
 
     /// Whether any topic retains placeholders for lost messages or idempotency keys.
-    pub(crate) fn has_stand_ins(&self) -> bool {
-        self.topics_with_stand_ins().next().is_some()
+    pub(crate) fn has_placeholders(&self) -> bool {
+        self.topics_with_placeholders().next().is_some()
     }
 
     /// The number and the time of the newest idempotency key that a topic should remember, and has lost.
     pub(in crate::state) fn newest_lost_key(&self, topic: &Topic) -> Option<(u64, Timestamp)> {
-        self.stand_ins.get(&topic.id)?.within(topic).key
+        self.placeholders.get(&topic.id)?.retained_by(topic).key
     }
 }
 
@@ -246,7 +247,7 @@ fn retain_messages(
     seqs: Range<u64>,
     mut found: Vec<(u64, MessageMeta)>,
     mut end: (Position, Timestamp),
-    taken: &Taken,
+    used: &UsedPositions,
 ) -> Option<u64> {
     let mut newest_first = Vec::new();
     let mut newest_lost = None;
@@ -255,7 +256,7 @@ fn retain_messages(
     for seq in seqs.rev() {
         let meta = found.pop_if(|(found, _)| *found == seq).map(|(_, meta)| meta).unwrap_or_else(|| {
             newest_lost.get_or_insert(seq);
-            MessageMeta::stand_in(taken.free_before(end.0), end.1)
+            MessageMeta::placeholder(used.free_before(end.0), end.1)
         });
         end = (meta.position, meta.created_at);
         newest_first.push(meta);
@@ -282,7 +283,7 @@ fn retain_keys(
     for number in numbers.rev() {
         let record = found.pop_if(|(found, _)| *found == number).map(|(_, record)| record).unwrap_or_else(|| {
             newest_lost.get_or_insert((number, time));
-            IdempotencyRecord::stand_in(time)
+            IdempotencyRecord::placeholder(time)
         });
         time = record.created_at;
         newest_first.push(record);
@@ -296,9 +297,9 @@ fn retain_keys(
 
 /// The positions of intact messages, as sorted ranges. A placeholder must not use any of them, because caches identify
 /// messages by position alone.
-struct Taken(Vec<Range<u64>>);
+struct UsedPositions(Vec<Range<u64>>);
 
-impl Taken {
+impl UsedPositions {
     fn of(positions: impl Iterator<Item = Position>) -> Self {
         let mut positions: Vec<u64> = positions.map(Position::get).collect();
         positions.sort_unstable();

@@ -21,34 +21,34 @@ pub(super) struct TopicsBuilder {
     /// The id after the last restored topic. Topics from this id on are left over from an earlier state.
     end: TopicId,
     /// The expected contents of each restored topic, in the order of their ids.
-    expected: Vec<Contents>,
+    expected: Vec<Checksums>,
     settings: SettingsCache,
 }
 
 /// Checksums of what the row of a topic says about its messages and keys.
 #[derive(Debug)]
-struct Contents {
+struct Checksums {
     messages: u32,
     keys: u32,
 }
 
-impl Contents {
+impl Checksums {
     fn of(row: &TopicRow) -> Self {
-        let short = |digest: Digest| (digest.get() >> u32::BITS) as u32;
+        let high_bits = |digest: Digest| (digest.get() >> u32::BITS) as u32;
         Self {
-            messages: short(Digest::of([
+            messages: high_bits(Digest::of([
                 row.next_seq.get(),
                 row.bytes,
                 row.last_position.get(),
                 row.messages_digest.get(),
             ])),
-            keys: short(Digest::of([row.next_key, row.keys_digest.get()])),
+            keys: high_bits(Digest::of([row.next_key, row.keys_digest.get()])),
         }
     }
 }
 
 impl TopicsBuilder {
-    pub(super) fn over(topics: UnindexedTopics) -> Self {
+    pub(super) fn reusing(topics: UnindexedTopics) -> Self {
         // Reserve generously: reallocating would leave the old buffer with the allocator, and untouched capacity takes
         // no physical memory.
         Self { expected: Vec::with_capacity(2 * topics.by_id.len()), topics, ..Self::default() }
@@ -64,7 +64,7 @@ impl TopicsBuilder {
         digest: Digest,
     ) -> Result<(), Inconsistency> {
         check(id >= self.end, Inconsistency::Topic(id))?;
-        self.expected.push(Contents::of(&row));
+        self.expected.push(Checksums::of(&row));
 
         let Settings9 { end, presence_log } = added.settings;
         let settings = self.settings.share(TopicSettings {
@@ -77,12 +77,12 @@ impl TopicsBuilder {
         let mut topic = Topic::new(id, row.name, settings, row.created_at, row.predecessor_offsets);
 
         if lifetime.expiry != Expiry::Never {
-            topic.change_rare(|rare| rare.expiry_set_at = lifetime.expiry_set_at);
+            topic.update_rare_fields(|rare| rare.expiry_set_at = lifetime.expiry_set_at);
         }
         if end.after_seconds.is_some() {
-            topic.change_rare(|rare| rare.end_set_at = added.end_set_at);
+            topic.update_rare_fields(|rare| rare.end_set_at = added.end_set_at);
         }
-        topic.change_rare(|rare| rare.writer_seq = added.writer_seq);
+        topic.update_rare_fields(|rare| rare.writer_seq = added.writer_seq);
         topic.row_digest = digest;
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
@@ -126,7 +126,7 @@ impl TopicsBuilder {
 
     /// Accepts the messages and keys that the topics have now, whatever their rows say.
     pub(super) fn accept_contents(&mut self) {
-        self.expected = self.topics.by_id.all().map(|topic| Contents::of(&checkpoint::row(topic))).collect();
+        self.expected = self.topics.by_id.all().map(|topic| Checksums::of(&checkpoint::row(topic))).collect();
     }
 
     /// Checks each topic's messages and keys against its row. Returns the topics and the total size of their messages.
@@ -137,7 +137,7 @@ impl TopicsBuilder {
         for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {
             topic.retained.sort();
             bytes += topic.bytes();
-            let found = Contents::of(&checkpoint::row(topic));
+            let found = Checksums::of(&checkpoint::row(topic));
             let messages_match = found.messages == expected.messages && topic.last_position() <= meta.position;
             check(topic.id < meta.next_topic, Inconsistency::Topic(topic.id))?;
             check(messages_match, Inconsistency::Messages(topic.id))?;

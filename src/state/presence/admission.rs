@@ -26,7 +26,7 @@ pub(crate) enum MemberLimit {
 
 /// The slot that a new member gets within the limits.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place {
+pub(super) enum Slot {
     Free,
     /// The slot belongs to the member with this row id, who has to be evicted.
     Taken(u64),
@@ -34,51 +34,51 @@ pub(super) enum Place {
 
 impl Machine {
     pub(crate) fn is_member(&self, name: &TopicName, user: &UserId) -> bool {
-        self.with_presence(name).is_some_and(|topic| self.presence.rosters.row_id(&topic, user).is_some())
+        self.presence_topic(name).is_some_and(|topic| self.presence.rosters.row_id(&topic, user).is_some())
     }
 
     /// The limit that would keep a non-member from joining this topic, after `pending` other joins by the same user.
     pub(crate) fn member_limit(&self, name: &TopicName, user: &UserId, pending: usize) -> Option<MemberLimit> {
-        let topic = self.with_presence(name).unwrap_or_else(|| TopicRef::missing(name, None));
-        self.find_place(&topic, name, user, pending).err()
+        let topic = self.presence_topic(name).unwrap_or_else(|| TopicRef::missing(name, None));
+        self.find_slot(&topic, name, user, pending).err()
     }
 
     /// Finds a slot for a user who is not yet a member of this topic.
-    pub(super) fn find_place(
+    pub(super) fn find_slot(
         &self,
         topic: &TopicRef,
         name: &TopicName,
         user: &UserId,
         pending: usize,
-    ) -> Result<Place, MemberLimit> {
-        let Presence { rosters, users, of_missing, subscribers, .. } = &self.presence;
+    ) -> Result<Slot, MemberLimit> {
+        let Presence { rosters, users, missing_topic_members, subscribers, .. } = &self.presence;
         let usage = self.usage();
         let limits = self.limits;
 
-        let newest = |holders: &Holders, holder: Option<&str>| {
-            if !self.shares_places() {
+        let newest_slot = |holders: &Holders, holder: Option<&str>| {
+            if !self.evicts_fairly() {
                 return None;
             }
-            holders.rows(holder?).next_back().map(Place::Taken)
+            holders.rows(holder?).next_back().map(Slot::Taken)
         };
-        let of_largest = |holders: &Holders, newcomer: &str| newest(holders, holders.giving_way_to(newcomer));
+        let slot_of_largest_holder =
+            |holders: &Holders, newcomer: &str| newest_slot(holders, holders.victim_for(newcomer));
 
         if users.count(user.as_str()) + pending >= MEMBERSHIPS_PER_USER_MAX {
             Err(MemberLimit::User)
         } else if name.is_hub() && usage.subscriptions >= limits.subscriptions {
-            of_largest(subscribers, subscriber_of(user)).ok_or(MemberLimit::Hub)
+            slot_of_largest_holder(subscribers, subscriber_of(user)).ok_or(MemberLimit::Hub)
         } else if !name.is_hub() && rosters.count(topic) >= MEMBERS_PER_TOPIC_MAX {
             Err(MemberLimit::Topic)
-        } else if usage.members < limits.members || name.is_hub() && self.shares_places() {
-            Ok(Place::Free)
+        } else if usage.members < limits.members || name.is_hub() && self.evicts_fairly() {
+            Ok(Slot::Free)
         } else {
-            let place = match topic {
-                TopicRef::Existing(_) => {
-                    newest(of_missing, of_missing.largest()).or_else(|| of_largest(users, user.as_str()))
-                }
-                TopicRef::Missing(_) => of_largest(of_missing, user.as_str()),
+            let slot = match topic {
+                TopicRef::Existing(_) => newest_slot(missing_topic_members, missing_topic_members.largest())
+                    .or_else(|| slot_of_largest_holder(users, user.as_str())),
+                TopicRef::Missing(_) => slot_of_largest_holder(missing_topic_members, user.as_str()),
             };
-            place.ok_or(MemberLimit::Cluster)
+            slot.ok_or(MemberLimit::Cluster)
         }
     }
 }

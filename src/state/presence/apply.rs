@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::admission::Place;
+use super::admission::Slot;
 use super::{Changes, MemberLimit, Presence, PresenceEntry, TopicRef};
 use crate::domain::{Headers, NewMessage, NodeId, TopicName, UserId};
 use crate::state::log::{Event, Outcome, Reply};
@@ -10,7 +10,7 @@ use crate::state::{DedupWindow, Machine, TopicId};
 
 impl Machine {
     /// Applies a node's report. Joins come first, so that a user who switches topics stays online. The reply,
-    /// `Attended`, counts the joins that were skipped because of a limit.
+    /// `PresenceUpdated`, counts the joins that were skipped because of a limit.
     pub(in crate::state) fn update_presence(
         &mut self,
         node: NodeId,
@@ -22,14 +22,14 @@ impl Machine {
         let mut changes = Changes::default();
         let mut skipped = 0;
         for presence_entry in joined {
-            let Some(topic) = self.with_presence(&presence_entry.topic) else { continue };
+            let Some(topic) = self.presence_topic(&presence_entry.topic) else { continue };
             if self.join(topic, presence_entry, node, &mut changes).is_err() {
                 skipped += 1;
             }
         }
 
         for (topic, user) in left {
-            let row_id = self.with_presence(&topic).and_then(|topic| self.presence.rosters.row_id(&topic, &user));
+            let row_id = self.presence_topic(&topic).and_then(|topic| self.presence.rosters.row_id(&topic, &user));
             if let Some(row_id) = row_id {
                 self.presence.leave(row_id, node, &mut changes);
             }
@@ -37,7 +37,7 @@ impl Machine {
 
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, window, events);
-        Ok(Reply::Attended { passed_over: skipped })
+        Ok(Reply::PresenceUpdated { passed_over: skipped })
     }
 
     /// Records that a user reads a topic through a node.
@@ -53,17 +53,17 @@ impl Machine {
             return Ok(());
         }
 
-        let place = self.find_place(&topic, &entry.topic, &entry.user, 0)?;
+        let slot = self.find_slot(&topic, &entry.topic, &entry.user, 0)?;
         self.presence.add(topic, entry, node, self.time, changes);
 
         // Evict after adding, so that a user who evicts their own membership stays online.
-        if let Place::Taken(row_id) = place {
+        if let Slot::Taken(row_id) = slot {
             self.presence.remove(row_id, changes);
         }
         Ok(())
     }
 
-    /// Removes a node's subscribers. The reply, `Dismissed`, counts the members who left as a result.
+    /// Removes a node's subscribers. The reply, `PresenceCleared`, counts the members who left as a result.
     pub(in crate::state) fn clear_node_presence(
         &mut self,
         node: NodeId,
@@ -74,17 +74,17 @@ impl Machine {
         for row_id in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
             self.presence.leave(row_id, node, &mut changes);
         }
-        self.presence.count_reset_of_all();
+        self.presence.request_full_report();
 
         let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, window, events);
-        Ok(Reply::Dismissed { members })
+        Ok(Reply::PresenceCleared { members })
     }
 
     /// Removes all members of a topic that is deleted, or whose presence setting changes.
     pub(in crate::state) fn reset_presence(&mut self, topic: TopicId, window: DedupWindow, events: &mut Vec<Event>) {
-        self.presence.count_reset(self.topics.by_id(topic).expect("the topic exists").name.clone());
+        self.presence.request_topic_report(self.topics.by_id(topic).expect("the topic exists").name.clone());
         self.remove_members(&TopicRef::Existing(topic), window, events);
     }
 

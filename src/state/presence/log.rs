@@ -40,7 +40,7 @@ pub(super) enum MemberEvent {
 }
 
 #[derive(Serialize)]
-struct Logged<'a> {
+struct LoggedChange<'a> {
     topic: &'a str,
     #[serde(flatten)]
     change: &'a MemberChange,
@@ -66,12 +66,12 @@ impl Machine {
         let mut logs: BTreeMap<TopicName, Vec<String>> = BTreeMap::new();
         for (topic, change) in changes {
             let Some((name, log)) = self.name_of(topic).zip(self.log_of(topic).cloned()) else { continue };
-            let logged = Logged { topic: name.as_str(), change };
+            let logged = LoggedChange { topic: name.as_str(), change };
             logs.entry(log).or_default().push(serde_json::to_string(&logged).expect("its keys are strings"));
         }
 
         for (log, changes) in logs {
-            let Some(id) = self.open_topic(&log) else {
+            let Some(id) = self.writable_topic(&log) else {
                 self.lost_changes.count += changes.len() as u64;
                 self.lost_changes.last = Some((log, self.time));
                 continue;
@@ -123,10 +123,10 @@ impl Machine {
     pub(crate) fn broken_presence_log(&self, now: Timestamp) -> Option<TopicName> {
         let (log, lost_at) = self.lost_changes.last.as_ref()?;
         let is_recent = now.since(*lost_at) < LOSS_REPORTED_FOR;
-        if is_recent && self.open_topic(log).is_none() { Some(log.clone()) } else { None }
+        if is_recent && self.writable_topic(log).is_none() { Some(log.clone()) } else { None }
     }
 
-    fn open_topic(&self, name: &TopicName) -> Option<TopicId> {
+    fn writable_topic(&self, name: &TopicName) -> Option<TopicId> {
         self.topics.get(name).filter(|topic| !topic.closed).map(|topic| topic.id)
     }
 }

@@ -66,8 +66,9 @@ impl Machine {
         default: DefaultSettings,
         is_created_by_publish: bool,
     ) -> bool {
-        let may_come = || is_created_by_publish || self.tombstones.get(name).is_none();
-        self.is_missing(name) && (self.has_presence(name) || self.new_topic(name, default).presence && may_come())
+        let may_be_created = || is_created_by_publish || self.tombstones.get(name).is_none();
+        self.is_missing(name)
+            && (self.has_presence(name) || self.new_topic_settings(name, default).presence && may_be_created())
     }
 
     /// Applies joins of topics for which [`Self::missing_topic_has_presence`] held on the reporting node. Some of the
@@ -83,10 +84,10 @@ impl Machine {
         let mut skipped = 0;
         for entry in joined {
             let name = &entry.topic;
-            let topic = match self.with_presence(name) {
+            let topic = match self.presence_topic(name) {
                 Some(topic) => topic,
                 None if self.is_missing(name) => {
-                    TopicRef::missing(name, self.new_topic(name, DefaultSettings::default()).presence_log)
+                    TopicRef::missing(name, self.new_topic_settings(name, DefaultSettings::default()).presence_log)
                 }
                 None => continue,
             };
@@ -96,7 +97,7 @@ impl Machine {
         }
 
         self.emit_presence(changes, window, events);
-        Ok(Reply::Attended { passed_over: skipped })
+        Ok(Reply::PresenceUpdated { passed_over: skipped })
     }
 
     /// Transfers the members of missing topics to the topics that were created in `events[first..]`. This runs after
@@ -106,7 +107,7 @@ impl Machine {
             let Some(Event::TopicCreated { name, .. }) = events.get(index) else { continue };
             let Some(missing) = self.presence.missing(name) else { continue };
 
-            match self.with_presence(name) {
+            match self.presence_topic(name) {
                 None => self.remove_members(&missing, window, events),
                 Some(topic) if self.log_of(&topic) == self.log_of(&missing) => {
                     self.presence.move_members(&missing, &topic);
@@ -125,7 +126,7 @@ impl Machine {
     pub(in crate::state) fn keep_members(&mut self, name: &TopicName) {
         if self.format >= FormatVersion::MISSING_TOPICS
             && let Some(topic) = self.topics.get(name).filter(|topic| topic.settings.presence && !topic.closed)
-            && self.new_topic(name, DefaultSettings::default()).presence
+            && self.new_topic_settings(name, DefaultSettings::default()).presence
         {
             let missing = TopicRef::missing(name, topic.settings.presence_log.clone());
             self.presence.move_members(&TopicRef::Existing(topic.id), &missing);
@@ -133,7 +134,7 @@ impl Machine {
     }
 
     /// The topic of this name, if it has presence, or is missing and has members.
-    pub(super) fn with_presence(&self, name: &TopicName) -> Option<TopicRef> {
+    pub(super) fn presence_topic(&self, name: &TopicName) -> Option<TopicRef> {
         match self.topics.get(name) {
             Some(topic) => topic.settings.presence.then_some(TopicRef::Existing(topic.id)),
             None => self.presence.missing(name),

@@ -106,7 +106,7 @@ pub(super) struct Presence {
     rosters: Rosters,
     users: Holders,
     /// The members of missing topics, by user.
-    of_missing: Holders,
+    missing_topic_members: Holders,
     /// The members of the Mercure hub's topic, which are subscriptions, by subscriber.
     subscribers: Holders,
     selectors: Selectors,
@@ -121,9 +121,9 @@ pub(super) struct Presence {
     /// See [`super::Machine::partial_leaves`]. This counter is not replicated.
     partial_leaves: u64,
     /// The row ids of the most recent partial leaves.
-    partly_left: VecDeque<u64>,
+    partial_leave_rows: VecDeque<u64>,
     /// The row ids of members for whom different nodes may have reported different data. This set is not replicated.
-    disputed: BTreeSet<u64>,
+    conflicting_data: BTreeSet<u64>,
 }
 
 /// The changes of one command.
@@ -146,7 +146,7 @@ impl Presence {
             rows: RowSet::starting_at(next),
             rosters: Rosters::default(),
             users: Holders::default(),
-            of_missing: Holders::default(),
+            missing_topic_members: Holders::default(),
             subscribers: Holders::default(),
             selectors: Selectors::default(),
             nodes: BTreeMap::new(),
@@ -156,22 +156,22 @@ impl Presence {
             resets: 0,
             reset_topics: VecDeque::new(),
             partial_leaves: 0,
-            partly_left: VecDeque::new(),
-            disputed: BTreeSet::new(),
+            partial_leave_rows: VecDeque::new(),
+            conflicting_data: BTreeSet::new(),
         }
     }
 
     /// Adds a member from the store. `false` if it exists, has no nodes, or its row id is invalid.
-    pub(super) fn restore(&mut self, row_id: u64, row: MemberRow, is_of_hub: bool) -> bool {
+    pub(super) fn restore(&mut self, row_id: u64, row: MemberRow, is_hub_subscription: bool) -> bool {
         let nodes = row.nodes.as_slice().len();
         if nodes == 0 || self.rosters.row_id(&row.topic, &row.user).is_some() || self.rows.get(row_id).is_some() {
             return false;
         }
 
         if nodes > 1 {
-            self.disputed.insert(row_id);
+            self.conflicting_data.insert(row_id);
         }
-        self.index(row_id, &row, is_of_hub);
+        self.index(row_id, &row, is_hub_subscription);
         self.rows.restore(row_id, Box::new(row))
     }
 
@@ -220,7 +220,7 @@ impl Presence {
                 }
                 changes.topics.entry(row.topic.clone()).or_default().updated.push(row.member());
                 if row.nodes.as_slice().len() > 1 {
-                    self.disputed.insert(row_id);
+                    self.conflicting_data.insert(row_id);
                 }
             }
         });
@@ -245,21 +245,22 @@ impl Presence {
 
         // The member's data may have come from the node that they left, so the remaining nodes have to report theirs
         // again.
-        let is_disputed = if others == 1 { self.disputed.remove(&row_id) } else { self.disputed.contains(&row_id) };
-        if is_disputed {
+        let has_conflicting_data =
+            if others == 1 { self.conflicting_data.remove(&row_id) } else { self.conflicting_data.contains(&row_id) };
+        if has_conflicting_data {
             self.partial_leaves += 1;
-            if self.partly_left.len() == REMEMBERED_MAX {
-                self.partly_left.pop_front();
+            if self.partial_leave_rows.len() == REMEMBERED_MAX {
+                self.partial_leave_rows.pop_front();
             }
-            self.partly_left.push_back(row_id);
+            self.partial_leave_rows.push_back(row_id);
         }
     }
 
-    fn index(&mut self, row_id: u64, row: &MemberRow, is_of_hub: bool) {
+    fn index(&mut self, row_id: u64, row: &MemberRow, is_hub_subscription: bool) {
         let MemberRow { topic, user, nodes, .. } = row;
         self.index_by_topic(row_id, topic, user);
         self.users.insert(user.to_shared(), row_id);
-        if is_of_hub {
+        if is_hub_subscription {
             self.subscribers.insert(subscriber_of(user).into(), row_id);
             self.selectors.insert(row_id, row);
         }
@@ -271,7 +272,7 @@ impl Presence {
     fn index_by_topic(&mut self, row_id: u64, topic: &TopicRef, user: &UserId) {
         self.rosters.insert(topic, user, row_id);
         if matches!(topic, TopicRef::Missing(_)) {
-            self.of_missing.insert(user.to_shared(), row_id);
+            self.missing_topic_members.insert(user.to_shared(), row_id);
         }
     }
 
@@ -285,7 +286,7 @@ impl Presence {
         for node in row.nodes.as_slice() {
             self.remove_from_node(row_id, *node);
         }
-        self.disputed.remove(&row_id);
+        self.conflicting_data.remove(&row_id);
 
         changes.log.push(self.change(&row, MemberEvent::Left));
         let MemberRow { topic, user, data, .. } = *row;
@@ -296,7 +297,7 @@ impl Presence {
 
     fn remove_from_topic(&mut self, row_id: u64, topic: &TopicRef, user: &UserId) {
         self.rosters.remove(topic, user, row_id);
-        self.of_missing.remove(user.as_str(), row_id);
+        self.missing_topic_members.remove(user.as_str(), row_id);
     }
 
     fn remove_from_node(&mut self, row_id: u64, node: NodeId) {
@@ -316,13 +317,13 @@ impl Presence {
     }
 
     /// Makes nodes report all their subscribers again.
-    pub(super) fn count_reset_of_all(&mut self) {
+    pub(super) fn request_full_report(&mut self) {
         self.resets += 1;
         self.reset_topics.clear();
     }
 
     /// Makes nodes report their subscribers of a topic again.
-    pub(super) fn count_reset(&mut self, topic: TopicName) {
+    pub(super) fn request_topic_report(&mut self, topic: TopicName) {
         self.resets += 1;
         if self.reset_topics.len() == REMEMBERED_MAX {
             self.reset_topics.pop_front();
@@ -355,6 +356,6 @@ impl RosterChange {
 impl Presence {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        (&self.rosters, &self.users, &self.of_missing, &self.subscribers, &self.selectors, &self.nodes)
+        (&self.rosters, &self.users, &self.missing_topic_members, &self.subscribers, &self.selectors, &self.nodes)
     }
 }

@@ -10,13 +10,13 @@ impl Machine {
     /// Whether a topic exists and has presence, or is missing and has members.
     #[must_use]
     pub fn has_presence(&self, topic: &TopicName) -> bool {
-        self.with_presence(topic).is_some()
+        self.presence_topic(topic).is_some()
     }
 
     /// The first `limit` members of a topic after `after`. `None` unless it [has presence](Self::has_presence).
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
-        let topic = self.with_presence(topic)?;
+        let topic = self.presence_topic(topic)?;
         let Presence { rows, rosters, version, .. } = &self.presence;
         let rows = rosters.members(&topic, after).take(limit).filter_map(|(_, row_id)| rows.get(row_id));
         Some(Roster {
@@ -57,7 +57,7 @@ impl Machine {
 
     /// The data of a member, and the nodes through which they read the topic.
     pub(crate) fn member(&self, topic: &TopicName, user: &UserId) -> Option<(Option<&MemberData>, &[NodeId])> {
-        let row_id = self.presence.rosters.row_id(&self.with_presence(topic)?, user)?;
+        let row_id = self.presence.rosters.row_id(&self.presence_topic(topic)?, user)?;
         let row = self.presence.rows.get(row_id)?;
         Some((row.data.as_ref(), row.nodes.as_slice()))
     }
@@ -113,9 +113,9 @@ impl Machine {
 
     /// The members with a partial leave since [`Self::partial_leaves`] had this value. Returns `None` if they are no
     /// longer all known.
-    pub(crate) fn partly_left_since(&self, leaves: u64) -> Option<Vec<(TopicName, UserId)>> {
+    pub(crate) fn partial_leaves_since(&self, leaves: u64) -> Option<Vec<(TopicName, UserId)>> {
         let count = self.presence.partial_leaves.checked_sub(leaves)?;
-        let row_ids = last_n(&self.presence.partly_left, count)?;
+        let row_ids = last_n(&self.presence.partial_leave_rows, count)?;
         let rows = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id));
         Some(rows.filter_map(|row| Some((self.name_of(&row.topic)?.clone(), row.user.clone()))).collect())
     }

@@ -56,7 +56,7 @@ impl Activity {
             }
             let Some(topics) = topics else { continue };
             work += PAGE_WORK;
-            for topic in topics.iter().filter(|topic| self.cursor < topic.quiet_from()) {
+            for topic in topics.iter().filter(|topic| self.cursor < topic.inactive_from()) {
                 self.names.push(topic.name.clone());
                 work += 1;
             }
@@ -65,7 +65,7 @@ impl Activity {
         // Tombstones are scanned in the same step as the last page. A topic that was deleted during the scan is now
         // either a tombstone or, if it was recreated, at the end of the table, so it can't be missed.
         let newest_first = machine.tombstones.rows.values().rev();
-        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.offsets.quiet_from()) {
+        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.offsets.inactive_from()) {
             self.names.push(tombstone.name.clone());
             work += 1;
         }

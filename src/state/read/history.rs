@@ -77,7 +77,7 @@ impl Machine {
 
         // A placeholder's position may be higher than that of its lost message, which may thus belong to the range.
         // Include the placeholder, so that the read fails instead of silently omitting a message.
-        let end = if topic.retained.get(end).is_some_and(MessageMeta::is_stand_in) { end + 1 } else { end };
+        let end = if topic.retained.get(end).is_some_and(MessageMeta::is_placeholder) { end + 1 } else { end };
 
         let messages = topic.retained.range(start..end).map(|meta| (topic, meta));
         Some(if range.reverse { self.page(messages.rev(), limit) } else { self.page(messages, limit) })

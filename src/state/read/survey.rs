@@ -23,13 +23,13 @@ pub(crate) enum Wanted {
     Tail(u64),
     /// The messages that an earlier survey [left out](Unread::left_out). Only losses since that survey began count as
     /// gaps.
-    Rest(Position, Surveyed),
+    Rest(Position, SurveyContext),
 }
 
 /// The context that a survey passes to its follow-up survey. See [`Wanted::Rest`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Surveyed {
-    begun: Mark,
+pub(crate) struct SurveyContext {
+    started_at: Mark,
     tail: Option<u64>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Survey {
     /// name.
     search: Option<Search>,
     /// How many patterns have been compared with the deletions that have no tombstone.
-    compared: usize,
+    patterns_compared: usize,
     /// The result so far. It grows with the number of topics, unless the caller truncates it between steps.
     pub(crate) found: Found,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Found {
     pub(crate) has_unnamed_gap: bool,
     /// For [`Wanted::Retained`]: the topics that have evicted messages, or are gone.
     pub(crate) truncated: ByCreation<TopicName>,
-    pub(crate) surveyed: Surveyed,
+    pub(crate) surveyed: SurveyContext,
     /// For [`Wanted::Since`]: the last message that is known to be too old.
     last_unwanted: Position,
     /// An upper bound for the positions of messages in selected topics that were deleted. It covers the topics whose
@@ -87,8 +87,8 @@ impl Survey {
             Wanted::Tail(count) => (up_to, Some(count)),
             Wanted::Since(_) | Wanted::Retained => (up_to, None),
         };
-        let found = Found { after, surveyed: Surveyed { tail, ..Surveyed::default() }, ..Found::default() };
-        Self { selection, wanted, up_to, search: None, compared: 0, found }
+        let found = Found { after, surveyed: SurveyContext { tail, ..SurveyContext::default() }, ..Found::default() };
+        Self { selection, wanted, up_to, search: None, patterns_compared: 0, found }
     }
 
     /// Takes all steps at once, for a selection that is known to be small.
@@ -102,7 +102,7 @@ impl Survey {
 
     /// Returns the result after the last step, and the work done after any other.
     pub(crate) fn step(&mut self, machine: &Machine) -> ControlFlow<Found, usize> {
-        let Self { selection, wanted, up_to, search, compared, found } = self;
+        let Self { selection, wanted, up_to, search, patterns_compared, found } = self;
         let search = search.get_or_insert_with(|| found.begin(machine, selection, *wanted, *up_to));
 
         if !search.is_done() {
@@ -117,22 +117,22 @@ impl Survey {
             }
         }
 
-        let minds_forgotten = match *wanted {
+        let checks_forgotten = match *wanted {
             Wanted::After(_) | Wanted::Since(_) => true,
-            Wanted::Rest(_, earlier) => machine.has_forgotten_since(earlier.begun),
+            Wanted::Rest(_, earlier) => machine.has_forgotten_since(earlier.started_at),
             Wanted::Retained | Wanted::Tail(_) => false,
         };
-        if minds_forgotten {
+        if checks_forgotten {
             // This check follows the search, because tombstones may have been merged into summaries before the search
             // reached them.
             let mut work = 0;
-            for pattern in selection.patterns.iter().skip(*compared) {
+            for pattern in selection.patterns.iter().skip(*patterns_compared) {
                 if work >= Search::STEP_NAMES {
                     return ControlFlow::Continue(work);
                 }
                 let last = machine.tombstones.forgotten.last_for_pattern(pattern, &mut work);
                 found.last_deleted = found.last_deleted.max(last);
-                *compared += 1;
+                *patterns_compared += 1;
             }
         }
 
@@ -153,14 +153,14 @@ impl Found {
     /// deleted topics whose gaps were dropped.
     pub(crate) fn keep_gaps(&mut self, count: usize) -> Vec<TopicName> {
         let mut evicted = 0;
-        let mut recreated = 0;
-        let mut harmless = 0;
+        let mut deleted_with_loss = 0;
+        let mut deleted_without_loss = 0;
         let mut deleted = Vec::new();
         self.gaps.items.retain(|_, (name, gap)| {
             let seen = match gap.missed {
                 Some(Missed::Evicted { .. }) => &mut evicted,
-                Some(Missed::Deleted { .. }) => &mut recreated,
-                None => &mut harmless,
+                Some(Missed::Deleted { .. }) => &mut deleted_with_loss,
+                None => &mut deleted_without_loss,
             };
             *seen += 1;
             if *seen > count && gap.deleted {
@@ -177,7 +177,7 @@ impl Found {
 
     /// Visits the topics that are selected by name. Returns the search for the selection's patterns.
     fn begin(&mut self, machine: &Machine, selection: &Selection, wanted: Wanted, up_to: Position) -> Search {
-        self.surveyed.begun = machine.mark();
+        self.surveyed.started_at = machine.mark();
         let patterns = selection.patterns.iter().cloned();
         let search = match wanted {
             Wanted::After(cursor) | Wanted::Rest(cursor, _) => Search::resuming(patterns, cursor),
@@ -204,10 +204,11 @@ impl Found {
             Wanted::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
             Wanted::Rest(cursor, earlier) => {
                 let has_whole_tail = topic.is_some_and(|topic| topic.retained.numbers().start <= first_of_tail(topic));
-                let missed = machine.missed_since(name, topic, cursor, earlier.begun).filter(|missed| match missed {
-                    Missed::Evicted { .. } => !has_whole_tail,
-                    Missed::Deleted { .. } => true,
-                });
+                let missed =
+                    machine.missed_since(name, topic, cursor, earlier.started_at).filter(|missed| match missed {
+                        Missed::Evicted { .. } => !has_whole_tail,
+                        Missed::Deleted { .. } => true,
+                    });
                 // The stream learns of the deletion itself from the broker.
                 (cursor, missed.map(|missed| Gap { deleted: false, missed: Some(missed) }))
             }

@@ -50,7 +50,7 @@ fn a_member_who_moves_is_reported_again_only_if_their_nodes_have_different_data(
     let mut machine = Machine::new();
     apply(&mut machine, [create(name("room")), join(1, [ada.clone(), bob]), join(2, [ada, other_bob])]);
     apply(&mut machine, [Command::ClearPresence { node: NodeId::new(2) }]);
-    assert_eq!(machine.partly_left_since(0), Some(vec![(name("room"), user("bob"))]));
+    assert_eq!(machine.partial_leaves_since(0), Some(vec![(name("room"), user("bob"))]));
 }
 
 #[test]
@@ -86,10 +86,10 @@ fn before_their_format_the_limits_refuse_as_those_of_older_releases() {
     let joined = ["a", "b"].map(|room| entry(name(room), "eve")).into();
     apply(&mut machine, [create(TopicName::hub()), create(name("room"))]);
     apply(&mut machine, [Command::JoinMissing { node: NodeId::new(1), joined }]);
-    assert!(!machine.needs_to_share_places());
+    assert!(!machine.needs_fair_eviction());
     apply(&mut machine, [join(1, [entry(TopicName::hub(), "a/0"), entry(name("room"), "ada")])]);
     assert_eq!((machine.member_count(), machine.online_since(&user("ada"))), (3, None));
-    assert!(machine.needs_to_share_places());
+    assert!(machine.needs_fair_eviction());
 }
 
 fn crowd(topic: &str, numbers: std::ops::Range<usize>) -> Command {

@@ -17,7 +17,7 @@ use crate::domain::{
 };
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::{
-    DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Limits, Line, MEMBERS_PER_TOPIC_MAX,
+    BatchItem, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Limits, MEMBERS_PER_TOPIC_MAX,
     MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket, Wanted,
 };
 
@@ -83,7 +83,7 @@ fn command() -> impl Strategy<Value = Command> {
         8 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()))
             .prop_map(|(topic, messages, create)| Command::Publish { topic, messages, create }),
         2 => prop::collection::vec((name(), message(), prop::option::of(settings())), 0..4).prop_map(|lines| {
-            Command::PublishLines(lines.into_iter().map(|(topic, message, create)| Line { topic, message, create }).collect())
+            Command::PublishItems(lines.into_iter().map(|(topic, message, create)| BatchItem { topic, message, create }).collect())
         }),
         2 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()), 1..6_u64).prop_map(
             |(topic, messages, create, first)| Command::PublishNumbered { topic, messages, create, first: WriterSeq::new(first) }
@@ -553,7 +553,7 @@ fn the_number_of_members_is_limited_by_topic_and_by_user() {
             replica.apply(&entry_at(0, vec![Command::UpdatePresence { node: NodeId::new(1), joined, left: vec![] }]));
         let skipped = outcomes.into_iter().map(|outcome| match outcome {
             // The reply to a presence update.
-            Ok(Reply::Attended { passed_over: skipped }) => skipped,
+            Ok(Reply::PresenceUpdated { passed_over: skipped }) => skipped,
             other => panic!("{other:?}"),
         });
         (skipped.sum::<u64>(), replica.machine.member_count())

@@ -52,8 +52,10 @@ fn trimmed(rows: &Rows) -> Rows {
         let Some(key) = rows::packed_key(key) else { return Some((key.clone(), value.clone())) };
         let topic = eviction::topic_key(&key);
         let boundaries = eviction::boundaries(&topic, &rows[&topic]).expect("a topic");
-        let boundary =
-            boundaries.into_iter().find(|boundary| eviction::are_neighbours(boundary, &key)).expect("one of each kind");
+        let boundary = boundaries
+            .into_iter()
+            .find(|boundary| eviction::same_kind_and_topic(boundary, &key))
+            .expect("one of each kind");
         eviction::trim(key, value.clone(), &boundary).map(|(key, value)| (key.to_vec(), value))
     };
     rows.iter().filter_map(trim).collect()
@@ -104,11 +106,11 @@ proptest! {
             let is_right = if intact.contains(real) { guessed == real } else { guessed >= real && !intact.contains(guessed) };
             prop_assert!(is_right);
         }
-        prop_assert_eq!(salvaged.machine.has_stand_ins(), restore(damaged).is_err());
+        prop_assert_eq!(salvaged.machine.has_placeholders(), restore(damaged).is_err());
 
         salvaged.checkpoint();
         let whole = salvage(&salvaged.rows);
-        prop_assert!(!whole.has_stand_ins());
+        prop_assert!(!whole.has_placeholders());
         prop_assert_eq!(positions(&whole), real);
     }
 
@@ -118,8 +120,8 @@ proptest! {
         let (lost_key, mut salvage) = (rows::RowKey::Topic(lost.id).encode(), Salvage::new());
         for (key, value) in &replica.rows {
             if *key == lost_key {
-                prop_assert!(!salvage.lose(key, &[]), "it may yet be read");
-                prop_assert!(salvage.lose(key, &[value[..4].to_vec(), Vec::new()]));
+                prop_assert!(!salvage.add_damaged(key, &[]), "it may yet be read");
+                prop_assert!(salvage.add_damaged(key, &[value[..4].to_vec(), Vec::new()]));
             } else {
                 salvage.add::<Infallible>(key, value).expect("decodable");
             }

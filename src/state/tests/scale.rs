@@ -209,7 +209,7 @@ fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first()
 #[test]
 fn a_survey_for_the_rest_has_a_gap_for_what_is_deleted_and_forgotten_since_the_first() {
     let mut machine = Machine::new();
-    apply(&mut machine, 0, [Command::Upgrade(FormatVersion::ADDED), publish("a:1", None), publish("a:2", None)]);
+    apply(&mut machine, 0, [Command::Upgrade(FormatVersion::V9), publish("a:1", None), publish("a:2", None)]);
     let mut first = survey(&machine, &matching("a:*"), Wanted::Retained);
     first.unread.keep_first(1);
     apply(&mut machine, 0, [Command::DeleteTopic { name: name("a:2") }]);
@@ -229,7 +229,7 @@ fn forget_deletions(machine: &mut Machine, millis: u64) {
 #[test]
 fn a_start_by_time_has_a_gap_for_the_deleted_messages_since_then_and_no_others() {
     let mut machine = Machine::new();
-    apply(&mut machine, 10, [Command::Upgrade(FormatVersion::ADDED), publish("a:old", None)]);
+    apply(&mut machine, 10, [Command::Upgrade(FormatVersion::V9), publish("a:old", None)]);
     apply(&mut machine, 15, [publish("witness", None)]);
     apply(&mut machine, 20, [publish("a:new", None), publish("a:again", None)]);
     apply(&mut machine, 30, ["a:old", "a:new", "a:again"].map(|topic| Command::DeleteTopic { name: name(topic) }));

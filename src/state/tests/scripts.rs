@@ -18,8 +18,8 @@ use crate::domain::{
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;
 use crate::state::{
-    DedupWindow, Event, FormatVersion, Found, Gap, HistoryRange, Limits, Line, MessageSource, Missed, OutboxRow, Page,
-    PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
+    BatchItem, DedupWindow, Event, FormatVersion, Found, Gap, HistoryRange, Limits, MessageSource, Missed, OutboxRow,
+    Page, PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
 };
 
 macro_rules! scripts {
@@ -150,7 +150,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             let messages = args.0.iter().map(message).collect::<Fallible<_>>()?;
             Command::PublishNumbered { topic, messages, create: Some(DefaultSettings::default()), first }
         }
-        "publish-lines" => Command::PublishLines(args.lines()?),
+        "publish-lines" => Command::PublishItems(args.lines()?),
         "feed" => {
             let after_batch = args.text()?.parse()?;
             Command::Feed { after_batch, rows: (1..).map(|id| OutboxRow { id, key: 7 }).zip(args.lines()?).collect() }
@@ -180,7 +180,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             subscriptions: args.number("subscriptions")?,
         }),
         "allocate-node-id" => Command::AllotNode,
-        "upgrade" => Command::Upgrade(FormatVersion::ADDED),
+        "upgrade" => Command::Upgrade(FormatVersion::V9),
         "tick" => Command::Tick,
         _ => return Ok(None),
     };
@@ -390,7 +390,7 @@ impl Args<'_> {
     }
 
     /// Each is "topic value" or "topic value key". `+` before the topic creates it, and the value `end` ends it.
-    fn lines(&mut self) -> Fallible<Vec<Line>> {
+    fn lines(&mut self) -> Fallible<Vec<BatchItem>> {
         let mut lines = Vec::new();
         while let Ok(text) = self.text() {
             let (topic, value, key) = match text.split(' ').collect::<Vec<_>>()[..] {
@@ -399,7 +399,7 @@ impl Args<'_> {
                 _ => return Err("not a line".into()),
             };
             let message = NewMessage::new(JsonText::parse(&format!("{value:?}"))?, Headers::default(), None, key);
-            lines.push(Line {
+            lines.push(BatchItem {
                 topic: TopicName::parse(topic.trim_start_matches('+'))?,
                 message: if value == "end" { message.closing_topic() } else { message },
                 create: topic.starts_with('+').then(DefaultSettings::default),
@@ -454,8 +454,8 @@ fn describe_outcome(outcome: &Outcome) -> String {
         Ok(Reply::Done) => "done".into(),
         Ok(Reply::TicketCreated) => "ticket created".into(),
         Ok(Reply::Revoked) => "revoked".into(),
-        Ok(Reply::Attended { passed_over: skipped }) => format!("presence updated, {skipped} skipped"),
-        Ok(Reply::Dismissed { members }) => format!("presence cleared, {members} left"),
+        Ok(Reply::PresenceUpdated { passed_over: skipped }) => format!("presence updated, {skipped} skipped"),
+        Ok(Reply::PresenceCleared { members }) => format!("presence cleared, {members} left"),
         Ok(Reply::PolicySet { is_new }) => if *is_new { "policy created" } else { "policy replaced" }.into(),
         Ok(Reply::PolicyDeleted) => "policy deleted".into(),
         Err(Refusal::TopicExists { existing: TopicSettings { retention, presence, .. } }) => format!(
@@ -465,7 +465,7 @@ fn describe_outcome(outcome: &Outcome) -> String {
             retention.max_age_seconds,
             if *presence { ", presence" } else { "" }
         ),
-        Err(Refusal::Lines(Some((index, refusal)))) => format!("refused: line {index}, {refusal:?}"),
+        Err(Refusal::Item(Some((index, refusal)))) => format!("refused: line {index}, {refusal:?}"),
         Err(refusal) => format!("refused: {refusal}"),
     }
 }

@@ -34,7 +34,7 @@ impl Machine {
         }
         let share = |command: &Command| match command {
             Command::Tick => TOPICS_PER_TICK,
-            Command::PublishLines(lines) => TOPICS_PER_PUBLISH * lines.len(),
+            Command::PublishItems(items) => TOPICS_PER_PUBLISH * items.len(),
             Command::Feed { rows, .. } => TOPICS_PER_PUBLISH * rows.len(),
             _ => TOPICS_PER_PUBLISH,
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::domain::{Pattern, Position, TopicName};
 
 /// How many summaries [`merge`] aims for. It may leave up to twice as many.
-const SUMMARIES: usize = 2_000;
+const SUMMARIES_TARGET: usize = 2_000;
 
 /// Deeper levels are summarized as `**`, which bounds the work of merging.
 const LEVELS_MAX: usize = 8;
@@ -19,14 +19,14 @@ pub(in crate::state) type Summary = (Pattern, Position);
 /// that one tenant's deletions don't cause false gaps for another.
 #[derive(Debug, Default)]
 pub(in crate::state) struct Forgotten {
-    /// The bound that applies to all names. Before [`crate::state::FormatVersion::ADDED`], it is the only bound.
+    /// The bound that applies to all names. Before [`crate::state::FormatVersion::V9`], it is the only bound.
     pub(in crate::state) up_to: Position,
     /// The bounds for parts of the namespace, sorted by pattern.
     pub(in crate::state) summaries: Arc<Vec<Summary>>,
 }
 
 /// A [`Summary`] whose pattern is split into levels.
-type Split<'a> = (Vec<&'a str>, Position);
+type SplitSummary<'a> = (Vec<&'a str>, Position);
 
 impl Forgotten {
     /// Adds topics, each with the position of its last message.
@@ -35,7 +35,7 @@ impl Forgotten {
         let new = topics.iter().filter(|(_, last)| *last > self.up_to).map(|(name, last)| (levels(name), *last));
 
         let mut summaries = BTreeMap::new();
-        for (levels, last) in merge(old.chain(new).collect(), 0, SUMMARIES) {
+        for (levels, last) in merge(old.chain(new).collect(), 0, SUMMARIES_TARGET) {
             let known = summaries.entry(pattern(levels)).or_insert(last);
             *known = last.max(*known);
         }
@@ -47,7 +47,7 @@ impl Forgotten {
         if self.summaries.is_empty() {
             return self.up_to;
         }
-        self.bound(self.near(name.as_str()).filter(|(pattern, _)| pattern.matches(name)))
+        self.bound(self.candidates(name.as_str()).filter(|(pattern, _)| pattern.matches(name)))
     }
 
     /// The bound for the forgotten topics that match `pattern`. Adds the number of examined summaries to `work`.
@@ -55,8 +55,8 @@ impl Forgotten {
         if self.summaries.is_empty() {
             return self.up_to;
         }
-        let near = self.near(pattern.literal_prefix()).inspect(|_| *work += 1);
-        self.bound(near.filter(|(other, _)| other.intersection(pattern).is_some()))
+        let candidates = self.candidates(pattern.literal_prefix()).inspect(|_| *work += 1);
+        self.bound(candidates.filter(|(other, _)| other.intersection(pattern).is_some()))
     }
 
     fn bound<'a>(&self, summaries: impl Iterator<Item = &'a Summary>) -> Position {
@@ -64,7 +64,7 @@ impl Forgotten {
     }
 
     /// The summaries that may match `start`, which is either a topic name or a prefix of whole levels.
-    fn near<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a Summary> {
+    fn candidates<'a>(&'a self, start: &'a str) -> impl Iterator<Item = &'a Summary> {
         let is_prefix = start.is_empty() || start.ends_with(':');
         let same = self.starting_with(start.to_owned());
         let same = same.take_while(move |(pattern, _)| is_prefix || pattern.as_str() == start);
@@ -81,23 +81,23 @@ impl Forgotten {
     }
 }
 
-/// Generalizes patterns whose first `depth` levels are equal, until at most `room` patterns are left, or at most two.
-fn merge(all: Vec<Split<'_>>, depth: usize, mut room: usize) -> Vec<Split<'_>> {
-    if all.len() <= room {
+/// Generalizes patterns whose first `depth` levels are equal, until at most `budget` patterns are left, or at most two.
+fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut budget: usize) -> Vec<SplitSummary<'_>> {
+    if all.len() <= budget {
         return all;
     }
 
-    let mut groups: BTreeMap<Option<&str>, Vec<Split<'_>>> = BTreeMap::new();
+    let mut groups: BTreeMap<Option<&str>, Vec<SplitSummary<'_>>> = BTreeMap::new();
     for (levels, last) in all {
         groups.entry(levels.get(depth).copied()).or_default().push((levels, last));
     }
 
     // If this level has too many distinct values, replace the oldest values with `*`.
-    if groups.len() > room {
+    if groups.len() > budget {
         let literal = groups.iter().filter(|(level, _)| !matches!(level, None | Some("*" | "**")));
         let mut by_age: Vec<_> = literal.map(|(level, group)| (last(group), *level)).collect();
         by_age.sort_unstable();
-        for (_, level) in by_age.into_iter().rev().skip(room / 2) {
+        for (_, level) in by_age.into_iter().rev().skip(budget / 2) {
             let mut group = groups.remove(&level).unwrap_or_default();
             for level in group.iter_mut().filter_map(|(levels, _)| levels.get_mut(depth)) {
                 *level = "*";
@@ -107,18 +107,18 @@ fn merge(all: Vec<Split<'_>>, depth: usize, mut room: usize) -> Vec<Split<'_>> {
     }
 
     // If that isn't enough, keep one pattern for the names that end here, and one for all longer names.
-    if groups.len() > room {
+    if groups.len() > budget {
         let ended = groups.remove(&None).and_then(|group| join(group, depth, None));
         return ended.into_iter().chain(join(groups.into_values().flatten().collect(), depth, Some("**"))).collect();
     }
 
-    // Divide the room fairly. Small groups come first, so that larger groups get what they leave unused.
+    // Divide the budget fairly. Small groups come first, so that larger groups get what they leave unused.
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, group)| group.len());
     let mut merged = Vec::new();
-    for (left, (level, group)) in (1..=groups.len()).rev().zip(groups) {
-        let share = group.len().min(room / left);
-        room -= share;
+    for (groups_left, (level, group)) in (1..=groups.len()).rev().zip(groups) {
+        let share = group.len().min(budget / groups_left);
+        budget -= share;
         match level {
             None | Some("**") => merged.extend(join(group, depth, level)),
             Some(_) => merged.extend(merge(group, depth + 1, share)),
@@ -128,13 +128,13 @@ fn merge(all: Vec<Split<'_>>, depth: usize, mut room: usize) -> Vec<Split<'_>> {
 }
 
 /// Merges a group into one pattern, which consists of the first `depth` levels followed by `rest`.
-fn join<'a>(group: Vec<Split<'a>>, depth: usize, rest: Option<&'a str>) -> Option<Split<'a>> {
+fn join<'a>(group: Vec<SplitSummary<'a>>, depth: usize, rest: Option<&'a str>) -> Option<SplitSummary<'a>> {
     let last = last(&group);
     let (levels, _) = group.into_iter().next()?;
     Some((levels.into_iter().take(depth).chain(rest).collect(), last))
 }
 
-fn last(group: &[Split<'_>]) -> Position {
+fn last(group: &[SplitSummary<'_>]) -> Position {
     group.iter().map(|(_, last)| *last).max().unwrap_or_default()
 }
 

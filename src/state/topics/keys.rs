@@ -33,7 +33,7 @@ impl IdempotencyRecord {
     }
 
     /// A placeholder for a [lost](crate::state::persist::salvage) key. It matches no publish.
-    pub(in crate::state) fn stand_in(created_at: Timestamp) -> Self {
+    pub(in crate::state) fn placeholder(created_at: Timestamp) -> Self {
         let (key, fingerprint) = IdempotencyKey::unmatchable();
         Self { key, fingerprint, position: Position::ZERO, seq: Seq::new(0), created_at }
     }
@@ -45,7 +45,7 @@ impl IdempotencyRecord {
     }
 
     /// This record's entry in [`Records::index`].
-    fn entry(&self, number: u64) -> (u32, u32) {
+    fn index_entry(&self, number: u64) -> (u32, u32) {
         (low_bits(lookup_hash(&self.key)), low_bits(number))
     }
 
@@ -180,7 +180,7 @@ impl IdempotencyKeys {
         let has_pruned = stored.start < stored.end.min(retained.start);
         let deletion = if retained.start < stored.end { Deletion::Before(retained.start) } else { Deletion::All };
         let pruned = has_pruned.then_some(deletion);
-        let new = self.numbered(stored.end.max(retained.start)..retained.end);
+        let new = self.records_in(stored.end.max(retained.start)..retained.end);
 
         self.set_stored();
         KeyChanges { pruned, new }
@@ -188,7 +188,7 @@ impl IdempotencyKeys {
 
     /// The retained records with these numbers that are in the store.
     pub(in crate::state) fn stored(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
-        self.numbered(numbers.start.max(self.retained().start)..numbers.end.min(self.stored_numbers().end))
+        self.records_in(numbers.start.max(self.retained().start)..numbers.end.min(self.stored_numbers().end))
     }
 
     fn stored_numbers(&self) -> Range<u64> {
@@ -203,7 +203,7 @@ impl IdempotencyKeys {
         }
     }
 
-    fn numbered(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
+    fn records_in(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
         let Some(records) = &self.records else { return Vec::new() };
         numbers.clone().zip(records.queue.range(numbers).cloned()).collect()
     }
@@ -247,7 +247,8 @@ impl Records {
         // On reaching the threshold, this indexes all records. After that, it indexes only the new record.
         if self.queue.len() >= INDEXED_MIN {
             let new = self.queue.numbers().start + self.index.len() as u64..self.queue.numbers().end;
-            self.index.extend(new.clone().zip(self.queue.range(new)).map(|(number, record)| record.entry(number)));
+            self.index
+                .extend(new.clone().zip(self.queue.range(new)).map(|(number, record)| record.index_entry(number)));
         }
     }
 
@@ -258,7 +259,7 @@ impl Records {
         if self.queue.len() < INDEXED_MIN {
             self.index = BTreeSet::new();
         } else {
-            self.index.remove(&record.entry(number));
+            self.index.remove(&record.index_entry(number));
         }
     }
 }

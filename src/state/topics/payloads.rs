@@ -17,9 +17,9 @@ pub(in crate::state) struct Memtable {
     messages: usize,
     bytes: u64,
     /// For each topic, the position up to which messages were evicted in bulk. These messages remain in `by_position`.
-    marked_up_to: BTreeMap<TopicId, Position>,
+    bulk_evicted_up_to: BTreeMap<TopicId, Position>,
     /// The size of the messages that were evicted in bulk.
-    marked_bytes: u64,
+    bulk_evicted_bytes: u64,
 }
 
 impl Memtable {
@@ -31,7 +31,7 @@ impl Memtable {
     pub(in crate::state) fn by_topic(&self) -> BTreeMap<TopicId, Vec<&Message>> {
         let mut topics: BTreeMap<_, Vec<&Message>> = BTreeMap::new();
         for (topic, message) in self.by_position.iter().flatten() {
-            if self.marked_up_to.get(topic).is_none_or(|evicted| message.position > *evicted) {
+            if self.bulk_evicted_up_to.get(topic).is_none_or(|evicted| message.position > *evicted) {
                 topics.entry(*topic).or_default().push(message);
             }
         }
@@ -119,9 +119,9 @@ impl Payloads {
         self.retained_bytes -= bytes;
         self.current.messages -= usize::try_from(messages).expect("they are in memory");
         self.current.bytes -= bytes;
-        self.current.marked_bytes += bytes;
+        self.current.bulk_evicted_bytes += bytes;
         if messages > 0 {
-            self.current.marked_up_to.insert(topic, up_to);
+            self.current.bulk_evicted_up_to.insert(topic, up_to);
         }
     }
 
@@ -190,6 +190,6 @@ impl Payloads {
 
     /// The size of the messages in the current memtable, including those that were evicted in bulk but not yet freed.
     pub(in crate::state) fn held_bytes(&self) -> u64 {
-        self.current.bytes + self.current.marked_bytes
+        self.current.bytes + self.current.bulk_evicted_bytes
     }
 }

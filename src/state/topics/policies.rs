@@ -37,7 +37,7 @@ impl Machine {
         self.check_policy_quota(&row.pattern)?;
         if row.policy.settings.presence == Some(true) {
             // Readers of matching topics that don't exist yet become members, so the nodes must report them.
-            self.presence.count_reset_of_all();
+            self.presence.request_full_report();
         }
 
         let policies = &mut self.policies;
@@ -81,11 +81,11 @@ impl Machine {
     /// How a topic may end. If it doesn't exist, the policy decides.
     pub(crate) fn ending(&self, name: &TopicName) -> Ending {
         let of_topic = self.topics.get(name).map(|topic| topic.settings.end);
-        of_topic.unwrap_or_else(|| self.new_topic(name, DefaultSettings::default()).end)
+        of_topic.unwrap_or_else(|| self.new_topic_settings(name, DefaultSettings::default()).end)
     }
 
     /// The settings for a new topic: `default`, overridden by the matching policy.
-    pub(in crate::state) fn new_topic(&self, name: &TopicName, default: DefaultSettings) -> TopicSettings {
+    pub(in crate::state) fn new_topic_settings(&self, name: &TopicName, default: DefaultSettings) -> TopicSettings {
         let default = default.into();
         self.policy_for(name).map(|policy| policy.settings.applied_to(&default)).unwrap_or(default)
     }

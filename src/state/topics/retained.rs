@@ -8,10 +8,10 @@ use super::topic::MessageMeta;
 
 /// A [`Queue`] of messages, numbered by seq, with their total size and digest.
 #[derive(Debug)]
-pub(in crate::state) struct Retained(Form);
+pub(in crate::state) struct Retained(Repr);
 
 #[derive(Debug)]
-enum Form {
+enum Repr {
     /// No message is retained. The value is the seq of the next message.
     Empty(u64),
     /// A single message with its seq, stored without an allocation. This is the usual case when each user has a topic.
@@ -29,24 +29,24 @@ struct Queued {
 
 impl Retained {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self(Form::Empty(first))
+        Self(Repr::Empty(first))
     }
 
     /// Reuses the allocations of `other`. This index must be empty.
     pub(super) fn reuse(&mut self, other: Self) {
-        if let Form::Queued(mut queued) = other.0 {
+        if let Repr::Queued(mut queued) = other.0 {
             let old = std::mem::replace(&mut *queued, Queued::starting_at(self.numbers().start));
             queued.queue.reuse(old.queue);
-            self.0 = Form::Queued(queued);
+            self.0 = Repr::Queued(queued);
         }
     }
 
     /// The seqs of the retained messages. The range ends at the seq of the next message.
     pub(in crate::state) fn numbers(&self) -> Range<u64> {
         match &self.0 {
-            Form::Empty(next) => *next..*next,
-            Form::One(seq, _) => u64::from(*seq)..u64::from(*seq) + 1,
-            Form::Queued(queued) => queued.queue.numbers(),
+            Repr::Empty(next) => *next..*next,
+            Repr::One(seq, _) => u64::from(*seq)..u64::from(*seq) + 1,
+            Repr::Queued(queued) => queued.queue.numbers(),
         }
     }
 
@@ -57,42 +57,42 @@ impl Retained {
 
     pub(in crate::state) fn sums(&self) -> Sums {
         match &self.0 {
-            Form::Empty(_) => Sums::default(),
-            Form::One(_, only) => Sums::of(only),
-            Form::Queued(queued) => queued.sums,
+            Repr::Empty(_) => Sums::default(),
+            Repr::One(_, only) => Sums::of(only),
+            Repr::Queued(queued) => queued.sums,
         }
     }
 
     pub(in crate::state) fn oldest(&self) -> Option<&MessageMeta> {
         match &self.0 {
-            Form::Empty(_) => None,
-            Form::One(_, only) => Some(only),
-            Form::Queued(queued) => queued.queue.oldest(),
+            Repr::Empty(_) => None,
+            Repr::One(_, only) => Some(only),
+            Repr::Queued(queued) => queued.queue.oldest(),
         }
     }
 
     pub(in crate::state) fn newest(&self) -> Option<&MessageMeta> {
         match &self.0 {
-            Form::Empty(_) => None,
-            Form::One(_, only) => Some(only),
-            Form::Queued(queued) => queued.queue.newest(),
+            Repr::Empty(_) => None,
+            Repr::One(_, only) => Some(only),
+            Repr::Queued(queued) => queued.queue.newest(),
         }
     }
 
     pub(in crate::state) fn get(&self, seq: u64) -> Option<&MessageMeta> {
         match &self.0 {
-            Form::Empty(_) => None,
-            Form::One(own, only) => (seq == u64::from(*own)).then_some(only),
-            Form::Queued(queued) => queued.queue.get(seq),
+            Repr::Empty(_) => None,
+            Repr::One(own, only) => (seq == u64::from(*own)).then_some(only),
+            Repr::Queued(queued) => queued.queue.get(seq),
         }
     }
 
     /// See [`Queue::range`].
     pub(in crate::state) fn range(&self, seqs: Range<u64>) -> impl DoubleEndedIterator<Item = &MessageMeta> + use<'_> {
         let (inline, queued) = match &self.0 {
-            Form::Empty(_) => (None, None),
-            Form::One(seq, only) => (seqs.contains(&u64::from(*seq)).then_some(only), None),
-            Form::Queued(queued) => (None, Some(queued.queue.range(seqs))),
+            Repr::Empty(_) => (None, None),
+            Repr::One(seq, only) => (seqs.contains(&u64::from(*seq)).then_some(only), None),
+            Repr::Queued(queued) => (None, Some(queued.queue.range(seqs))),
         };
         queued.into_iter().flatten().chain(inline)
     }
@@ -100,42 +100,42 @@ impl Retained {
     /// See [`Queue::partition_point`].
     pub(in crate::state) fn partition_point(&self, mut is_before: impl FnMut(&MessageMeta) -> bool) -> u64 {
         match &self.0 {
-            Form::Empty(next) => *next,
-            Form::One(seq, only) => u64::from(*seq) + u64::from(is_before(only)),
-            Form::Queued(queued) => queued.queue.partition_point(is_before),
+            Repr::Empty(next) => *next,
+            Repr::One(seq, only) => u64::from(*seq) + u64::from(is_before(only)),
+            Repr::Queued(queued) => queued.queue.partition_point(is_before),
         }
     }
 
-    /// See [`BlockSums::oldest`].
-    pub(super) fn oldest_until(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, Sums) {
+    /// See [`BlockSums::shortest_prefix`].
+    pub(super) fn shortest_prefix(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, Sums) {
         match &self.0 {
-            Form::One(seq, _) if is_enough(u64::from(*seq), 0) => (u64::from(*seq), Sums::default()),
-            Form::Empty(_) | Form::One(..) => (self.numbers().end, self.sums()),
-            Form::Queued(queued) => queued.blocks.oldest(&queued.queue, is_enough),
+            Repr::One(seq, _) if is_enough(u64::from(*seq), 0) => (u64::from(*seq), Sums::default()),
+            Repr::Empty(_) | Repr::One(..) => (self.numbers().end, self.sums()),
+            Repr::Queued(queued) => queued.blocks.shortest_prefix(&queued.queue, is_enough),
         }
     }
 
     /// Appends a message. The caller must then call [`Self::sum_blocks`], or [`Self::sort`] if it has pushed messages
     /// out of order.
     pub(in crate::state) fn push(&mut self, meta: MessageMeta) {
-        if let Form::Queued(queued) = &mut self.0 {
+        if let Repr::Queued(queued) = &mut self.0 {
             queued.push(meta);
-        } else if let Form::Empty(next) = self.0
+        } else if let Repr::Empty(next) = self.0
             && let Ok(seq) = next.try_into()
         {
-            self.0 = Form::One(seq, meta);
+            self.0 = Repr::One(seq, meta);
         } else {
             let mut queued = Box::new(Queued::starting_at(self.numbers().start));
             if let Some(only) = self.oldest() {
                 queued.push(*only);
             }
             queued.push(meta);
-            self.0 = Form::Queued(queued);
+            self.0 = Repr::Queued(queued);
         }
     }
 
     pub(super) fn sum_blocks(&mut self) {
-        if let Form::Queued(queued) = &mut self.0 {
+        if let Repr::Queued(queued) = &mut self.0 {
             queued.blocks.update(&queued.queue);
         }
     }
@@ -143,7 +143,7 @@ impl Retained {
     /// Sorts the messages by position, which assigns their seqs, and frees unused memory.
     pub(in crate::state) fn sort(&mut self) {
         self.inline_if_short();
-        if let Form::Queued(queued) = &mut self.0 {
+        if let Repr::Queued(queued) = &mut self.0 {
             queued.queue.shrink();
             queued.queue.sort_by_key(|meta| meta.position);
         }
@@ -162,8 +162,8 @@ impl Retained {
     /// digest.
     pub(super) fn remove_before(&mut self, seq: u64, removed: Sums) {
         match &mut self.0 {
-            Form::Empty(_) | Form::One(..) => *self = Self::starting_at(seq),
-            Form::Queued(queued) => {
+            Repr::Empty(_) | Repr::One(..) => *self = Self::starting_at(seq),
+            Repr::Queued(queued) => {
                 queued.queue.remove_before(seq);
                 queued.sums = queued.sums.minus(removed);
                 self.inline_if_short();
@@ -214,7 +214,7 @@ mod tests {
                 match kind {
                     0 | 1 => prop_assert_eq!(retained.pop(), model.pop_front()),
                     2 => {
-                        let (end, sums) = retained.oldest_until(|first, _| first >= from);
+                        let (end, sums) = retained.shortest_prefix(|first, _| first >= from);
                         if end > retained.numbers().start {
                             retained.remove_before(end, sums);
                         }
@@ -240,7 +240,7 @@ mod tests {
                 prop_assert_eq!(retained.sums(), model.iter().map(Sums::of).fold(Sums::default(), Sums::plus));
                 let Range { start, end } = retained.numbers();
                 prop_assert_eq!(retained.partition_point(|meta| meta.position.get() < from), from.clamp(start, end));
-                prop_assert_eq!(matches!(retained.0, Form::Queued(_)), model.len() > usize::from(u32::try_from(start).is_ok()));
+                prop_assert_eq!(matches!(retained.0, Repr::Queued(_)), model.len() > usize::from(u32::try_from(start).is_ok()));
             }
         }
     }

@@ -60,7 +60,7 @@ impl BlockSums {
     /// Finds the shortest prefix of the messages that satisfies `is_enough`, or else takes all messages. Returns the
     /// seq after the prefix, and the prefix's sums. `is_enough` gets that seq and the prefix's size, and must stay true
     /// for longer prefixes.
-    pub(in crate::state) fn oldest(
+    pub(in crate::state) fn shortest_prefix(
         &self,
         retained: &Queue<MessageMeta>,
         is_enough: impl Fn(u64, u64) -> bool,
@@ -111,11 +111,11 @@ mod tests {
                 }
             }
             let steps = Cell::new(0);
-            let found = blocks.oldest(&retained, |_, bytes| {
+            let found = blocks.shortest_prefix(&retained, |_, bytes| {
                 steps.set(steps.get() + 1);
                 bytes >= wanted
             });
-            prop_assert_eq!(found, BlockSums::default().oldest(&retained, |_, bytes| bytes >= wanted));
+            prop_assert_eq!(found, BlockSums::default().shortest_prefix(&retained, |_, bytes| bytes >= wanted));
             let messages = found.0 - retained.numbers().start;
             prop_assert!(steps.get() <= 2 * (messages / BLOCK_MESSAGES + BLOCK_MESSAGES + 1));
         }

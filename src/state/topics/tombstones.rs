@@ -26,8 +26,8 @@ pub(in crate::state) struct LastOffsets {
 }
 
 impl LastOffsets {
-    /// See [`super::topic::Topic::quiet_from`].
-    pub(in crate::state) fn quiet_from(self) -> Position {
+    /// See [`super::topic::Topic::inactive_from`].
+    pub(in crate::state) fn inactive_from(self) -> Position {
         self.last_position.max(self.deleted_at.map_or(Position::ZERO, |at| Position::new(at.get().saturating_add(1))))
     }
 }
@@ -83,7 +83,7 @@ impl Tombstones {
         self.rows.insert(tombstone);
 
         let excess = self.rows.len().saturating_sub(TOMBSTONES_MAX);
-        if format < FormatVersion::ADDED {
+        if format < FormatVersion::V9 {
             for (_, last) in self.drop_oldest(excess) {
                 self.forgotten.up_to = self.forgotten.up_to.max(last);
             }

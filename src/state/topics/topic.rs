@@ -83,12 +83,12 @@ impl MessageMeta {
     }
 
     /// A placeholder for a [lost](crate::state::persist::salvage) message.
-    pub(in crate::state) fn stand_in(position: Position, created_at: Timestamp) -> Self {
+    pub(in crate::state) fn placeholder(position: Position, created_at: Timestamp) -> Self {
         Self { position, created_at, size_bytes: 0, checksum: 0 }
     }
 
     /// Whether this entry is a placeholder. A real message's value has at least one byte.
-    pub(in crate::state) fn is_stand_in(&self) -> bool {
+    pub(in crate::state) fn is_placeholder(&self) -> bool {
         self.size_bytes == 0
     }
 
@@ -178,7 +178,7 @@ impl Topic {
             expiry_check: ExpiryCheck::NEVER,
             row_digest: Digest::default(),
         };
-        topic.change_rare(|rare| rare.predecessor_deleted_at = predecessor_offsets.deleted_at);
+        topic.update_rare_fields(|rare| rare.predecessor_deleted_at = predecessor_offsets.deleted_at);
         topic
     }
 
@@ -187,7 +187,7 @@ impl Topic {
         LastOffsets { last_position: self.predecessor_position, deleted_at: self.rare().predecessor_deleted_at }
     }
 
-    pub(in crate::state) fn change_rare(&mut self, change: impl FnOnce(&mut RareFields)) {
+    pub(in crate::state) fn update_rare_fields(&mut self, change: impl FnOnce(&mut RareFields)) {
         let mut rare = self.rare();
         change(&mut rare);
         if rare != self.rare() {
@@ -216,8 +216,8 @@ impl Topic {
     }
 
     /// The lowest cursor after which the topic has neither a message nor a gap.
-    pub(in crate::state) fn quiet_from(&self) -> Position {
-        self.last_position().max(self.predecessor_offsets().quiet_from())
+    pub(in crate::state) fn inactive_from(&self) -> Position {
+        self.last_position().max(self.predecessor_offsets().inactive_from())
     }
 
     /// See [`TopicInfo::bytes`].
@@ -308,12 +308,12 @@ impl Topic {
     /// Evicts the oldest messages, in blocks. `is_enough` gets the first seq that would be left, and the bytes before it.
     fn evict_until(&mut self, is_enough: impl Fn(u64, u64) -> bool, payloads: &mut Payloads) {
         let start = self.retained.numbers().start;
-        let (end, evicted) = self.retained.oldest_until(is_enough);
+        let (end, evicted) = self.retained.shortest_prefix(is_enough);
         let Some(last) = self.retained.range(start..end).next_back().copied() else { return };
 
         // The older of the evicted messages may be in the store, and the newer ones in the current memtable.
         let unstored = self.retained.partition_point(|meta| meta.position < payloads.first_unstored()).min(end);
-        let (_, stored) = self.retained.oldest_until(|first, _| first >= unstored);
+        let (_, stored) = self.retained.shortest_prefix(|first, _| first >= unstored);
         payloads.evict_stored(self.id, unstored - start, stored.bytes);
         payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
 
@@ -333,7 +333,7 @@ impl Topic {
     }
 
     /// The size that the topic would retain after appending messages of these sizes.
-    pub(in crate::state) fn bytes_with(&self, sizes: &[u64]) -> u64 {
+    pub(in crate::state) fn bytes_after_append(&self, sizes: &[u64]) -> u64 {
         let new = || sizes.iter().copied();
         let mut count = self.retained.len() + sizes.len() as u64;
         let mut bytes = self.bytes() + new().sum::<u64>();
@@ -460,7 +460,7 @@ impl Topic {
     /// The number and the bytes of the retained messages after a position.
     pub(in crate::state) fn size_after(&self, position: Position) -> (u64, u64) {
         let seq = self.seq_after(position);
-        let (_, before) = self.retained.oldest_until(|first, _| first >= seq);
+        let (_, before) = self.retained.shortest_prefix(|first, _| first >= seq);
         (self.retained.numbers().end - seq, self.bytes() - before.bytes)
     }
 

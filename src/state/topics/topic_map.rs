@@ -49,7 +49,7 @@ pub(in crate::state) struct TopicMap {
     deleted: Vec<TopicId>,
     /// Whether any topic has been seen that [has ended and expires](Topic::has_ended_and_expires). This flag is not
     /// replicated.
-    pub(in crate::state) has_ended_and_expiring: bool,
+    pub(in crate::state) has_ended_expiring_topic: bool,
 }
 
 /// What has changed between two checkpoints, without the messages.
@@ -82,7 +82,7 @@ impl TopicMap {
             changed_bytes: 0,
             changed_keys: BTreeSet::new(),
             deleted: Vec::new(),
-            has_ended_and_expiring: false,
+            has_ended_expiring_topic: false,
         }
     }
 
@@ -96,7 +96,7 @@ impl TopicMap {
         for topic in by_id.all() {
             map.digests.insert(topic);
             map.keys.change(topic.id, 0, topic.keys.len());
-            map.has_ended_and_expiring |= topic.has_ended_and_expires();
+            map.has_ended_expiring_topic |= topic.has_ended_and_expires();
         }
         map.hints.fit(by_id.len());
         Ok(Self { by_id, ..map })
@@ -195,7 +195,7 @@ impl TopicMap {
         self.digests.remove(&topic);
         self.keys.change(topic.id, topic.keys.len(), 0);
 
-        self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::numbered_disk_bytes(row.len()));
+        self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::metadata_disk_bytes(row.len()));
         self.changed_keys.remove(&topic.id);
         if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
@@ -312,12 +312,12 @@ impl TopicMap {
                 self.changed_keys.insert(id);
                 self.changed_bytes += (topic.keys.retained().end - keys.end) * KEY_DISK_BYTES;
             }
-            self.has_ended_and_expiring |= topic.has_ended_and_expires();
+            self.has_ended_expiring_topic |= topic.has_ended_and_expires();
 
             let row = checkpoint::encoded_row(topic);
             self.digests.update(topic, &row);
-            self.changed_bytes += rows::numbered_disk_bytes(row.len());
-            self.changed_bytes -= self.changed.insert(id, row).map_or(0, |old| rows::numbered_disk_bytes(old.len()));
+            self.changed_bytes += rows::metadata_disk_bytes(row.len());
+            self.changed_bytes -= self.changed.insert(id, row).map_or(0, |old| rows::metadata_disk_bytes(old.len()));
             result
         })
     }

@@ -25,12 +25,12 @@ type DueTopic = (Timestamp, TopicId);
 #[derive(Debug)]
 struct Page {
     /// A bit for each id that has a topic.
-    taken: u64,
+    occupied: u64,
     /// The page's topics, sorted by id. An empty page is removed.
     topics: Vec<Topic>,
     first_due: Option<DueTopic>,
-    /// An upper bound for [`Topic::quiet_from`].
-    quiet_from: Position,
+    /// An upper bound for [`Topic::inactive_from`].
+    inactive_from: Position,
 }
 
 impl TopicTable {
@@ -48,24 +48,24 @@ impl TopicTable {
         self.due.first().copied()
     }
 
-    /// Changes a topic, and updates its page's `quiet_from` and `first_due`.
+    /// Changes a topic, and updates its page's `inactive_from` and `first_due`.
     pub(super) fn update<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
         let page = self.pages.get_mut(&page_of(id))?;
         let topic = page.find(id).and_then(|index| page.topics.get_mut(index))?;
         let check = topic.expiry_check;
         let result = change(topic);
 
-        page.quiet_from = page.quiet_from.max(topic.quiet_from());
+        page.inactive_from = page.inactive_from.max(topic.inactive_from());
         if topic.expiry_check != check {
             page.reschedule(&mut self.due);
         }
         Some(result)
     }
 
-    /// Recomputes `quiet_from` and `first_due` of all pages after a restore, which bypasses [`Self::update`].
+    /// Recomputes `inactive_from` and `first_due` of all pages after a restore, which bypasses [`Self::update`].
     pub(super) fn reindex(&mut self) {
         for page in self.pages.values_mut() {
-            page.quiet_from = page.topics.iter().map(Topic::quiet_from).max().unwrap_or_default();
+            page.inactive_from = page.topics.iter().map(Topic::inactive_from).max().unwrap_or_default();
             page.reschedule(&mut self.due);
         }
     }
@@ -97,7 +97,7 @@ impl TopicTable {
         }
 
         let page = self.pages.entry(page_of(id)).or_insert_with(Page::new);
-        page.taken |= bit_of(id);
+        page.occupied |= bit_of(id);
         self.len += 1;
         page.topics.insert(page.rank(id), topic);
     }
@@ -105,7 +105,7 @@ impl TopicTable {
     pub(in crate::state) fn remove(&mut self, id: TopicId) -> Option<Topic> {
         let page = self.pages.get_mut(&page_of(id))?;
         let topic = page.topics.remove(page.find(id)?);
-        page.taken &= !bit_of(id);
+        page.occupied &= !bit_of(id);
         self.len -= 1;
 
         if page.first_due.is_some_and(|(_, first)| first == id) {
@@ -128,7 +128,7 @@ impl TopicTable {
     ) -> impl Iterator<Item = (u64, Option<&[Topic]>)> {
         self.pages
             .range(first..)
-            .map(move |(number, page)| (*number, (cursor < page.quiet_from).then_some(&*page.topics)))
+            .map(move |(number, page)| (*number, (cursor < page.inactive_from).then_some(&*page.topics)))
     }
 
     pub(in crate::state) fn page_count(&self) -> usize {
@@ -144,7 +144,7 @@ impl TopicTable {
 
 impl Page {
     fn new() -> Self {
-        Self { taken: 0, topics: Vec::with_capacity(PAGE_IDS), first_due: None, quiet_from: Position::ZERO }
+        Self { occupied: 0, topics: Vec::with_capacity(PAGE_IDS), first_due: None, inactive_from: Position::ZERO }
     }
 
     fn reschedule(&mut self, due: &mut BTreeSet<DueTopic>) {
@@ -158,12 +158,12 @@ impl Page {
     }
 
     fn find(&self, id: TopicId) -> Option<usize> {
-        if self.taken & bit_of(id) == 0 { None } else { Some(self.rank(id)) }
+        if self.occupied & bit_of(id) == 0 { None } else { Some(self.rank(id)) }
     }
 
     /// The number of topics in this page that have a lower id.
     fn rank(&self, id: TopicId) -> usize {
-        (self.taken & (bit_of(id) - 1)).count_ones() as usize
+        (self.occupied & (bit_of(id) - 1)).count_ones() as usize
     }
 }
 
@@ -179,9 +179,9 @@ fn bit_of(id: TopicId) -> u64 {
 impl TopicTable {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        // Each page has its own upper bound for `quiet_from`, which a restore may lower.
-        let covers = |page: &Page| page.topics.iter().all(|topic| topic.quiet_from() <= page.quiet_from);
-        let pages: Vec<_> = self.pages.values().map(|page| (page.taken, page.first_due, covers(page))).collect();
+        // Each page has its own upper bound for `inactive_from`, which a restore may lower.
+        let covers = |page: &Page| page.topics.iter().all(|topic| topic.inactive_from() <= page.inactive_from);
+        let pages: Vec<_> = self.pages.values().map(|page| (page.occupied, page.first_due, covers(page))).collect();
         (self.len, &self.due, pages)
     }
 }

@@ -29,11 +29,11 @@ impl UnindexedTopics {
     /// Inserts a topic that has no messages yet. If an earlier topic has the same id, its memory is reused.
     pub(in crate::state) fn overwrite(&mut self, topic: Topic) {
         let id = topic.id;
-        if let Some(place) = self.by_id.get_mut(id) {
-            let old = std::mem::replace(place, topic);
-            place.retained.reuse(old.retained);
-            if old.name == place.name {
-                place.name = old.name;
+        if let Some(slot) = self.by_id.get_mut(id) {
+            let old = std::mem::replace(slot, topic);
+            slot.retained.reuse(old.retained);
+            if old.name == slot.name {
+                slot.name = old.name;
                 return;
             }
             self.names.remove(&old.name);

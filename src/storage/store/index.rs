@@ -71,7 +71,7 @@ impl Index {
         let inside =
             self.0.get(at).and_then(|block| Some(block.slot(block.partition_point(is_reached).checked_sub(1)?)));
         let (key, place) = split(inside.or_else(|| Some(self.0.range(self.0.all().start..at).next_back()?.last))?);
-        eviction::are_neighbours(&key.0, &wanted.0).then_some((key, place))
+        eviction::same_kind_and_topic(&key.0, &wanted.0).then_some((key, place))
     }
 
     /// Gives rows new places, or removes them, and calls `freed` with their old ones. The keys must rise. Each block is written

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Deref;
 
-use crate::state::rows::{self, NUMBERED_KEY_BYTES, PackedKey};
+use crate::state::rows::{self, METADATA_KEY_BYTES, PackedKey};
 
 /// The key of a packed row, or that of a numbered one followed by zeros. Sorted like the key itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,8 +17,8 @@ impl Key {
 
     /// The key with which these bytes begin, and the rest of them.
     pub(super) fn take(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        if let Some((numbered, rest)) = bytes.split_first_chunk::<NUMBERED_KEY_BYTES>()
-            && rows::is_numbered(numbered[0])
+        if let Some((numbered, rest)) = bytes.split_first_chunk::<METADATA_KEY_BYTES>()
+            && rows::is_metadata(numbered[0])
         {
             let mut padded = PackedKey::default();
             *padded.first_chunk_mut()? = *numbered;
@@ -29,7 +29,7 @@ impl Key {
     }
 
     pub(super) fn is_numbered(&self) -> bool {
-        rows::is_numbered(self.0[0])
+        rows::is_metadata(self.0[0])
     }
 
     pub(super) fn packed(&self) -> Option<&PackedKey> {
@@ -47,7 +47,7 @@ impl Deref for Key {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        if self.is_numbered() { self.0.split_at(NUMBERED_KEY_BYTES).0 } else { &self.0 }
+        if self.is_numbered() { self.0.split_at(METADATA_KEY_BYTES).0 } else { &self.0 }
     }
 }
 

@@ -39,7 +39,7 @@ impl Boundaries {
     /// Where the retained records of its topic begin, if the row with this key begins earlier.
     pub(super) fn after(&self, key: &PackedKey) -> Option<&PackedKey> {
         let mut next = self.0.iter().filter_map(|sorted| sorted.get(sorted.partition_point(|other| other <= key)));
-        next.find(|boundary| eviction::are_neighbours(boundary, key))
+        next.find(|boundary| eviction::same_kind_and_topic(boundary, key))
     }
 
     /// The retained part of a row, which may have a later key. `None` if there is none.

@@ -13,7 +13,7 @@ use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName};
 
 /// One item of a batch that publishes to many topics: a message and its topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Line {
+pub(crate) struct BatchItem {
     pub(crate) topic: TopicName,
     pub(crate) message: NewMessage,
     /// Settings to create the topic with if it doesn't exist. With `None`, a missing topic is an error.
@@ -21,11 +21,11 @@ pub(crate) struct Line {
 }
 
 /// A topic, and messages that a publish sends to it. A publish may have several of these for the same topic.
-pub(crate) type Part<'a> = (&'a TopicName, &'a [NewMessage]);
+pub(crate) type TopicMessages<'a> = (&'a TopicName, &'a [NewMessage]);
 
-/// Why a [`Line`] can't be stored.
+/// Why a [`BatchItem`] can't be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum LineRefusal {
+pub(crate) enum ItemRefusal {
     TopicNotFound,
     TopicEnded,
     TopicsFull,
@@ -56,63 +56,68 @@ struct Plan<'a> {
     keys: BTreeMap<(&'a IdempotencyKey, &'a TopicName), (usize, Fingerprint)>,
 }
 
-impl Line {
-    pub(crate) fn part(&self) -> Part<'_> {
+impl BatchItem {
+    pub(crate) fn topic_messages(&self) -> TopicMessages<'_> {
         (&self.topic, slice::from_ref(&self.message))
     }
 }
 
 impl Machine {
-    /// Stores all lines, or none.
-    pub(super) fn publish_lines(&mut self, lines: Vec<Line>, window: DedupWindow, events: &mut Vec<Event>) -> Outcome {
-        let decisions = self.decide_all(&lines, window).map_err(|refused| Refusal::Lines(Some(refused)))?;
-        Ok(Reply::Published(self.store_lines(lines.into_iter().zip(decisions), window, events)))
+    /// Stores all items, or none.
+    pub(super) fn publish_items(
+        &mut self,
+        items: Vec<BatchItem>,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let decisions = self.decide_all(&items, window).map_err(|refused| Refusal::Item(Some(refused)))?;
+        Ok(Reply::Published(self.store_items(items.into_iter().zip(decisions), window, events)))
     }
 
     /// The index of the first item that would be refused under the limits of the last entry, and the reason.
-    pub(crate) fn first_refused(&self, lines: &[Line]) -> Option<(usize, LineRefusal)> {
-        self.decide_all(lines, self.window).err()
+    pub(crate) fn first_refused(&self, items: &[BatchItem]) -> Option<(usize, ItemRefusal)> {
+        self.decide_all(items, self.window).err()
     }
 
-    fn decide_all(&self, lines: &[Line], window: DedupWindow) -> Result<Vec<Decision>, (usize, LineRefusal)> {
-        let decisions = self.decide(lines.iter(), window).enumerate();
+    fn decide_all(&self, items: &[BatchItem], window: DedupWindow) -> Result<Vec<Decision>, (usize, ItemRefusal)> {
+        let decisions = self.decide(items.iter(), window).enumerate();
         decisions.map(|(index, decision)| decision.map_err(|refusal| (index, refusal))).collect()
     }
 
     /// Decides what to do with each item, as if the accepted items before it were already stored.
     pub(super) fn decide<'a>(
         &'a self,
-        lines: impl Iterator<Item = &'a Line>,
+        items: impl Iterator<Item = &'a BatchItem>,
         window: DedupWindow,
-    ) -> impl Iterator<Item = Result<Decision, LineRefusal>> {
+    ) -> impl Iterator<Item = Result<Decision, ItemRefusal>> {
         let mut plan = Plan::default();
-        lines.map(move |line| {
-            let decision = plan.add(self, line, window)?;
+        items.map(move |item| {
+            let decision = plan.add(self, item, window)?;
             plan.accepted += 1;
             Ok(decision)
         })
     }
 
-    pub(super) fn store_lines(
+    pub(super) fn store_items(
         &mut self,
-        accepted: impl Iterator<Item = (Line, Decision)>,
+        accepted: impl Iterator<Item = (BatchItem, Decision)>,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Vec<Published> {
         let mut published: Vec<Published> = Vec::with_capacity(accepted.size_hint().0);
-        for (Line { topic, message, create }, decision) in accepted {
+        for (BatchItem { topic, message, create }, decision) in accepted {
             published.push(match decision {
                 Decision::Store(id) => {
                     // An earlier item of the batch may have created the topic.
                     let id = id.or_else(|| Some(self.topics.get(&topic)?.id)).unwrap_or_else(|| {
-                        let new = self.new_topic(&topic, create.expect("its topic may be created"));
+                        let new = self.new_topic_settings(&topic, create.expect("its topic may be created"));
                         self.create(&topic, new, events).id
                     });
                     self.append(id, message, window, events)
                 }
                 Decision::Duplicate(first) => first,
                 Decision::SameAs(index) => {
-                    Published { repeated: true, ..*published.get(index).expect("an earlier line") }
+                    Published { repeated: true, ..*published.get(index).expect("an earlier item") }
                 }
             });
         }
@@ -142,37 +147,37 @@ impl Machine {
 }
 
 impl<'a> Plan<'a> {
-    fn add(&mut self, machine: &Machine, line: &'a Line, window: DedupWindow) -> Result<Decision, LineRefusal> {
-        let Line { topic: name, message, create } = line;
+    fn add(&mut self, machine: &Machine, item: &'a BatchItem, window: DedupWindow) -> Result<Decision, ItemRefusal> {
+        let BatchItem { topic: name, message, create } = item;
         let topic = machine.topics.get(name);
 
         // Duplicates are detected first, so that a retry succeeds even if the topic has ended since.
-        if let Some((key, content)) = &message.key {
+        if let Some((key, fingerprint)) = &message.key {
             let stored = topic.and_then(|topic| topic.keys.get(key, window, machine.time));
             let stored = stored.map(|record| (record.fingerprint, Decision::Duplicate(record.duplicate_reply())));
             let planned = || self.keys.get(&(key, name)).map(|(index, first)| (*first, Decision::SameAs(*index)));
             if let Some((first, decision)) = stored.or_else(planned) {
-                return if first == *content { Ok(decision) } else { Err(LineRefusal::KeyReused) };
+                return if first == *fingerprint { Ok(decision) } else { Err(ItemRefusal::KeyReused) };
             }
         }
 
         let (retention, has_ended) = match topic {
             Some(topic) => (topic.settings.retention, topic.closed),
             None => {
-                let new = machine.new_topic(name, create.ok_or(LineRefusal::TopicNotFound)?);
+                let new = machine.new_topic_settings(name, create.ok_or(ItemRefusal::TopicNotFound)?);
                 (new.retention, machine.is_gone(name))
             }
         };
         if has_ended || self.ended.contains(name) {
-            return Err(LineRefusal::TopicEnded);
+            return Err(ItemRefusal::TopicEnded);
         }
         if !retention.can_hold(message.size_bytes()) {
-            return Err(LineRefusal::TooLarge { bytes_max: retention.max_bytes });
+            return Err(ItemRefusal::TooLarge { bytes_max: retention.max_bytes });
         }
 
         if topic.is_none() && !self.created.contains(name) {
             if (machine.topic_count() + self.created.len()) as u64 >= machine.quotas.topics {
-                return Err(LineRefusal::TopicsFull);
+                return Err(ItemRefusal::TopicsFull);
             }
             self.created.insert(name);
         }
@@ -180,8 +185,8 @@ impl<'a> Plan<'a> {
         if message.end {
             self.ended.insert(name);
         }
-        if let Some((key, content)) = &message.key {
-            self.keys.insert((key, name), (self.accepted, *content));
+        if let Some((key, fingerprint)) = &message.key {
+            self.keys.insert((key, name), (self.accepted, *fingerprint));
         }
         Ok(Decision::Store(topic.map(|topic| topic.id)))
     }
