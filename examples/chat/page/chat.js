@@ -40,7 +40,9 @@ export async function startChat(me, brokers) {
   )
   client.subscribe({match: 'typing:*'}, (message) => {
     const from = senderOf(message)
-    if (from && from !== me) conversations.markTyping(ROOM + message.topic.slice('typing:'.length), from)
+    // A page that reconnects also receives older notices.
+    const ageMs = client.now() - Date.parse(message.createdAt)
+    if (from && from !== me) conversations.markTyping(ROOM + message.topic.slice('typing:'.length), from, ageMs)
   }, {ignoreGaps: true})
 
   function receive(conversation, message) {

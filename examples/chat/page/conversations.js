@@ -51,7 +51,7 @@ export class Conversations {
     return [...(this.#typing.get(conversation)?.keys() ?? [])]
   }
 
-  markTyping(conversation, user) {
+  markTyping(conversation, user, ageMs) {
     const users = this.#typing.get(conversation) ?? new Map()
     this.#typing.set(conversation, users)
     clearTimeout(users.get(user))
@@ -59,7 +59,7 @@ export class Conversations {
       users.delete(user)
       this.#changed(conversation)
     }
-    users.set(user, setTimeout(forget, TYPING_MS))
+    users.set(user, setTimeout(forget, TYPING_MS - ageMs))
     this.#changed(conversation)
   }
 }

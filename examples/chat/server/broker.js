@@ -12,11 +12,11 @@ export class Broker {
     this.#client = createClient({url: urls, token: () => tokens.sign(claims, 3600)})
   }
 
-  /** Creates a room, and its topic for typing notices, which retains no messages. No user can end either. */
+  /** Creates a room, and its topic for typing notices, which keeps them long enough for a page that polls. No user can end either. */
   async createRoom(room, retry = RETRY) {
     const options = {...retry, endPermission: 'manage'}
     await createTopic(this.#client, `room:${room}`, {maxMessages: 10_000}, {...options, presence: true})
-    await createTopic(this.#client, `typing:${room}`, {maxMessages: 0}, options)
+    await createTopic(this.#client, `typing:${room}`, {maxAgeSeconds: 5}, options)
   }
 
   close() {
