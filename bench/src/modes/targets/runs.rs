@@ -24,7 +24,7 @@ pub(super) struct Runner {
     date: Timestamp,
     machine: Machine,
     versions: BTreeMap<&'static str, String>,
-    skipped: BTreeMap<&'static str, String>,
+    skipped: BTreeSet<&'static str>,
     pub(super) failures: BTreeSet<String>,
 }
 
@@ -56,7 +56,7 @@ impl Runner {
             date: Timestamp::now(),
             machine: Machine::inspect(&setup.dir)?,
             versions: BTreeMap::new(),
-            skipped: BTreeMap::new(),
+            skipped: BTreeSet::new(),
             failures: BTreeSet::new(),
         })
     }
@@ -77,7 +77,7 @@ impl Runner {
                     report.table().text()
                 ));
                 self.versions.extend(report.versions.clone());
-                self.skipped.extend(report.skipped.clone());
+                self.skipped.extend(report.skipped.keys().copied());
                 let checked = report.check();
                 results = Runs(results.0.take()).merge(Runs(Some(report)));
                 checked
@@ -102,8 +102,8 @@ impl fmt::Display for Runner {
         for (system, version) in &self.versions {
             writeln!(out, "{system} {version}: {}", System::parse(system).map_or("", System::configuration))?;
         }
-        for (system, reason) in &self.skipped {
-            writeln!(out, "{system} skipped: {reason}")?;
+        for system in &self.skipped {
+            writeln!(out, "{system}: not measured")?;
         }
         self.failures.iter().try_for_each(|failure| writeln!(out, "failed: {failure}"))
     }
