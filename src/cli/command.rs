@@ -1,5 +1,7 @@
 //! The grammar of the command line, generated from the table of settings.
 
+use std::ffi::OsString;
+
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, Error};
@@ -12,8 +14,8 @@ const USAGE: &str = "repl [OPTIONS]                      start a stand-alone nod
        repl --join <HOST[:PORT]> [OPTIONS] add a node to a cluster
        repl <COMMAND>                      run a command: see 'repl help'";
 
-/// The first screen is enough to start. All commands and settings follow.
-const HELP_TEMPLATE: &str = "\
+/// The first screen of `-h` and `--help`, which is enough to start.
+const HELP_INTRODUCTION: &str = "\
 {about-with-newline}
 {usage-heading} {usage}
 
@@ -26,10 +28,26 @@ Examples:
   repl --config repl.toml            start a node with that file
 
 A node keeps its data in ./repl-data. It serves the manual and a console: http://127.0.0.1:7375
-Until you give it a key to verify tokens (--token-secret-file), every client has full access.
+Until you give it a key to verify tokens (--token-secret-file), every client has full access.";
+
+const COMPLETE_HELP: &str = "\
 All commands and settings follow. Each command has its own help: repl pub --help
 
 {all-args}{after-help}";
+
+const SHORT_HELP: &str = "
+Commands:
+{subcommands}
+
+Common options:
+  --listen <IP:PORT>           Address that clients connect to
+  --data-dir <PATH>            Directory for the data of this node
+  --config <PATH>              TOML file with settings
+  --auto-create                Let a publish create its topic
+  --token-secret-file <PATH>   File with the secret that verifies tokens
+  --cors-origin <ORIGIN>       Origin of web pages that may use the API
+
+`repl --help` lists all options. Each command has its own help: repl pub --help";
 
 const AFTER_HELP: &str = "\
 Settings:
@@ -78,7 +96,7 @@ pub(super) fn command() -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .about("Message broker for web applications: replicated by Raft, delivered as Server-Sent Events.")
         .override_usage(USAGE)
-        .help_template(HELP_TEMPLATE)
+        .help_template(format!("{HELP_INTRODUCTION}\n{COMPLETE_HELP}"))
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::REMOVED])))
         .max_term_width(120)
         .subcommand(super::dev::command())
@@ -101,6 +119,16 @@ pub(super) fn command() -> Command {
             None => command.mut_subcommand(path, hide),
         }
     })
+}
+
+/// Parses the command line.
+pub(super) fn parse(arguments: Vec<OsString>) -> Result<ArgMatches, Error> {
+    let mut command = command();
+    // clap's own way to shorten `-h` would also change the layout of `--help`, and make that much longer.
+    if arguments.iter().any(|argument| argument == "-h") {
+        command = command.help_template(format!("{HELP_INTRODUCTION}\n{SHORT_HELP}"));
+    }
+    command.try_get_matches_from(arguments)
 }
 
 /// Commands that start a server in other programs.

@@ -61,7 +61,7 @@ pub fn run(
 
 fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
     let is_check = arguments.get(1).is_some_and(|name| name == "check");
-    let matches = match command::command().try_get_matches_from(arguments) {
+    let matches = match command::parse(arguments) {
         Ok(matches) => matches,
         // Includes --help and --version, which go to standard output and succeed.
         Err(error) => {

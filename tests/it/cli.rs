@@ -107,6 +107,23 @@ fn help_is_also_a_command() {
 }
 
 #[test]
+fn short_help_has_the_commands_and_only_common_options() {
+    let short = stdout_of(&["-h"]);
+    let complete = stdout_of(&["--help"]);
+    assert!(short.lines().count() <= 60, "{short}");
+
+    let commands = complete.split("\n\n").find(|text| text.starts_with("Commands:")).expect("the commands");
+    assert!(short.contains(commands), "{short}");
+
+    let (_, options) = short.split_once("Common options:").expect("the options");
+    for flag in options.split_whitespace().filter(|word| word.starts_with("--")) {
+        assert!(complete.contains(flag.trim_end_matches('`')), "{flag} doesn't exist");
+    }
+
+    assert_eq!(stdout_of(&["pub", "-h"]), stdout_of(&["pub", "--help"]));
+}
+
+#[test]
 fn version_is_that_of_the_package() {
     let version = stdout_of(&["--version"]);
     golden::check("version.txt", &version);
