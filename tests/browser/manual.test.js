@@ -148,6 +148,18 @@ test('the menu of a phone works by keyboard, and without scripts', {skip}, async
   await page.getByRole('heading', {level: 1, name: 'Concepts'}).waitFor()
 })
 
+test('the menu shows nested pages only within their group', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`, DESKTOP)
+  const entry = (name) => page.locator('#menu').getByRole('link', {name, exact: true})
+  assert.equal(await entry('Django').isVisible(), false)
+
+  await entry('Python').click()
+  await entry('Django').click()
+  await page.waitForURL(`${node.url}/docs/django`)
+  assert.equal(await entry('FastAPI').isVisible(), true)
+})
+
 test('a link to a section that has moved leads to its new page', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/docs`)

@@ -16,9 +16,15 @@ pub(super) struct Page {
     pub(super) label: &'static str,
     pub(super) file: &'static str,
     pub(super) text: Asset,
+    /// Whether the menu lists the page below the last page that isn't nested.
+    pub(super) is_nested: bool,
 }
 
 impl Page {
+    const fn nested(self) -> Self {
+        Self { is_nested: true, ..self }
+    }
+
     pub(super) fn url(&self) -> String {
         if self.name.is_empty() { "/docs".to_owned() } else { format!("/docs/{}", self.name) }
     }
@@ -26,7 +32,7 @@ impl Page {
 
 macro_rules! page {
     ($name:literal, $label:literal, $file:literal) => {
-        Page { name: $name, label: $label, file: $file, text: asset!($file) }
+        Page { name: $name, label: $label, file: $file, text: asset!($file), is_nested: false }
     };
 }
 
@@ -40,99 +46,89 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             HOME,
             page!("readme", "Quick start", "README.md"),
             page!("concepts", "Concepts", "docs/concepts.md"),
+            page!("install", "Installation", "docs/install.md"),
             page!("first-application", "Your first application", "docs/first-application.md"),
-            page!("messages", "Publish and subscribe", "docs/messages.md"),
+            page!("chat", "Example applications", "examples/chat/README.md"),
+            page!("dashboard", "Live dashboard", "examples/dashboard/README.md").nested(),
+            page!("answers", "LLM streaming example", "examples/answers/README.md").nested(),
             page!("faq", "FAQ", "docs/faq.md"),
-            page!("debugging", "Troubleshooting", "docs/debugging.md"),
         ],
     },
     Chapter {
         title: "Build",
         pages: &[
-            page!("typescript", "TypeScript client", "clients/ts/README.md"),
-            page!("python", "Python client", "clients/python/README.md"),
-            page!("server", "A TypeScript backend", "docs/server.md"),
-            page!("backends", "Backends", "docs/backends.md"),
-            page!("lists", "Live lists", "docs/lists.md"),
-            page!("model-answers", "Streaming LLM responses", "docs/answers.md"),
-            page!("html", "HTML", "docs/html.md"),
+            page!("messages", "Publish and subscribe", "docs/messages.md"),
             page!("access", "Authentication", "docs/access.md"),
-            page!("rights", "Changing permissions", "docs/rights.md"),
-            page!("documents", "Permissions per document", "docs/documents.md"),
-            page!("sessions", "Sessions", "docs/sessions.md"),
+            page!("rights", "Changing permissions", "docs/rights.md").nested(),
+            page!("documents", "Permissions per document", "docs/documents.md").nested(),
+            page!("sessions", "Sessions", "docs/sessions.md").nested(),
+            page!("lists", "Live lists", "docs/lists.md"),
             page!("presence", "Presence", "docs/presence.md"),
-            page!("outbox", "Outbox", "docs/outbox.md"),
-            page!("webhook", "Webhook", "docs/webhook.md"),
-            page!("offline", "Offline notifications", "docs/offline.md"),
             page!("cursors", "Typing and cursors", "docs/cursors.md"),
+            page!("offline", "Offline notifications", "docs/offline.md"),
+            page!("model-answers", "Streaming LLM responses", "docs/answers.md"),
+            page!("outbox", "PostgreSQL outbox", "docs/outbox.md"),
+            page!("webhook", "Webhook", "docs/webhook.md"),
             page!("testing", "Test your application", "docs/testing.md"),
+            page!("debugging", "Troubleshooting", "docs/debugging.md"),
+        ],
+    },
+    Chapter {
+        title: "Your stack",
+        pages: &[
+            page!("typescript", "JavaScript and TypeScript", "clients/ts/README.md"),
+            page!("server", "A TypeScript backend", "docs/server.md").nested(),
+            page!("react", "React", "docs/frameworks/react.md").nested(),
+            page!("nextjs", "Next.js", "docs/frameworks/nextjs.md").nested(),
+            page!("vue", "Vue", "docs/frameworks/vue.md").nested(),
+            page!("svelte", "Svelte", "docs/frameworks/svelte.md").nested(),
+            page!("python", "Python", "clients/python/README.md"),
+            page!("django", "Django", "docs/frameworks/django.md").nested(),
+            page!("fastapi", "FastAPI", "docs/frameworks/fastapi.md").nested(),
             page!("mercure", "Mercure hub", "docs/mercure.md"),
-            page!("guarantees", "Guarantees", "docs/guarantees.md"),
+            page!("symfony", "Symfony", "docs/frameworks/symfony.md").nested(),
+            page!("laravel", "Laravel", "docs/frameworks/laravel.md").nested(),
+            page!("backends", "Other languages", "docs/backends.md"),
+            page!("html", "htmx, Turbo, Datastar", "docs/html.md"),
         ],
     },
     Chapter {
-        title: "Frameworks",
+        title: "Run",
         pages: &[
-            page!("react", "React", "docs/frameworks/react.md"),
-            page!("nextjs", "Next.js", "docs/frameworks/nextjs.md"),
-            page!("vue", "Vue", "docs/frameworks/vue.md"),
-            page!("svelte", "Svelte", "docs/frameworks/svelte.md"),
-            page!("django", "Django", "docs/frameworks/django.md"),
-            page!("fastapi", "FastAPI", "docs/frameworks/fastapi.md"),
-            page!("laravel", "Laravel", "docs/frameworks/laravel.md"),
-            page!("symfony", "Symfony", "docs/frameworks/symfony.md"),
-        ],
-    },
-    Chapter {
-        title: "Examples",
-        pages: &[
-            page!("chat", "Chat", "examples/chat/README.md"),
-            page!("dashboard", "Live dashboard", "examples/dashboard/README.md"),
-            page!("answers", "LLM streaming example", "examples/answers/README.md"),
-        ],
-    },
-    Chapter {
-        title: "Deploy",
-        pages: &[
-            page!("install", "Installation", "docs/install.md"),
             page!("configuration", "Configuration", "docs/configuration.md"),
             page!("production", "Production", "docs/production.md"),
             page!("cluster", "Cluster", "docs/cluster.md"),
-            page!("sizing", "Size and scale", "docs/sizing.md"),
             page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),
+            page!("sizing", "Size and scale", "docs/sizing.md"),
             page!("security", "Security", "docs/security.md"),
-        ],
-    },
-    Chapter {
-        title: "Operate",
-        pages: &[
+            page!("upgrading", "Upgrading", "docs/upgrading.md"),
             page!("console", "The console", "docs/console.md"),
             page!("operations", "Troubleshooting a cluster", "docs/operations.md"),
-            page!("upgrading", "Upgrading", "docs/upgrading.md"),
-        ],
-    },
-    Chapter {
-        title: "Reference",
-        pages: &[
-            page!("http", "HTTP API", "docs/reference/http.md"),
-            page!("typescript-api", "TypeScript API", "docs/reference/typescript.md"),
-            page!("protocol", "Stream protocol", "docs/protocol.md"),
-            page!("problems", "Error codes", "docs/reference/problems.md"),
-            page!("settings", "Settings", "docs/reference/settings.md"),
-            page!("limits", "Limits", "docs/reference/limits.md"),
-            page!("commands", "Commands", "docs/reference/commands.md"),
-            page!("output", "JSON output", "docs/reference/output.md"),
-            page!("metrics", "Metrics", "docs/reference/metrics.md"),
-            page!("pipe", "pipe and response", "docs/reference/pipe.md"),
-            page!("database-url", "Database URL", "docs/reference/database-url.md"),
         ],
     },
     Chapter {
         title: "Evaluate",
         pages: &[
+            page!("guarantees", "Guarantees", "docs/guarantees.md"),
+            page!("reliability", "Reliability tests", "docs/reliability.md").nested(),
             page!("comparison", "Comparison", "docs/comparison.md"),
             page!("performance", "Performance", "docs/performance.md"),
-            page!("reliability", "Reliability tests", "docs/reliability.md"),
+        ],
+    },
+    Chapter {
+        title: "Look up",
+        pages: &[
+            page!("http", "HTTP API", "docs/reference/http.md"),
+            page!("protocol", "Stream protocol", "docs/protocol.md").nested(),
+            page!("problems", "Error codes", "docs/reference/problems.md").nested(),
+            page!("typescript-api", "TypeScript API", "docs/reference/typescript.md"),
+            page!("pipe", "pipe and response", "docs/reference/pipe.md").nested(),
+            page!("settings", "Settings", "docs/reference/settings.md"),
+            page!("database-url", "Database URL", "docs/reference/database-url.md").nested(),
+            page!("limits", "Limits", "docs/reference/limits.md"),
+            page!("commands", "Commands", "docs/reference/commands.md"),
+            page!("output", "JSON output", "docs/reference/output.md").nested(),
+            page!("metrics", "Metrics", "docs/reference/metrics.md"),
         ],
     },
 ];

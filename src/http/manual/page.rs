@@ -79,12 +79,21 @@ fn signpost(anchor: &str, target: &str, root: &str) -> String {
 }
 
 fn menu(chapter: &Chapter, current: &Page, root: &str) -> String {
-    let entry = |page: &Page| {
-        let mark = if page.name == current.name { " aria-current=\"page\"" } else { "" };
-        format!("<li>{}</li>\n", link(page, mark, root))
-    };
-    let entries: String = chapter.pages.iter().map(entry).collect();
+    let groups = chapter.pages.chunk_by(|_, next| next.is_nested).filter_map(<[Page]>::split_first);
+    let entries: String = groups.map(|(page, nested)| menu_entry(page, nested, current, root)).collect();
     format!("<li><strong>{}</strong><ul>\n{entries}</ul></li>\n", chapter.title)
+}
+
+/// The style sheet shows the nested pages only while the reader is on one of this entry's pages.
+fn menu_entry(page: &Page, nested: &[Page], current: &Page, root: &str) -> String {
+    let mark = if page.name == current.name { " aria-current=\"page\"" } else { "" };
+    let link = link(page, mark, root);
+    if nested.is_empty() {
+        return format!("<li>{link}</li>\n");
+    }
+
+    let entries: String = nested.iter().map(|page| menu_entry(page, &[], current, root)).collect();
+    format!("<li class=\"group\">{link}<ul>\n{entries}</ul></li>\n")
 }
 
 fn neighbours(current: &Page, root: &str) -> String {

@@ -16,7 +16,7 @@ const [SYNONYM, COMPLETION, CORRECTION] = [0.7, 0.6, 0.6]
 /** Added for two words of the query that follow each other in a field. */
 const PHRASE = 0.4
 /** These chapters mention everything, but the guides explain it. */
-const CHAPTERS = {Reference: 0.7, Evaluate: 0.8}
+const CHAPTERS = {'Look up': 0.7, Evaluate: 0.8}
 /** A shorter word is one typo away from too many others. */
 const CORRECTED_LENGTH_MIN = 5
 const QUERY_WORDS_MAX = 24
