@@ -147,6 +147,6 @@ pub(crate) struct BulkResult {
 /// A topic name: 1 to 255 bytes of UTF-8 without control characters. It must not be `.`, `..` or `*`, and must not
 /// start with `repl.` or `$`.
 #[derive(Debug, ToSchema)]
-#[schema(as = TopicName, min_length = 1, max_length = 255, pattern = r"^(?!\*$|\.\.?$|repl\.|\$)[^\u0000-\u001f\u007f-\u009f]+$")]
+#[schema(as = TopicName, min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
 #[expect(dead_code, reason = "documentation")]
 pub(crate) struct TopicNameSchema(String);

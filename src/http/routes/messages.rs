@@ -45,16 +45,16 @@ pub(crate) struct LineBody<'a> {
     #[serde(borrow, default)]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     headers: Option<&'a RawValue>,
-    /// The type of the SSE event.
+    /// The type of the SSE event. It must not be `open` or `error`, or start with `repl.`.
     #[serde(borrow, rename = "type", default)]
-    #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
+    #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of its topic. If so, no later line of the request may publish to that topic.
     #[serde(default)]
     end: bool,
     /// An idempotency key. Keys are scoped to their topic.
     #[serde(borrow, default)]
-    #[schema(min_length = 1, max_length = 255, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+    #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     key: Option<Cow<'a, str>>,
 }
 

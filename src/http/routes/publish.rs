@@ -59,9 +59,9 @@ pub(crate) struct MessageBody<'a> {
     #[serde(borrow, default)]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     pub(super) headers: Option<&'a RawValue>,
-    /// The type of the SSE event.
+    /// The type of the SSE event. It must not be `open` or `error`, or start with `repl.`.
     #[serde(borrow, rename = "type", default)]
-    #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
+    #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     pub(super) kind: Option<Cow<'a, str>>,
     /// Whether this is the last message of the topic. Later messages are rejected. In a batch only the last line may
     /// set `end`. Ending a user's inbox (`inbox:USER`), or a topic whose `endPermission` is `manage`, requires the
@@ -70,7 +70,7 @@ pub(crate) struct MessageBody<'a> {
     pub(super) end: bool,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
     #[serde(borrow, default)]
-    #[schema(min_length = 1, max_length = 255, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+    #[schema(min_length = 1, max_length = 255, pattern = r"^[^\x00-\x1f\x7f-\x9f]+$")]
     pub(super) key: Option<Cow<'a, str>>,
 }
 
