@@ -177,11 +177,61 @@ fn the_commands_page_is_up_to_date() {
     }
     text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect.\n\
              [`repl sub --exit-at-gap`](#repl-sub) exits with code 8 if messages are missing.\n";
+
+    let remote = option_groups("topic list", &["Server:"]);
+    let local = option_groups("cluster status", &["Data:", "Running:"]);
+    let shared = format!(
+        "\n## Shared options\n\nCommands that connect to a node over HTTP share these options:\n\n```text\n{remote}\n```\n\n\
+         Commands that use a node or its files on this machine share these options:\n\n```text\n{local}\n```\n"
+    );
+    text += &shared;
+
     for command in commands {
         let help = if command.is_empty() { without_settings(&help(command)) } else { help(command) };
-        let _ = write!(text, "\n## {}\n\n```text\n{}\n```\n", format!("repl {command}").trim(), help.trim_end());
+        let (help, flags) = without_shared_options(&help, &shared);
+        let _ = write!(text, "\n## {}\n\n```text\n{help}\n```\n", format!("repl {command}").trim());
+        if !flags.is_empty() {
+            let _ = writeln!(text, "\n[Shared options](#shared-options): {}.", flags.join(", "));
+        }
     }
     golden::check_at("docs/reference/commands.md", &text);
+}
+
+/// The paragraphs of a command's help that have one of these headings.
+fn option_groups(command: &str, headings: &[&str]) -> String {
+    let help = help(command);
+    let groups = help.trim_end().split("\n\n").filter(|text| headings.iter().any(|heading| text.starts_with(heading)));
+    groups.collect::<Vec<_>>().join("\n\n")
+}
+
+/// Removes the options that `shared` explains in the same words. Returns the remaining help, and the removed flags.
+fn without_shared_options(help: &str, shared: &str) -> (String, Vec<String>) {
+    const OPTION_START: &str = "\n      --";
+
+    let mut paragraphs = Vec::new();
+    let mut flags = Vec::new();
+    for paragraph in help.trim_end().split("\n\n") {
+        let (removed, kept): (Vec<_>, Vec<_>) =
+            paragraph.split(OPTION_START).partition(|option| shared.contains(&format!("{OPTION_START}{option}\n")));
+        flags.extend(removed.iter().filter_map(|option| option.split(' ').next()).map(|name| format!("`--{name}`")));
+
+        let is_bare_heading = !removed.is_empty() && kept.len() == 1;
+        if !is_bare_heading {
+            paragraphs.push(kept.join(OPTION_START));
+        }
+    }
+    (paragraphs.join("\n\n"), flags)
+}
+
+/// Generated clients validate with these patterns, and Go's regular expressions have neither lookaround nor `\u`.
+#[test]
+fn the_patterns_of_the_api_description_are_portable() {
+    let description = read("docs/reference/openapi.json");
+    let patterns: Vec<_> = description.lines().filter(|line| line.contains(r#""pattern": ""#)).collect();
+    assert!(!patterns.is_empty());
+    for pattern in patterns {
+        assert!(!pattern.contains("(?") && !pattern.contains(r"\u"), "{pattern}");
+    }
 }
 
 /// The help of a node without its settings, which have a page of their own.
