@@ -292,11 +292,20 @@ impl Consensus {
     /// # Errors
     /// See [`ProposeError`]: it says whether the commands may still be applied.
     pub(crate) async fn replicate(&self, commands: Vec<EncodedCommand>) -> Result<types::Proposed, ProposeError> {
+        self.replicate_in_term(commands, None).await
+    }
+
+    /// As [`Self::replicate`]. If there is a `term`, the commands are rejected in any other term.
+    pub(crate) async fn replicate_in_term(
+        &self,
+        commands: Vec<EncodedCommand>,
+        term: Option<u64>,
+    ) -> Result<types::Proposed, ProposeError> {
         // Without a working disk, the proposal would wait for one.
         if !self.can_store() || self.has_second_cluster() {
             return Err(ProposeError::NotLeader);
         }
-        self.inner.proposer.propose(commands).await
+        self.inner.proposer.propose(commands, term).await
     }
 
     /// Notes that a follower has forwarded a write, and needs to learn of its commit without delay.

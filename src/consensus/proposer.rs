@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
 
 use super::batcher::Batcher;
-use super::types::{Proposal, ProposeError, Proposed, Raft, TypeConfig};
+use super::types::{Proposal, ProposeError, Proposed, Raft};
 use crate::domain::Timestamp;
 use crate::histogram::DurationHistogram;
 use crate::state::log::Entry;
@@ -25,7 +26,8 @@ const ENTRIES_IN_FLIGHT: usize = 2;
 /// Proposes commands in batches. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Proposer {
-    batcher: Batcher<()>,
+    /// The context of a request is the only term in which it may be appended, if it has one.
+    batcher: Batcher<Option<u64>>,
     commit_latency: DurationHistogram,
     /// Each proposal holds a read lock until it is applied; [`Self::pause`] takes the write lock.
     gate: Arc<RwLock<()>>,
@@ -43,7 +45,9 @@ impl Proposer {
     ) -> (Self, impl Future<Output = ()> + Send) {
         let (gate, resigned_term) = (Arc::<RwLock<()>>::default(), Arc::<AtomicU64>::default());
         let shared = (raft, gate.clone(), resigned_term.clone());
-        let propose = move |commands: Vec<EncodedCommand>, _| {
+        let propose = move |commands: Vec<EncodedCommand>, terms: Vec<Option<u64>>| {
+            // One outdated request fails its whole batch. That is rare, and the other callers retry.
+            let term = terms.into_iter().flatten().min();
             let encoded_entry = Entry::join(clock(), dedup_window, quotas, &commands);
             let (raft, gate, resigned_term) = shared.clone();
             async move {
@@ -52,10 +56,7 @@ impl Proposer {
                 if !leads_after(&raft, resigned_term.load(Ordering::Relaxed)) {
                     return Err(ProposeError::NotLeader);
                 }
-                raft.client_write(Proposal(encoded_entry))
-                    .await
-                    .map(|written| written.data)
-                    .map_err(|error| classify(&error))
+                write(&raft, Proposal(encoded_entry), term).await
             }
         };
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
@@ -72,10 +73,15 @@ impl Proposer {
         self.resigned_term.store(term, Ordering::Relaxed);
     }
 
-    /// Proposes commands, in one entry and in this order, and waits until they are applied here.
-    pub(super) async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
+    /// Proposes commands, in one entry and in this order, and waits until they are applied here. If there is a `term`, they
+    /// are rejected in any other term.
+    pub(super) async fn propose(
+        &self,
+        commands: Vec<EncodedCommand>,
+        term: Option<u64>,
+    ) -> Result<Proposed, ProposeError> {
         let started = Instant::now();
-        let proposed = self.batcher.propose(commands, ()).await;
+        let proposed = self.batcher.propose(commands, term).await;
         if proposed.is_ok() {
             self.commit_latency.record(started.elapsed());
         }
@@ -95,14 +101,22 @@ fn leads_after(raft: &Raft, term: u64) -> bool {
     metrics.current_leader == Some(metrics.id) && metrics.current_term > term
 }
 
-fn classify(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ProposeError::NotLeader,
-        RaftError::APIError(
+/// Appends an entry, and waits until it is applied. Raft itself checks the `term`, since it may change while the entry is queued.
+async fn write(raft: &Raft, proposal: Proposal, term: Option<u64>) -> Result<Proposed, ProposeError> {
+    let (responder, response) = ProgressResponder::complete_only();
+    let mut request = raft.write(proposal).responder(responder);
+    if let Some(term) = term {
+        request = request.with_leader(term);
+    }
+    request.await.map_err(|_| ProposeError::Unknown)?;
+
+    match response.await.map_err(|_| ProposeError::Unknown)? {
+        Ok(written) => Ok(written.data),
+        Err(ClientWriteError::ForwardToLeader(_)) => Err(ProposeError::NotLeader),
+        Err(
             ClientWriteError::LogEntryDiscarded(_)
             | ClientWriteError::ChangeMembershipError(_)
             | ClientWriteError::PreconditionFailed(_),
-        )
-        | RaftError::Fatal(_) => ProposeError::Unknown,
+        ) => Err(ProposeError::Unknown),
     }
 }

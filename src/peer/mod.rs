@@ -3,6 +3,7 @@
 //! Dispatches the requests that [`rpc`](crate::rpc) receives: Raft's go to consensus, writes and queries to the node. It
 //! makes no decisions itself, and serves no clients: those have their own port.
 
+mod forwarders;
 mod metrics;
 mod refusal_log;
 mod unauthenticated;
@@ -16,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 
+use self::forwarders::{Forwarders, Registration};
 pub use self::metrics::Metrics;
 use self::metrics::Rejection;
 use self::refusal_log::RefusalLog;
@@ -100,11 +102,12 @@ async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap)
 struct Service {
     node: Node,
     consensus: Consensus,
+    forwarders: Arc<Forwarders>,
 }
 
 /// Serves peers until the endpoint's `stop` is cancelled.
 pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metrics: Metrics) {
-    let service = Service { consensus: node.consensus().clone(), node };
+    let service = Service { consensus: node.consensus().clone(), node, forwarders: Arc::default() };
     let (unauthenticated, permits) =
         (Arc::new(UnauthenticatedPeers::default()), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
     let refusals = RefusalLog::default();
@@ -153,7 +156,12 @@ impl Service {
         debug!(peer = %connection.address(), ?channel, "peer connected");
         let mut appends = self.consensus.appends();
         let workers = Arc::new(Semaphore::new(REQUESTS_MAX));
+        let registration = self.forwarders.register(connection.hello());
+
         while let Some(request) = connection.next_request().await {
+            if registration.as_ref().is_some_and(Registration::is_superseded) {
+                break;
+            }
             if channel == Channel::Append && request.kind == Append::KIND {
                 if appends.push(request).await.is_none() {
                     break;
@@ -194,7 +202,7 @@ impl Service {
         if !self.node.takes_requests().await {
             return None;
         }
-        let Self { node, consensus } = self;
+        let Self { node, consensus, .. } = self;
         Some(match call {
             NodeCall::Join(Join { .. }, respond) => respond(&consensus.join().await),
             NodeCall::JoinEphemeral(JoinEphemeral { .. }, respond) => {
@@ -257,7 +265,8 @@ impl Service {
         let commands: Result<Vec<_>, _> = request.commands.into_iter().map(EncodedCommand::parse).collect();
         // Commands of an unknown version must not get into the log. The sender retries, perhaps with another leader.
         let commands = commands.map_err(|_| ProposeError::NotLeader)?;
-        let proposed = timeout_at(deadline, self.node.writer().commit_forwarded(commands, request.traces)).await;
+        let proposed =
+            timeout_at(deadline, self.node.writer().commit_forwarded(commands, request.term, request.traces)).await;
         proposed.unwrap_or(Err(ProposeError::Unknown))
     }
 }

@@ -43,6 +43,7 @@ mod file_encodings;
 mod formats;
 mod forming;
 mod forward_auth;
+mod forwarded_writes;
 mod full_disk;
 mod golden;
 mod guards;

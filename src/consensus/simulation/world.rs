@@ -190,12 +190,13 @@ impl SimNetwork {
     }
 
     async fn write_via(&self, node: NodeId, process: &Process, command: EncodedCommand) -> WriteResult {
+        let term = process.raft.metrics().borrow_watched().current_term;
         let leader = process.raft.metrics().borrow_watched().current_leader;
         let proposed = match leader {
             None => Err(ProposeError::NotLeader),
-            Some(leader) if leader == node => process.proposer.propose(vec![command]).await,
+            Some(leader) if leader == node => process.proposer.propose(vec![command], None).await,
             Some(leader) => {
-                let handler = |leader: Process| async move { leader.proposer.propose(vec![command]).await };
+                let handler = |leader: Process| async move { leader.proposer.propose(vec![command], Some(term)).await };
                 self.call(node, leader, handler).await.unwrap_or(Err(ProposeError::NotLeader))
             }
         };

@@ -52,19 +52,25 @@ pub(crate) struct Propose {
     pub(crate) commands: Vec<Bytes>,
     /// The trace contexts of the commands whose traces are sampled.
     pub(crate) traces: Vec<TraceContext>,
+    /// The only term in which the leader may append the commands. Releases before 0.6.0 neither send nor read it.
+    pub(crate) term: Option<u64>,
 }
 
 impl Body for Propose {
-    /// Traces come last, since older versions read only the commands. Without traces the encoding is identical.
+    /// Older versions send and read only the first fields.
     fn encode(&self) -> Bytes {
-        let Self { commands, traces } = self;
-        if traces.is_empty() { encode(commands) } else { encode(&(commands, traces)) }
+        let Self { commands, traces, term } = self;
+        match term {
+            Some(term) => encode(&(commands, traces, term)),
+            None => encode(&(commands, traces)),
+        }
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
         let (commands, rest) = decode_first(bytes)?;
-        let traces = if rest.is_empty() { Vec::new() } else { decode(rest)? };
-        Ok(Self { commands, traces })
+        let (traces, rest) = if rest.is_empty() { (Vec::new(), rest) } else { decode_first(rest)? };
+        let term = if rest.is_empty() { None } else { Some(decode(rest)?) };
+        Ok(Self { commands, traces, term })
     }
 }
 
@@ -300,7 +306,7 @@ mod tests {
         let (node, index, position) = (NodeId::new(2), LogIndex::new(7), Position::new(9));
         let (cluster, topic) = ([b'c'; 16], TopicName::parse("news").expect("a name"));
         let member = ClusterNode::new("a:1".to_owned(), "http://a".to_owned(), true);
-        let propose = Propose { commands: vec![Bytes::from_static(b"one")], traces: vec![trace()] };
+        let propose = Propose { commands: vec![Bytes::from_static(b"one")], traces: vec![trace()], term: None };
         let announce = Announce { node, member: member.clone().into() };
         let plan = Plan { cluster, voters: vec![member.clone()] };
         let sender = BootstrapPeer { member: member.clone(), instance: [b'i'; 16], expected: 3, plan: None };
@@ -385,17 +391,21 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_know_no_traces_ignore_them() {
+    fn older_versions_send_and_read_only_the_first_fields_of_a_proposal() {
         let commands = vec![Bytes::from_static(b"one"), Bytes::from_static(b"two")];
         let traces = vec![trace(), trace()];
-        let traced = Propose { commands: commands.clone(), traces: traces.clone() }.encode();
-        assert_eq!(decode::<Vec<Bytes>>(&traced).expect("commands"), commands);
-        assert_eq!(Propose::decode(&traced).expect("both").traces, traces);
+        let current = Propose { commands: commands.clone(), traces: traces.clone(), term: Some(7) }.encode();
 
-        let untraced = Propose { commands: commands.clone(), traces: Vec::new() }.encode();
-        assert_eq!(untraced, encode(&commands));
-        let read = Propose::decode(&untraced).expect("commands");
-        assert_eq!((read.commands, read.traces), (commands, Vec::new()));
+        for (sent, expected) in [
+            (encode(&commands), (Vec::new(), None)),
+            (encode(&(&commands, &traces)), (traces.clone(), None)),
+            (current.clone(), (traces, Some(7))),
+        ] {
+            assert!(current.starts_with(&sent));
+            let read = Propose::decode(&sent).expect("a proposal");
+            assert_eq!(read.commands, commands);
+            assert_eq!((read.traces, read.term), expected);
+        }
     }
 
     #[test]
@@ -412,7 +422,7 @@ mod tests {
         let sender = BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
         let command = crate::state::log::Command::Tick.encode().as_bytes().clone();
         let corpus = [
-            Propose { commands: vec![command.clone(), command], traces: vec![trace()] }.encode(),
+            Propose { commands: vec![command.clone(), command], traces: vec![trace()], term: Some(3) }.encode(),
             encode(&DigestRequest { entry: LogIndex::new(7), scope: DigestScope::Topics }),
             encode(&Join { member }),
             encode(&ReadMessages { topic: TopicName::hub(), positions: Position::ZERO..Position::new(7) }),

@@ -2,6 +2,10 @@
 //!
 //! One hop, one deadline: a node that doesn't lead sends encoded commands over the peer port, many in one call, and knows
 //! afterwards whether they may have been written.
+//!
+//! A call that this node has given up may still be in the network, and must not take effect after its retry. The retry goes either
+//! to the leader of a later term, or over a new connection. So a leader accepts a call only in the term for which it was sent, and
+//! only on the sender's newest connection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -81,6 +85,8 @@ async fn forward(
     commands: Vec<EncodedCommand>,
     contexts: Vec<Context>,
 ) -> Result<Proposed, ProposeError> {
+    // The term is read first, so that it is never newer than the leader.
+    let term = consensus.leadership().term;
     let (leader, member) = consensus.leader().ok_or(ProposeError::NotLeader)?;
     if leader == consensus.node() {
         // It has become the leader in the meantime: the caller retries here.
@@ -95,7 +101,7 @@ async fn forward(
     let deadline = contexts.iter().map(|(deadline, _)| *deadline).max().unwrap_or_else(Instant::now);
     let commands = commands.iter().map(|command| command.as_bytes().clone()).collect();
     let traces = contexts.into_iter().filter_map(|(_, trace)| trace).collect();
-    let propose = Propose { commands, traces };
+    let propose = Propose { commands, traces, term: Some(term) };
     tokio::select! {
         result = send(&peer, &propose, deadline) => result,
         () = wait_until_leader_replaced(&consensus, leader) => Err(ProposeError::Unknown),

@@ -9,14 +9,14 @@ use tracing::info;
 use super::WriteError;
 use super::forward::Forwarder;
 use crate::consensus::types::Proposed;
-use crate::consensus::{Consensus, Progress, ProposeError};
-use crate::domain::{LogIndex, TraceContext};
+use crate::consensus::{Consensus, Progress, ProposeError, Replica};
+use crate::domain::{LogIndex, TopicName, TraceContext};
 use crate::node::stream::LEADER_TIMEOUT;
 use crate::node::wire::ReadIndex;
 use crate::node::{Drain, Formats, NodeSettings};
 use crate::rpc::Channel;
 use crate::state::log::{Command, Outcome, Refusal, Reply};
-use crate::state::{EncodedCommand, FormatVersion, TopicMessages};
+use crate::state::{EncodedCommand, FormatVersion, Machine, TopicMessages};
 use crate::trace::{self, Kind, Span};
 
 /// How long a write that found no leader waits before it is retried, unless the leader changes first.
@@ -46,57 +46,84 @@ impl Writer {
         self.submit(command, encoded, deadline).await
     }
 
-    /// As [`Self::write`], whatever the format. Only an idempotent command is retried after an unknown outcome, and a publish only
-    /// while its keys are remembered.
+    /// As [`Self::write`], but without the check of the format. Retries until the deadline, unless a retry could make the
+    /// command take effect twice.
     pub(in crate::node) async fn submit(
         &self,
         command: &Command,
         encoded: EncodedCommand,
         deadline: Instant,
     ) -> Result<Reply, WriteError> {
-        let started = Instant::now();
-        let unknown = || WriteError::Unknown { waited: started.elapsed() };
-        let Drain { writes, detached, .. } = &self.drain;
-        let (_in_flight, mut may_be_written, mut attempt_deadline) = (writes.token(), false, deadline);
+        let _in_flight = self.drain.writes.token();
+        let mut write = PendingWrite::new(command, self.consensus.replica());
+        let mut attempt_deadline = deadline;
+
         loop {
-            if writes.is_closed() && !may_be_written {
+            // A stopping node begins no write, but still finds out the outcome of one that it has begun.
+            if !write.may_be_written && self.drain.writes.is_closed() {
                 return Err(WriteError::Stopping);
             }
-            if may_be_written && let parts @ [_, ..] = &*command.topic_messages() {
-                let dedup_window = self.shortest_dedup_window(parts, deadline).await.map_err(|_| unknown())?;
-                if dedup_window <= started.elapsed() {
-                    return Err(unknown());
-                }
+            if write.may_be_written && !self.is_safe_to_repeat(&write, deadline).await {
+                return Err(write.unknown());
             }
-            let attempt = timeout_at(attempt_deadline, self.propose(encoded.clone(), attempt_deadline)).await;
-            match attempt {
-                Ok(Ok(proposed)) => {
-                    // It is committed. A node that is leaving may never apply it, and won't be read from much longer.
-                    let applied = detached.run_until_cancelled(self.wait_until_applied(Some(proposed.index)));
-                    if timeout_at(attempt_deadline, applied).await.is_err() && !self.drain.has_begun() {
-                        return Err(unknown());
-                    }
-                    let outcome: Outcome = proposed.outcomes.into_iter().next().expect("each command has an outcome");
-                    return outcome.map_err(|refusal| match refusal {
-                        // The number may be that of the earlier attempt, whose keys were evicted a moment ago.
-                        Refusal::WriterSeqReused { .. } if may_be_written => unknown(),
-                        refusal => WriteError::Refused(refusal),
-                    });
-                }
-                Ok(Err(ProposeError::Unknown)) if command.is_idempotent() => may_be_written = true,
-                Ok(Err(ProposeError::NotLeader)) => {}
-                Ok(Err(ProposeError::Stopping)) if !may_be_written => return Err(WriteError::Stopping),
-                Ok(Err(ProposeError::Unknown | ProposeError::Stopping)) | Err(_) => return Err(unknown()),
+
+            let attempt = self.propose(encoded.clone(), attempt_deadline);
+            match timeout_at(attempt_deadline, attempt).await.map_err(|_| write.unknown())? {
+                Ok(committed) => return self.acknowledge(&write, committed, attempt_deadline).await,
+                Err(ProposeError::NotLeader) => {}
+                Err(ProposeError::Unknown) if command.is_idempotent() => write.may_be_written = true,
+                Err(ProposeError::Unknown) => return Err(write.unknown()),
+                Err(ProposeError::Stopping) => return Err(write.unknown_or(WriteError::Stopping)),
             }
+
             if Instant::now() + RETRY_AFTER >= deadline {
-                return Err(if may_be_written { unknown() } else { WriteError::NoLeader });
+                return Err(write.unknown_or(WriteError::NoLeader));
             }
             self.wait_for_leader().await;
-            // On slow disks a planned change of leader takes seconds. The rest of the time might end with the outcome unknown.
+
+            // On slow disks a planned leader change takes seconds. The next attempt gets that time back, so that it doesn't
+            // time out with an unknown outcome.
             if self.consensus.term_began_with_transfer() {
-                attempt_deadline = deadline + started.elapsed();
+                attempt_deadline = deadline + write.started.elapsed();
             }
         }
+    }
+
+    /// Whether the state would still recognize an idempotent command as a duplicate, if an earlier attempt was committed.
+    async fn is_safe_to_repeat(&self, write: &PendingWrite<'_>, deadline: Instant) -> bool {
+        // Another client may have seen the new topic, and deleted it.
+        if let Some((topic, deletions)) = write.creation {
+            return self.read_barrier(deadline).await.is_ok()
+                && !self.consensus.replica().read(|machine| machine.was_deleted_since(topic, deletions));
+        }
+
+        let parts = write.command.topic_messages();
+        if parts.is_empty() {
+            return true;
+        }
+        let dedup_window = self.shortest_dedup_window(&parts, deadline).await;
+        dedup_window.is_ok_and(|window| window > write.started.elapsed())
+    }
+
+    /// Waits until this node has applied a committed write, and returns its outcome.
+    async fn acknowledge(
+        &self,
+        write: &PendingWrite<'_>,
+        committed: Proposed,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
+        // A node that is leaving may never apply the entry. It responds anyway, since it won't be read from much longer.
+        let applied = self.drain.detached.run_until_cancelled(self.wait_until_applied(Some(committed.index)));
+        if timeout_at(deadline, applied).await.is_err() && !self.drain.has_begun() {
+            return Err(write.unknown());
+        }
+
+        let outcome: Outcome = committed.outcomes.into_iter().next().expect("each command has an outcome");
+        outcome.map_err(|refusal| match refusal {
+            // An earlier attempt may have used the writer seq, if its idempotency keys were evicted a moment ago.
+            Refusal::WriterSeqReused { .. } if write.may_be_written => write.unknown(),
+            refusal => WriteError::Refused(refusal),
+        })
     }
 
     async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
@@ -106,16 +133,17 @@ impl Writer {
             // The command could be written, but not applied on this node.
             Some(_) if !consensus.can_store() => Err(ProposeError::NotLeader),
             Some(leader) if leader == consensus.node() => {
-                self.commit(vec![command], trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
+                self.commit(vec![command], None, trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
             }
             Some(_) => self.forwarder.propose(command, deadline).await,
         }
     }
 
-    /// Proposes commands that another node has forwarded, with the traces that some of them are part of.
+    /// Proposes commands that another node has forwarded for a `term`, with the traces that some of them are part of.
     pub(crate) async fn commit_forwarded(
         &self,
         commands: Vec<EncodedCommand>,
+        term: Option<u64>,
         traces: Vec<TraceContext>,
     ) -> Result<Proposed, ProposeError> {
         let writes = &self.drain.writes;
@@ -126,11 +154,16 @@ impl Writer {
         let span = |parent| self.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
         let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
         self.consensus.record_forwarded();
-        self.commit(commands, &mut spans).await
+        self.commit(commands, term, &mut spans).await
     }
 
-    async fn commit(&self, commands: Vec<EncodedCommand>, spans: &mut [Span]) -> Result<Proposed, ProposeError> {
-        let proposed = self.consensus.replicate(commands).await;
+    async fn commit(
+        &self,
+        commands: Vec<EncodedCommand>,
+        term: Option<u64>,
+        spans: &mut [Span],
+    ) -> Result<Proposed, ProposeError> {
+        let proposed = self.consensus.replicate_in_term(commands, term).await;
         for span in spans {
             match &proposed {
                 Ok(proposed) => span.set_attribute("repl.entry", proposed.index.get()),
@@ -228,5 +261,35 @@ impl Writer {
             info!("beginning data format {}: {}", cause.format().get(), cause.text());
         }
         Ok(())
+    }
+}
+
+/// What a write remembers from one attempt to the next.
+struct PendingWrite<'a> {
+    command: &'a Command,
+    started: Instant,
+    /// For [`Command::CreateTopic`], the topic and the [`Machine::deletion_count`] before the first attempt.
+    creation: Option<(&'a TopicName, u64)>,
+    /// Whether an attempt has ended with an unknown outcome.
+    may_be_written: bool,
+}
+
+impl<'a> PendingWrite<'a> {
+    fn new(command: &'a Command, replica: &Replica) -> Self {
+        let creation = if let Command::CreateTopic { name, .. } = command {
+            Some((name, replica.read(Machine::deletion_count)))
+        } else {
+            None
+        };
+        Self { command, started: Instant::now(), creation, may_be_written: false }
+    }
+
+    fn unknown(&self) -> WriteError {
+        WriteError::Unknown { waited: self.started.elapsed() }
+    }
+
+    /// Returns `failure` only if it is certain that no attempt was committed.
+    fn unknown_or(&self, failure: WriteError) -> WriteError {
+        if self.may_be_written { self.unknown() } else { failure }
     }
 }

@@ -53,6 +53,11 @@ impl Machine {
         self.tombstones.last_offsets(name).gap(cursor).non_empty()
     }
 
+    /// Whether a topic was deleted since [`Self::deletion_count`] returned `count`, and was not created again.
+    pub(crate) fn was_deleted_since(&self, name: &TopicName, count: u64) -> bool {
+        self.tombstones.row_id(name).is_some_and(|row_id| row_id >= count)
+    }
+
     /// Increases whenever a topic is deleted.
     pub(crate) fn deletion_count(&self) -> u64 {
         self.tombstones.rows.next()

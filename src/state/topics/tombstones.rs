@@ -73,6 +73,10 @@ impl Tombstones {
         self.get(name).map_or_else(unknown, |tombstone| tombstone.offsets)
     }
 
+    pub(in crate::state) fn row_id(&self, name: &TopicName) -> Option<u64> {
+        self.names.get(name)
+    }
+
     pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Tombstone> {
         self.rows.get(self.names.get(name)?)
     }

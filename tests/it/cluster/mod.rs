@@ -7,6 +7,7 @@
 mod buggy_proxy;
 mod client;
 mod fsync;
+mod holding_link;
 // Clients of the Mercure hub.
 pub(crate) mod hub;
 mod idle_connections;
@@ -36,6 +37,7 @@ use tempfile::TempDir;
 pub(crate) use self::buggy_proxy::{Bug, BuggyProxy};
 pub(crate) use self::client::{Client, ClusterView, Message, Response};
 pub(crate) use self::fsync::FsyncFaults;
+pub(crate) use self::holding_link::{HeldRequest, HoldingLink};
 pub(crate) use self::idle_connections::{IdleConnections, SlowHeaders};
 pub(crate) use self::network::Network;
 pub(crate) use self::node::{Node, Usage, disk_bytes};
