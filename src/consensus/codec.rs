@@ -16,8 +16,8 @@ use std::io;
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 
 use super::types::{LogId, Proposal, RaftEntry};
@@ -39,6 +39,11 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 /// A message, and the bytes after it.
 pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
     postcard::take_from_bytes(bytes).map_err(|error| CodecError(Some(error)))
+}
+
+/// Deserializes the last field of a message. Returns the default if the field is missing, as in the messages of older versions.
+pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(field: D) -> Result<T, D::Error> {
+    T::deserialize(field).or_else(|_| Ok(T::default()))
 }
 
 const BLANK: u8 = 0;

@@ -222,7 +222,7 @@ impl Consensus {
         self.inner.replica.read_state(|state| state.departed.contains(&node))
     }
 
-    /// All nodes that have ever been removed.
+    /// All nodes that have ever been removed from this cluster. A restore or a recovery begins a new cluster.
     pub(crate) fn removed_nodes(&self) -> Vec<NodeId> {
         self.inner.replica.read_state(|state| state.departed.iter().copied().collect())
     }

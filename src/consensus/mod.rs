@@ -61,8 +61,8 @@ pub use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
 };
 pub(crate) use self::disk::plan::{Headroom, Room};
-pub(crate) use self::disk::recovery::open_log;
 pub use self::disk::recovery::{Recovered, RecoveryError, recover};
+pub(crate) use self::disk::recovery::{open_log, recover_reporting};
 pub(crate) use self::disk::redundancy::MajorityCopy;
 pub use self::disk::replica::{CheckpointError, Progress, Replica};
 pub(crate) use self::disk::rescue::{Loss, Rescue};

@@ -14,7 +14,7 @@ use super::report::{HealthReport, Status};
 use super::timing::{DOWN_AFTER, PAUSED_AFTER, POLL_INTERVAL, SUSPECT_AFTER};
 use super::{ClusterState, Member, NodeState};
 use crate::domain::{NodeId, Position};
-use crate::health::DownReason;
+use crate::health::{DownReason, StartPhase};
 
 /// A shorter time without leader contact is just an election.
 pub(super) const LEADERLESS_AFTER: Duration = Duration::from_millis(1_500);
@@ -53,6 +53,8 @@ struct Peer {
     last_contact: Instant,
     /// Why polls have failed since the last reply.
     failure: Option<DownReason>,
+    /// What the peer is doing, if it says that it is starting.
+    start_phase: Option<StartPhase>,
     /// Since when no connection to the peer can be opened.
     unreachable_since: Option<Instant>,
     /// The error of those attempts, once the peer is known to have been running meanwhile.
@@ -114,6 +116,16 @@ impl FailureDetector {
         }
     }
 
+    /// Records whether a node says that it is starting. If it does, that explains its failures so far.
+    pub(crate) fn record_start_phase(&mut self, node: NodeId, phase: Option<StartPhase>) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        peer.start_phase = phase;
+        if phase.is_some() {
+            peer.unreachable_since = None;
+            peer.one_way = None;
+        }
+    }
+
     /// Records that no connection to a node could be opened. `heard` is when traffic last came from it before that attempt.
     /// A node that sends traffic between two failed attempts is running, but can't be reached at its address.
     pub(crate) fn record_unreachable(&mut self, node: NodeId, cause: String, heard: Option<Instant>, now: Instant) {
@@ -160,7 +172,15 @@ impl FailureDetector {
 
 impl Peer {
     fn new(reply: Option<Reply>, now: Instant) -> Self {
-        Self { reply, replied_at: now, last_contact: now, failure: None, unreachable_since: None, one_way: None }
+        Self {
+            reply,
+            replied_at: now,
+            last_contact: now,
+            failure: None,
+            start_phase: None,
+            unreachable_since: None,
+            one_way: None,
+        }
     }
 
     fn describe(&self, member: &mut Member, now: Instant) {
@@ -189,6 +209,9 @@ impl Peer {
     }
 
     fn down_reason(&self, silence: Duration) -> DownReason {
+        if let Some(phase) = self.start_phase {
+            return DownReason::Starting(phase);
+        }
         match self.one_way.clone().map(DownReason::OneWay).or_else(|| self.failure.clone()) {
             None | Some(DownReason::Unreachable(_)) if silence < POLL_INTERVAL => DownReason::Slow,
             reason => reason.unwrap_or(DownReason::Unreachable(None)),

@@ -134,6 +134,10 @@ pub(crate) fn failed_links(cluster: &ClusterState) -> BTreeMap<u64, LinkFailure>
 /// Why a node doesn't respond. A joining node calls only its seed and the leader, so only they may know that it is running.
 fn down_reason(cluster: &ClusterState, member: &Member) -> Option<DownReason> {
     let own = member.down_reason.clone()?;
+    if matches!(own, DownReason::Starting(_)) {
+        return Some(own);
+    }
+
     let reports = cluster.members.iter().filter(|other| other.responds()).filter_map(|other| other.report.as_ref());
     let one_way =
         reports.filter_map(|report| report.failed_links.get(&member.id.get())).find(|failure| failure.is_one_way);

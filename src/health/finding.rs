@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::links::CHECK_PEER_ADDRESS;
-use super::{DownReason, Observations, ObservedNode, Severity};
+use super::{DownReason, Observations, ObservedNode, Severity, StartPhase};
 use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 
 /// Certificates that are renewed automatically never get this close to their expiry.
@@ -160,7 +160,7 @@ impl Finding {
                 "Check the network: node {} is cut off from {names}, unless those machines are down.",
                 observations.node
             )
-        } else if missing.iter().all(|node| node.has(FindingCode::DiskFull)) {
+        } else if missing.iter().all(|node| node.lacks_space()) {
             format!("Free disk space on {names}.")
         } else if missing.iter().all(|node| node.down_reason.is_none()) {
             format!("Check the disks of {names}.")
@@ -202,6 +202,12 @@ impl Finding {
                 ("is running, but can't be reached at its peer address", CHECK_PEER_ADDRESS, Some(cause))
             }
             DownReason::Down => ("is down", "Start it again.", None),
+            DownReason::Starting(StartPhase::Loading) => ("is starting", "If this lasts, see its log.", None),
+            DownReason::Starting(StartPhase::WaitingForSpace) => (
+                "lacks the disk space to start",
+                "Free space on its disk, or enlarge it. The node then continues by itself.",
+                None,
+            ),
             DownReason::Slow => ("is slow to respond", "If this lasts, check its CPU and its network.", None),
             DownReason::Failed(cause) => {
                 ("has stopped after a storage error", "Repair or replace its disk, and start it again.", Some(cause))
@@ -214,8 +220,9 @@ impl Finding {
             }
         };
         // Removing a node is a write.
-        let remove = (writable && !matches!(down_reason, DownReason::Slow | DownReason::OneWay(_)))
-            .then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
+        let remove = (writable
+            && !matches!(down_reason, DownReason::Slow | DownReason::OneWay(_) | DownReason::Starting(_)))
+        .then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
         let (text, advice) = (format!("Node {node} {state}."), format!("{advice}{}", remove.unwrap_or_default()));
         Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }
     }

@@ -29,7 +29,7 @@ pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
 pub(crate) use self::growth::{Growth, Ranking};
 pub(crate) use self::headroom::StreamConnections;
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
-pub(crate) use self::observations::{DownReason, Observations, ObservedNode};
+pub(crate) use self::observations::{DownReason, Observations, ObservedNode, StartPhase};
 pub(crate) use self::storage::DiskUse;
 
 /// `warning`: writes work, but something needs attention. `critical`: writes fail, or a certificate has expired.

@@ -85,6 +85,11 @@ impl ObservedNode {
         self.down_reason.is_none() && !self.has(FindingCode::DiskFull) && !self.has(FindingCode::DiskStalled)
     }
 
+    /// Whether its disk is full, be it running or starting.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.has(FindingCode::DiskFull) || self.down_reason == Some(DownReason::Starting(StartPhase::WaitingForSpace))
+    }
+
     /// Whether it reports such a problem itself.
     pub(super) fn has(&self, code: FindingCode) -> bool {
         self.findings.iter().any(|finding| finding.code == code)
@@ -105,6 +110,8 @@ pub(crate) enum DownReason {
     Down,
     /// It has reported this fatal error, and exited.
     Failed(String),
+    /// It has been restarted, and takes no part in Raft yet.
+    Starting(StartPhase),
     /// A node without a cluster runs at its address: it has lost its data.
     Empty,
     /// This other member runs at its address.
@@ -119,4 +126,12 @@ pub(crate) enum DownReason {
     Slow,
     /// No response at all. Holds the error, once there is one.
     Unreachable(Option<String>),
+}
+
+/// What a starting node is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StartPhase {
+    /// It reads its data, or fetches a replacement from another node.
+    Loading,
+    WaitingForSpace,
 }

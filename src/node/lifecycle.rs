@@ -8,6 +8,7 @@ use tracing::{debug, error, info};
 use super::cluster::ephemeral::remove_absent_nodes;
 use super::cluster::initial_format;
 use super::cluster::second_cluster::SeedWatcher;
+use super::cluster::starting_members::StartWatcher;
 use super::presence::reconcile::PresenceReporter;
 use super::{Bootstrap, HealthHistory, Inner, Node, Role, housekeeping};
 use crate::consensus::{Consensus, Expelled, Fault, Leadership, Peers};
@@ -39,6 +40,13 @@ impl Node {
             overload: inner.overload.clone(),
             reports: inner.presence_reports.clone(),
         };
+        let start_watcher = StartWatcher {
+            cluster: consensus.cluster(),
+            observer: observer.clone(),
+            bootstrap: bootstrap.clone(),
+            peers: unidentified.clone(),
+        };
+        tasks.spawn("start watcher", start_watcher.run());
         let seed_watcher = SeedWatcher { consensus: consensus.clone(), bootstrap, peers: unidentified };
         tasks.spawn("seed watcher", seed_watcher.run(settings.clone()));
         tasks.spawn("cluster observer", observer.clone().run(tasks.clone()));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use super::write::forward::Forwarder;
 use super::{Balancer, Capacity, Formats, HealthHistory, Inner, Node, NodeSettings, PresenceExpiry, Writer};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
-    ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, open_log, recover,
+    ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, open_log, recover_reporting,
 };
 use crate::control::readiness::Rollout;
 use crate::control::upgrade::UpgradeTimes;
@@ -99,10 +100,16 @@ impl Node {
 
         let joins_anew = startup.settings.is_ephemeral && startup.dir.discard_if_removed()?;
         let stored_identity = startup.dir.identity()?.filter(|_| !joins_anew);
+        if let Some(identity) = stored_identity {
+            bootstrap.identify_as(identity);
+        }
+
         let peers_of = |Identity { cluster, node }| {
             Peers::new(Endpoint { cluster: Some(cluster), node: Some(node), ..endpoint.clone() })
         };
-        startup.unless_stopped(startup.wait_for_space(stored_identity.map(peers_of))).await??;
+        startup
+            .unless_stopped(startup.wait_for_space(stored_identity.map(peers_of), bootstrap.lacks_space()))
+            .await??;
         let identity @ Identity { cluster, node } = match stored_identity {
             Some(identity) => startup.confirm_identity(identity, &bootstrap, &unidentified).await?,
             None => startup.obtain_identity(&bootstrap, &unidentified).await?,
@@ -118,7 +125,8 @@ impl Node {
         let initial_members = planned.clone().or_else(alone);
         let has_joined = stored_identity.is_none() && initial_members.is_none();
         let founds_cluster = initial_members.is_some() && log.state().is_blank();
-        let recovered = startup.unless_stopped(Box::pin(startup.recover(log, &peers))).await??;
+        let recovered =
+            startup.unless_stopped(Box::pin(startup.recover(log, &peers, bootstrap.lacks_space()))).await??;
         if founds_cluster && !startup.settings.admits_old_releases {
             startup.dir.mark_founding()?;
         }
@@ -155,9 +163,10 @@ type Members = BTreeMap<NodeId, ClusterNode>;
 
 impl Startup {
     /// Waits until the disk has room for a start. A member of a cluster, which has `peers`, may be able to make room itself.
-    async fn wait_for_space(&self, peers: Option<Peers>) -> Result<(), DataDirError> {
+    async fn wait_for_space(&self, peers: Option<Peers>, lacks_space: &AtomicBool) -> Result<(), DataDirError> {
         if self.dir.is_full() {
             error!("disk full, waiting for space to start");
+            lacks_space.store(true, Ordering::Relaxed);
         }
         while self.dir.is_full() {
             if let Some(peers) = &peers {
@@ -165,6 +174,7 @@ impl Startup {
             }
             sleep(SPACE_RETRY_INTERVAL).await;
         }
+        lacks_space.store(false, Ordering::Relaxed);
         Ok(())
     }
 
@@ -199,7 +209,7 @@ impl Startup {
         };
         self.dir.write_identity(&identity)?;
         self.dir.save_upgraded_at(&UpgradeTimes::never().to_saved())?;
-        bootstrap.joined(identity.cluster);
+        bootstrap.identify_as(identity);
         Ok(identity)
     }
 
@@ -236,9 +246,9 @@ impl Startup {
     }
 
     /// Loads the checkpoint. A damaged one is replaced with the help of any node that is known.
-    async fn recover(&self, log: Log, peers: &Peers) -> Result<Recovered, RecoveryError> {
+    async fn recover(&self, log: Log, peers: &Peers, lacks_space: &AtomicBool) -> Result<Recovered, RecoveryError> {
         let addresses: Vec<String> = self.dir.peers().into_iter().chain(resolve(&self.settings.join).await).collect();
-        recover(log, &self.dir.state_dir(), &self.dir.incoming_dir(), peers, &addresses).await
+        recover_reporting(log, &self.dir.state_dir(), &self.dir.incoming_dir(), peers, &addresses, lacks_space).await
     }
 
     fn consensus_options(&self, Identity { cluster, node }: Identity, peers: Peers) -> Options {

@@ -6,9 +6,9 @@
 mod forwarders;
 mod metrics;
 mod refusal_log;
+mod starting;
 mod unauthenticated;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,16 +21,17 @@ use self::forwarders::{Forwarders, Registration};
 pub use self::metrics::Metrics;
 use self::metrics::Rejection;
 use self::refusal_log::RefusalLog;
+pub use self::starting::serve_bootstrap;
 use self::unauthenticated::UnauthenticatedPeers;
 pub use crate::compat::peer::*;
 use crate::consensus::call::{Body, Call};
 use crate::consensus::types::NodeKind;
 use crate::consensus::wire::{Announce, AnnounceReply, Append, Expelled, JoinReply};
 use crate::consensus::{Consensus, ProposeError};
+use crate::node::Node;
 use crate::node::wire::{Discover, Discovered, Join, JoinEphemeral, NodeCall, Propose, ProposeReply};
 use crate::node::write::WriteError;
-use crate::node::{Bootstrap, Node};
-use crate::rpc::{Channel, Connection, Endpoint, HandshakeError, Refusal, Request};
+use crate::rpc::{Channel, Connection, Endpoint, Request};
 use crate::state::EncodedCommand;
 
 /// Maximum connections of authenticated peers: ten for each of a hundred nodes.
@@ -42,60 +43,6 @@ const REQUESTS_MAX: usize = 64;
 
 /// Backoff after an accept error, such as running out of file descriptors.
 const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
-
-/// Serves other nodes while this one belongs to no cluster: they can't join it, but may bootstrap a cluster with it.
-/// Never returns.
-pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
-    // Bootstrapping is enabled once this node is known to have no cluster.
-    bootstrap.wait_until_enabled().await;
-    let unauthenticated = Arc::new(UnauthenticatedPeers::default());
-    let refusals = RefusalLog::default();
-    loop {
-        let (stream, address) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                warn!(error = &error as &dyn std::error::Error, "can't accept peers");
-                sleep(ACCEPT_RETRY_AFTER).await;
-                continue;
-            }
-        };
-        let (pending, bootstrap, local) = (unauthenticated.add(), bootstrap.clone(), endpoint.clone());
-        let refusals = refusals.clone();
-        endpoint.tasks.spawn(async move {
-            match pending.authenticate(Connection::accept(&local, stream, |_| None)).await {
-                Some(Ok(connection)) => serve_bootstrap_peer(connection, &bootstrap).await,
-                // Members call a node that has yet to learn of their cluster, and probes close their connection.
-                Some(Err(
-                    error @ (HandshakeError::Refused(Refusal::ForeignCluster { .. })
-                    | HandshakeError::Io(_)
-                    | HandshakeError::Timeout),
-                )) => {
-                    debug!(peer = %address, error = &error as &dyn std::error::Error, "refused a peer connection");
-                }
-                Some(Err(error)) => refusals.warn(address, &error),
-                None => {}
-            }
-        });
-    }
-}
-
-/// Serves a caller, which may belong to no cluster either, until the connection ends.
-async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap) {
-    while let Some(request) = connection.next_request().await {
-        let response = match request.kind {
-            Join::KIND => Some(Join::respond(&JoinReply::NotLeader { leader: None })),
-            JoinEphemeral::KIND => Some(JoinEphemeral::respond(&Ok(JoinReply::NotLeader { leader: None }))),
-            Discover::KIND if is_authorized(&connection, &request) => Discover::decode(&request.payload)
-                .ok()
-                .and_then(|discover| bootstrap.respond(&discover))
-                .map(|found| Discover::respond(&found)),
-            _ => None,
-        };
-        if let Some(response) = response {
-            let _ = request.replier.respond(response);
-        }
-    }
-}
 
 /// Handles the requests of peers.
 #[derive(Clone, Debug)]
@@ -214,7 +161,7 @@ impl Service {
             }
             NodeCall::Leave(request, respond) => respond(&consensus.let_leave(request.node).await),
             NodeCall::Discover(Discover { .. }, respond) => {
-                respond(&Discovered::Member { cluster: *consensus.cluster().as_bytes() })
+                respond(&Discovered::Member { cluster: *consensus.cluster().as_bytes(), starting: None })
             }
             NodeCall::Propose(request, respond) => respond(&self.propose(request, deadline).await),
             NodeCall::Announce(request, respond) => respond(&self.announce(request, deadline).await),

@@ -16,6 +16,7 @@
 //!
 //! Without a secret the messages are the same, with a well-known key, and frames have no tags.
 
+use std::future::pending;
 use std::io;
 use std::time::Duration;
 
@@ -106,6 +107,15 @@ impl PeerHello {
     }
 }
 
+/// Which callers the callee responds to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Callers {
+    All,
+    /// Only callers on [`Channel::Join`]. The others wait until the handshake times out, so they send no request, and don't take
+    /// the callee for a running member.
+    Joining,
+}
+
 /// The MACs for the frames of a connection, one per direction, if the nodes share a secret.
 pub(super) struct FrameMacs {
     pub(super) sending: Option<FrameMac>,
@@ -128,9 +138,10 @@ pub(super) async fn initiate(
 pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
+    callers: Callers,
     certificate_matches: impl Fn(NodeId) -> bool,
 ) -> Result<(PeerHello, FrameMacs), HandshakeError> {
-    timeout(HANDSHAKE_TIMEOUT, accept_without_timeout(stream, local, certificate_matches))
+    timeout(HANDSHAKE_TIMEOUT, accept_without_timeout(stream, local, callers, certificate_matches))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
@@ -167,6 +178,7 @@ async fn initiate_without_timeout(
 async fn accept_without_timeout(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
+    callers: Callers,
     certificate_matches: impl Fn(NodeId) -> bool,
 ) -> Result<(PeerHello, FrameMacs), HandshakeError> {
     let prefix = read(stream).await?;
@@ -180,6 +192,10 @@ async fn accept_without_timeout(
         Ok(channel) => channel,
         Err(refusal) => return Err(refuse(stream, &Challenge::new(Err(refusal)).encode(), refusal).await),
     };
+    if callers == Callers::Joining && channel != Channel::Join {
+        return pending().await;
+    }
+
     let challenge = Challenge::new(Ok(()));
     stream.write_all(&challenge.encode()).await?;
 

@@ -38,6 +38,7 @@ pub use call_error::{CallError, ConnectError, NotSent, Unanswered};
 pub use client::{CONNECT_TIMEOUT, Peer, Pending};
 pub use endpoint::{Channel, Endpoint, Target};
 pub use frame::{FrameError, PAYLOAD_BYTES_MAX};
+pub(crate) use handshake::Callers;
 pub use handshake::{HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 pub use last_contact::LastContact;
 pub(crate) use last_contact::Sighting;

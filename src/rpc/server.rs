@@ -15,7 +15,7 @@ use tracing::debug;
 
 use super::endpoint::{Endpoint, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
-use super::handshake::{self, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
+use super::handshake::{self, Callers, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError, Outbox, Permit};
 use crate::domain::NodeId;
@@ -47,21 +47,32 @@ impl Connection {
     /// The caller was refused, gave up, or isn't a peer. The socket is closed.
     pub async fn accept(
         local: &Endpoint,
+        stream: TcpStream,
+        member_address: impl Fn(NodeId) -> Option<String>,
+    ) -> Result<Self, HandshakeError> {
+        Self::accept_from(Callers::All, local, stream, member_address).await
+    }
+
+    /// As [`Self::accept`], but responds only to these callers.
+    pub(crate) async fn accept_from(
+        callers: Callers,
+        local: &Endpoint,
         mut stream: TcpStream,
         member_address: impl Fn(NodeId) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
         let address = stream.peer_addr()?;
         let Some(tls) = &local.tls else {
-            let (hello, macs) = handshake::accept(&mut stream, local, |_| true).await?;
+            let (hello, macs) = handshake::accept(&mut stream, local, callers, |_| true).await?;
             let (read, write) = stream.into_split();
             return Ok(Self::open(local, Caller { hello, address, certificate: None }, macs, read, write));
         };
         // Boxed, so that connections without TLS don't need the memory for it.
-        Box::pin(Self::accept_tls(local, tls, stream, address, member_address)).await
+        Box::pin(Self::accept_tls(callers, local, tls, stream, address, member_address)).await
     }
 
     async fn accept_tls(
+        callers: Callers,
         local: &Endpoint,
         tls: &MutualTls,
         stream: TcpStream,
@@ -77,7 +88,7 @@ impl Connection {
             Err(_) => return Err(HandshakeError::Timeout),
         };
         let certificate_matches = |node| member_address(node).is_none_or(|address| certificate.is_for(host(&address)));
-        let (hello, macs) = handshake::accept(&mut stream, local, certificate_matches).await?;
+        let (hello, macs) = handshake::accept(&mut stream, local, callers, certificate_matches).await?;
         let (read, write) = tokio::io::split(stream);
         Ok(Self::open(local, Caller { hello, address, certificate: Some(certificate) }, macs, read, write))
     }

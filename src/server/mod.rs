@@ -165,8 +165,8 @@ impl Server {
         let settings = options::node_settings(config, data_dir.clone(), member, secret, &parts, fan_out.clone());
         // `node` is kept until the end: it locks the data directory, to which other tasks still write.
         let (stopped, exporting) =
-            match Box::pin(start_node(settings, config.admin_socket_path(), &peers, &tasks, stop.as_mut())).await {
-                Ok(node) => {
+            match Box::pin(start_node(settings, config.admin_socket_path(), peers, &tasks, stop.as_mut())).await {
+                Ok((node, peers)) => {
                     let exporting = exporter.map(|exporter| exporter.start(&node.cluster(), &tasks));
                     let api = parts.connect(&node, peers);
                     let reporter = Reporter { config, listen, peer_listen, data_dir, banner: self.banner };
@@ -247,23 +247,35 @@ impl Server {
 }
 
 /// Starts the node, unless `stop` comes first. Meanwhile it responds to nodes that look for a cluster, and to operators.
+/// Returns the node, and gives the listener back.
 async fn start_node(
     settings: NodeSettings,
     admin_socket: PathBuf,
-    peers: &TcpListener,
+    peers: TcpListener,
     tasks: &Supervisor,
     stop: Pin<&mut impl Future<Output = ()>>,
-) -> Result<Node, NodeError> {
+) -> Result<(Node, TcpListener), NodeError> {
     let bootstrap = Bootstrap::of(&settings);
-    // Nodes that connected during the bootstrap have to reconnect once it is done.
     let bootstrapped = tasks.stop.child_token();
     let endpoint = settings.unidentified_endpoint(tasks.tracker.clone(), bootstrapped.clone());
+
+    // Discovery has its own task, since reading the log blocks this one.
+    let discovery = tokio::spawn({
+        let bootstrap = bootstrap.clone();
+        async move {
+            endpoint.stop.run_until_cancelled(peer::serve_bootstrap(&peers, &bootstrap, &endpoint)).await;
+            peers
+        }
+    });
+    let stop_discovery = bootstrapped.drop_guard();
+
     let node = tokio::select! {
         node = Node::open(settings, bootstrap.clone(), tasks.clone()) => node,
-        never = peer::serve_bootstrap(peers, &bootstrap, &endpoint) => match never {},
         never = admin::explain_wait(admin_socket, bootstrap.log().clone()) => match never {},
         () = stop => Err(NodeError::Stopped),
     };
-    bootstrapped.cancel();
-    node
+
+    drop(stop_discovery);
+    let peers = discovery.await.expect("accepting peers never panics");
+    Ok((node?, peers))
 }

@@ -80,6 +80,7 @@ mod service;
 mod slow_disk;
 mod soak;
 mod space;
+mod starting;
 mod storage;
 mod streams;
 mod terminal;

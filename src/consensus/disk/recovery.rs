@@ -17,6 +17,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -157,20 +158,32 @@ pub async fn recover(
     peers: &Peers,
     addresses: &[String],
 ) -> Result<Recovered, RecoveryError> {
+    recover_reporting(log, state_dir, incoming_dir, peers, addresses, &AtomicBool::default()).await
+}
+
+/// As [`recover`]. Sets `lacks_space` from when a step runs out of disk space until that step is done.
+pub(crate) async fn recover_reporting(
+    log: Log,
+    state_dir: &Path,
+    incoming_dir: &Path,
+    peers: &Peers,
+    addresses: &[String],
+    lacks_space: &AtomicBool,
+) -> Result<Recovered, RecoveryError> {
     let recovery = Recovery { purged: purged(&log).map_err(RecoveryError::Log)?, log, dir: state_dir.to_owned() };
-    let why = match wait_for_space(|| recovery.load()).await? {
+    let why = match wait_for_space(lacks_space, || recovery.load()).await? {
         Ok(loaded) => return Ok(recovery.finish(loaded)),
         Err(why) => why,
     };
     if recovery.purged.is_none() {
         warn!(error = why, "the checkpoint is lost; replaying the whole log");
-        let store = wait_for_space(async || recovery.empty_store().map_err(RecoveryError::Store)).await?;
+        let store = wait_for_space(lacks_space, async || recovery.empty_store().map_err(RecoveryError::Store)).await?;
         return Ok(recovery.finish((store, Machine::new(), StoreMetadata::default())));
     }
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
     let replacement =
         Replacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
-    match Box::pin(wait_for_space(|| replacement.ask_any(peers, addresses))).await? {
+    match Box::pin(wait_for_space(lacks_space, || replacement.ask_any(peers, addresses))).await? {
         Some(store) => {
             let load = move || {
                 let (machine, metadata) = loading::load(&store, UnindexedTopics::default())?;
@@ -183,18 +196,20 @@ pub async fn recover(
 }
 
 /// Repeats an attempt while it lacks disk space.
-async fn wait_for_space<T, Attempt>(attempt: impl Fn() -> Attempt) -> Result<T, RecoveryError>
+async fn wait_for_space<T, Attempt>(lacks_space: &AtomicBool, attempt: impl Fn() -> Attempt) -> Result<T, RecoveryError>
 where
     Attempt: Future<Output = Result<T, RecoveryError>>,
 {
-    let mut has_waited = false;
     loop {
         let lack = match attempt().await {
             Err(RecoveryError::Store(error)) if error.is_disk_full() => error.into(),
             Err(RecoveryError::Snapshot(error)) if error.is_disk_full() => error,
-            done => return done,
+            done => {
+                lacks_space.store(false, Ordering::Relaxed);
+                return done;
+            }
         };
-        if !std::mem::replace(&mut has_waited, true) {
+        if !lacks_space.swap(true, Ordering::Relaxed) {
             error!(error = &lack as &dyn std::error::Error, "disk full, waiting for space to start");
         }
         sleep(SPACE_RETRY_INTERVAL).await;

@@ -313,14 +313,22 @@ impl State {
 
     fn apply(&mut self, log_id: LogId, change: Change, events: &mut Vec<Event>) -> Vec<Outcome> {
         let index = LogIndex::new(log_id.index);
+        let begins_term = self.applied.is_none_or(|applied| applied.leader_id != log_id.leader_id);
         self.applied = Some(log_id);
+
         match change {
             Change::Nothing => self.machine.skip(index),
             Change::Membership(membership) => {
                 self.machine.skip(index);
                 let is_member = |node: &NodeId| membership.membership().get_node(node).is_some();
-                let left = self.membership.membership().nodes().map(|(node, _)| *node).filter(|node| !is_member(node));
-                self.departed.extend(left);
+                if begins_term {
+                    // A leader begins its term with a blank entry, so this entry has founded a cluster, as a restore does.
+                    // The nodes of the earlier cluster were never its members, and the new cluster id keeps them out.
+                    self.departed.clear();
+                } else {
+                    let before = self.membership.membership().nodes().map(|(node, _)| *node);
+                    self.departed.extend(before.filter(|node| !is_member(node)));
+                }
                 membership.membership().nodes().for_each(|(node, _)| self.machine.reserve_node_id(*node));
                 self.membership = membership;
             }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::call::{Body, Call, calls};
-pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, encode};
+pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, encode, or_default};
 use crate::consensus::types::{LogId, RaftNode, SnapshotMeta, TypeConfig, Vote};
 use crate::domain::{NodeId, Timestamp};
 

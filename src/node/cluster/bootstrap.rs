@@ -15,10 +15,13 @@
 //! - Even a coordinator that decides late, after the others gave up on it, does no harm: all voters of the plan are
 //!   voters from the first entry on, so nothing is acknowledged without a majority of them.
 //!
+//! A member answers as soon as it has read its identity, so new nodes wait for it however long its start takes.
+//!
 //! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are new. So
 //! the expected number should be that of all nodes at the start.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures_util::StreamExt;
@@ -32,7 +35,7 @@ use uuid::Uuid;
 use super::join::{JOIN_RETRY_INTERVAL, ask};
 use super::join_log::{JoinLog, Origin, explain};
 use super::seeds::{Seed, resolve};
-use super::wire::{BootstrapPeer, Discover, Discovered, Plan};
+use super::wire::{BootstrapPeer, Discover, Discovered, Plan, StartingMember};
 use crate::consensus::call::AskError;
 use crate::consensus::{ClusterNode, Peers};
 use crate::control::join_problems::JoinProblem;
@@ -59,8 +62,11 @@ struct Inner {
     instance: [u8; 16],
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected: Option<usize>,
-    /// Whether to respond to other nodes.
+    /// Set once it is known that this node has started without a cluster.
     enabled: watch::Sender<bool>,
+    /// Set once this node is known to belong to a cluster.
+    identity: watch::Sender<Option<Identity>>,
+    lacks_space: AtomicBool,
     state: Mutex<State>,
     log: JoinLog,
 }
@@ -76,8 +82,6 @@ struct State {
     promise: Option<(Plan, Option<Instant>)>,
     /// The plan for which this node collects promises, or on which it has decided.
     own_plan: Option<Plan>,
-    /// The cluster that this node belongs to.
-    cluster: Option<[u8; 16]>,
 }
 
 /// The responses of the other nodes.
@@ -97,6 +101,8 @@ impl Bootstrap {
             instance: *Uuid::new_v4().as_bytes(),
             expected: settings.expected,
             enabled: watch::Sender::new(false),
+            identity: watch::Sender::default(),
+            lacks_space: AtomicBool::default(),
             log: JoinLog::default(),
             state: Mutex::default(),
         };
@@ -109,6 +115,24 @@ impl Bootstrap {
         let _ = self.inner.enabled.subscribe().wait_for(|enabled| *enabled).await;
     }
 
+    /// Waits until it is known whether this node belongs to a cluster.
+    pub(crate) async fn wait_until_discoverable(&self) {
+        let mut identity = self.inner.identity.subscribe();
+        tokio::select! {
+            () = self.wait_until_enabled() => {}
+            _ = identity.wait_for(Option::is_some) => {}
+        }
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        self.inner.identity.borrow().is_some()
+    }
+
+    /// The flag that tells other nodes that the start is waiting for disk space.
+    pub(in crate::node) fn lacks_space(&self) -> &AtomicBool {
+        &self.inner.lacks_space
+    }
+
     pub(crate) fn log(&self) -> &JoinLog {
         &self.inner.log
     }
@@ -118,8 +142,8 @@ impl Bootstrap {
     }
 
     /// From now on, tells other nodes that this one belongs to a cluster.
-    pub(in crate::node) fn joined(&self, cluster: Uuid) {
-        self.state().cluster = Some(*cluster.as_bytes());
+    pub(in crate::node) fn identify_as(&self, identity: Identity) {
+        self.inner.identity.send_replace(Some(identity));
         self.log().clear_all();
     }
 
@@ -127,9 +151,11 @@ impl Bootstrap {
     /// cluster.
     pub(crate) fn respond(&self, request: &Discover) -> Option<Discovered> {
         let mut state = self.state();
-        if let Some(cluster) = state.cluster {
-            return Some(Discovered::Member { cluster });
+        if let Some(Identity { cluster, node }) = *self.inner.identity.borrow() {
+            let starting = StartingMember { node, lacks_space: self.lacks_space().load(Ordering::Relaxed) };
+            return Some(Discovered::Member { cluster: *cluster.as_bytes(), starting: Some(starting) });
         }
+
         if let Some(plan) = &request.offer
             && self.may_promise(&state, plan, &request.sender)
             && let Some(file) = &state.file
@@ -190,8 +216,8 @@ impl Bootstrap {
         }
     }
 
-    /// The cluster to which the seeds belong, if it is not `own`, and the seed that said so. `None` if no seed
-    /// responds, since all nodes may be starting; and if any belongs to `own`.
+    /// The cluster to which the seeds belong, if it is not `own`, and the seed that said so. `None` if any seed belongs to
+    /// `own`, or if none is running. A seed that is starting doesn't count as another cluster, or the two nodes would stop each other.
     pub(in crate::node) async fn other_cluster(
         &self,
         seeds: &[Seed],
@@ -204,9 +230,11 @@ impl Bootstrap {
         let mut other = None;
         while let Some((response, address)) = responses.next().await {
             match response.ok() {
-                Some(Discovered::Member { cluster }) if cluster == *own.as_bytes() => return None,
-                Some(Discovered::Member { cluster }) => other = Some((address, Uuid::from_bytes(cluster))),
-                Some(Discovered::BootstrapPeer(_)) | None => {}
+                Some(Discovered::Member { cluster, .. }) if cluster == *own.as_bytes() => return None,
+                Some(Discovered::Member { cluster, starting: None }) => {
+                    other = Some((address, Uuid::from_bytes(cluster)))
+                }
+                Some(Discovered::Member { .. } | Discovered::BootstrapPeer(_)) | None => {}
             }
         }
         other
@@ -229,7 +257,7 @@ impl Bootstrap {
                 responses.untested.insert(member.peer.clone(), origin);
             }
             match reply {
-                Discovered::Member { cluster } => drop(responses.clusters.insert(cluster)),
+                Discovered::Member { cluster, .. } => drop(responses.clusters.insert(cluster)),
                 Discovered::BootstrapPeer(new_node) if new_node.instance == self.inner.instance => {}
                 Discovered::BootstrapPeer(new_node) => {
                     let address = new_node.member.peer.clone();
@@ -425,6 +453,8 @@ mod tests {
             instance: [2; 16],
             expected: Some(3),
             enabled: watch::Sender::new(true),
+            identity: watch::Sender::default(),
+            lacks_space: AtomicBool::default(),
             log: JoinLog::default(),
             state: Mutex::new(State { file: Some(dir.plan_file()), promise, ..State::default() }),
         };

@@ -7,6 +7,7 @@
 //! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
 //! | `join_log` | explains why a node has not joined yet |
 //! | `second_cluster` | notices that the seeds belong to another cluster |
+//! | `starting_members` | finds out which silent members are starting |
 //! | `admin_command` | sends an operator's commands to the leader |
 //! | `observer`, `cpu`, `status` | polls the other nodes, publishes the cluster state, and shows it |
 //! | `formats` | when a data format may begin, and who is too old for it |
@@ -45,6 +46,7 @@ pub(super) mod readiness;
 pub(super) mod repair;
 pub(super) mod second_cluster;
 pub(super) mod seeds;
+pub(super) mod starting_members;
 pub(super) mod status;
 pub(super) mod verify;
 pub(crate) mod wire;

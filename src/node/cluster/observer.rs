@@ -21,7 +21,7 @@ use crate::control::report::{Asker, HealthReport, Status};
 use crate::control::timing::{POLL_INTERVAL, POLL_TIMEOUT, TICK_INTERVAL};
 use crate::control::{ClusterState, LocalState, Member, NodeState};
 use crate::domain::NodeId;
-use crate::health::DownReason;
+use crate::health::{DownReason, StartPhase};
 use crate::node::overload::Overload;
 use crate::node::stream::StreamRegistry;
 use crate::node::{Connections, ticker};
@@ -137,6 +137,10 @@ impl Observer {
 
     pub(super) fn record_format(&self, node: NodeId, format: u8) {
         self.saved_formats.lock().insert(node, format);
+    }
+
+    pub(super) fn record_start_phase(&self, node: NodeId, phase: Option<StartPhase>) {
+        self.detector.lock().record_start_phase(node, phase);
     }
 
     /// Records the fatal error of another node.

@@ -39,8 +39,9 @@ impl SeedWatcher {
 
     async fn ask(&self, address: String) {
         let reply = self.bootstrap.ask(&self.peers, &address, None, POLL_TIMEOUT).await;
-        // An answer with this cluster's id is the node's own, under whatever address.
-        if let Ok(Discovered::Member { cluster }) = reply
+        // An answer with this cluster's id is the node's own, under whatever address. A node that is still starting
+        // takes no writes, and will stop if it finds this cluster.
+        if let Ok(Discovered::Member { cluster, starting: None }) = reply
             && cluster != *self.consensus.cluster().as_bytes()
         {
             // The log may have a removal that is not applied yet.

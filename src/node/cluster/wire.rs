@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::call::{Body, Call, calls};
 use crate::consensus::types::Proposed;
-use crate::consensus::wire::{Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, encode, kind};
+use crate::consensus::wire::{
+    Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, encode, kind, or_default,
+};
 use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress, ProposeError};
 use crate::control::report::{Asker, Readings, Status};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
@@ -235,7 +237,7 @@ pub(crate) struct Leave {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Rebalance;
 
-/// Sent by a new node to find the nodes to bootstrap a cluster with.
+/// Asks a node which cluster it belongs to. New nodes use it to find the nodes to bootstrap a cluster with.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Discover {
     pub(crate) sender: BootstrapPeer,
@@ -250,7 +252,18 @@ pub(crate) enum Discovered {
     /// A member of an existing cluster.
     Member {
         cluster: [u8; 16],
+        /// `None` if the member is running. Releases before 0.6.0 neither send nor read it.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
+        starting: Option<StartingMember>,
     },
+}
+
+/// A node that knows its identity, but takes no part in Raft yet.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct StartingMember {
+    pub(crate) node: NodeId,
+    /// Whether the current step of its start has had to wait for disk space.
+    pub(crate) lacks_space: bool,
 }
 
 /// An empty node that waits to bootstrap a cluster with others.
@@ -350,7 +363,7 @@ mod tests {
         check_encoding(&CountSubscribers { topic }, &300, 16, ["046e657773", "ac02"]);
         check_encoding(
             &Discover { sender, offer: Some(plan) },
-            &Discovered::Member { cluster },
+            &Discovered::Member { cluster, starting: None },
             17,
             [
                 "03613a3108687474703a2f2f61016969696969696969696969696969696903000163636363636363636363636363\

@@ -11,6 +11,7 @@ use super::super::frame::{Decoder, Frame};
 use super::super::handshake::{accept, initiate};
 use super::super::hello::{Challenge, Finished, Hello, PREFIX_BYTES};
 use super::*;
+use crate::rpc::Callers;
 
 const TO_CALLEE_BYTES: usize = PREFIX_BYTES + Hello::REST_BYTES + 32;
 const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Finished::BYTES;
@@ -169,8 +170,10 @@ async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
     let macs = async || {
         let (mut client, mut server) = tokio::io::duplex(1024);
         let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
-        let (initiating, accepting) =
-            tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
+        let (initiating, accepting) = tokio::join!(
+            initiate(&mut client, &caller, Channel::Append, None),
+            accept(&mut server, &callee, Callers::All, |_| true)
+        );
         (initiating.expect("admitted"), accepting.expect("admitted").1)
     };
     let check = |sent: &BytesMut, mac, expected| {

@@ -7,6 +7,7 @@ use tokio::net::TcpSocket;
 
 use super::super::handshake;
 use super::*;
+use crate::rpc::Callers;
 
 fn assert_lost(result: Result<Bytes, CallError>, expected: fn(&LinkError) -> bool) {
     match result {
@@ -183,7 +184,8 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     // Does the handshake and then sends nothing, not even heartbeats.
     let callee = node(2, Some(SECRET));
     let (mut stream, _) = listener.accept().await.expect("a caller");
-    let (hello, macs) = with_timeout(handshake::accept(&mut stream, &callee, |_| true)).await.expect("admitted");
+    let (hello, macs) =
+        with_timeout(handshake::accept(&mut stream, &callee, Callers::All, |_| true)).await.expect("admitted");
     let expired = with_timeout(peer.call(0, payload("x"), SHORT_TIMEOUT)).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
     assert_lost(with_timeout(other.response()).await, |error| matches!(error, LinkError::Unresponsive));

@@ -8,6 +8,7 @@ use super::super::handshake;
 use super::super::hello::{Challenge, Finished, Hello};
 use super::*;
 use crate::fuzz::Target;
+use crate::rpc::Callers;
 
 #[test]
 fn fuzz_frames() {
@@ -55,7 +56,7 @@ fn fuzz_handshakes() {
     Target { iterations_divisor: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
             for local in [&with_secret, &without_secret] {
-                let _ = handshake::accept(&mut stream_of(input), local, |_| true).await;
+                let _ = handshake::accept(&mut stream_of(input), local, Callers::All, |_| true).await;
                 let _ = handshake::initiate(&mut stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
             }
         });

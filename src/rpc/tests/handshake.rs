@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::super::handshake::{accept, initiate};
 use super::super::hello::{Challenge, Finished, Hello, MAGIC, PREFIX_BYTES, VERSION};
 use super::*;
+use crate::rpc::Callers;
 
 type CallerResult = Result<(), HandshakeError>;
 type CalleeResult = Result<PeerHello, HandshakeError>;
@@ -21,7 +22,7 @@ async fn run_handshake(
 ) -> (CallerResult, CalleeResult) {
     let (mut client, mut server) = duplex(1024);
     let initiating = async move { initiate(&mut client, caller, channel, to).await.map(drop) };
-    let accepting = async move { accept(&mut server, callee, |_| true).await.map(|(hello, _)| hello) };
+    let accepting = async move { accept(&mut server, callee, Callers::All, |_| true).await.map(|(hello, _)| hello) };
     with_timeout(async { tokio::join!(initiating, accepting) }).await
 }
 
@@ -110,7 +111,7 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
         hello[at] = value;
         let callee = node(2, None);
         let (callee_result, challenge) = with_timeout(async {
-            tokio::join!(accept(&mut server, &callee, |_| true), async {
+            tokio::join!(accept(&mut server, &callee, Callers::All, |_| true), async {
                 client.write_all(&hello).await.expect("sent");
                 let mut challenge = [0; PREFIX_BYTES + Challenge::REST_BYTES];
                 client.read_exact(&mut challenge).await.expect("a refusal");
@@ -134,7 +135,8 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
 async fn http_is_recognized_as_another_protocol() {
     let (mut client, mut server) = duplex(1024);
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
-    let callee_result = with_timeout(accept(&mut server, &node(2, None), |_| true)).await.map(|(hello, _)| hello);
+    let callee_result =
+        with_timeout(accept(&mut server, &node(2, None), Callers::All, |_| true)).await.map(|(hello, _)| hello);
     // `Foreign`: the other side speaks a different protocol.
     assert!(matches!(callee_result, Err(HandshakeError::Foreign)), "{callee_result:?}");
 
@@ -174,7 +176,7 @@ async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Finished) {
         Finished::decode(&finished).expect("an outcome")
     };
     let (callee_result, finished) =
-        with_timeout(async { tokio::join!(accept(&mut server, &callee, |_| true), initiating) }).await;
+        with_timeout(async { tokio::join!(accept(&mut server, &callee, Callers::All, |_| true), initiating) }).await;
     (callee_result.map(|(hello, _)| hello), finished)
 }
 
@@ -204,7 +206,10 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
         let started = Instant::now();
         let (mut client, mut server) = duplex(1024);
         client.write_all(sent).await.expect("sent");
-        assert!(matches!(accept(&mut server, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
+        assert!(matches!(
+            accept(&mut server, &node(2, None), Callers::All, |_| true).await.map(drop),
+            Err(HandshakeError::Timeout)
+        ));
         assert_eq!(started.elapsed(), HANDSHAKE_TIMEOUT);
     }
     let started = Instant::now();
@@ -234,7 +239,7 @@ proptest! {
             client.write_all(&hello).await.expect("sent");
             client.write_all(&later).await.expect("sent");
             let started = Instant::now();
-            let callee_result = accept(&mut server, &callee, |_| true).await;
+            let callee_result = accept(&mut server, &callee, Callers::All, |_| true).await;
             assert!(started.elapsed() <= HANDSHAKE_TIMEOUT);
             assert!(callee_result.is_err(), "nobody guesses a proof");
         });
@@ -261,8 +266,10 @@ proptest! {
 /// Does a handshake over a pipe. Returns the callee's connection.
 async fn connect(client: &mut DuplexStream, mut server: DuplexStream, secret: Option<&str>) -> Connection {
     let (caller, callee) = (node(1, secret), node(2, secret));
-    let (caller_result, callee_result) =
-        tokio::join!(initiate(client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
+    let (caller_result, callee_result) = tokio::join!(
+        initiate(client, &caller, Channel::Append, None),
+        accept(&mut server, &callee, Callers::All, |_| true)
+    );
     caller_result.map(drop).expect("admitted");
     let (hello, macs) = callee_result.expect("admitted");
     let (read, write) = tokio::io::split(server);
@@ -274,8 +281,10 @@ async fn record_handshake() -> [Vec<u8>; 2] {
     let (client, server) = duplex(1024);
     let [mut client, mut server] = [client, server].map(|stream| RecordingStream { stream, written: Vec::new() });
     let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
-    let (admitted, _) =
-        tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
+    let (admitted, _) = tokio::join!(
+        initiate(&mut client, &caller, Channel::Append, None),
+        accept(&mut server, &callee, Callers::All, |_| true)
+    );
     admitted.map(drop).expect("admitted");
     [client.written, server.written]
 }

@@ -1,0 +1,48 @@
+//! Finds out which of the members that don't respond are starting, so that health can say so.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use uuid::Uuid;
+
+use super::observer::Observer;
+use super::wire::Discovered;
+use crate::consensus::Peers;
+use crate::control::Member;
+use crate::control::timing::{POLL_INTERVAL, POLL_TIMEOUT};
+use crate::health::StartPhase;
+use crate::node::{Bootstrap, ticker};
+
+/// Sends discovery requests to silent members. A starting node responds to no other request of a member.
+pub(in crate::node) struct StartWatcher {
+    pub(in crate::node) cluster: Uuid,
+    pub(in crate::node) observer: Arc<Observer>,
+    pub(in crate::node) bootstrap: Bootstrap,
+    /// Connections that name no node, so that their traffic doesn't count as contact with a member.
+    pub(in crate::node) peers: Peers,
+}
+
+impl StartWatcher {
+    pub(in crate::node) async fn run(self) {
+        let mut ticks = ticker(POLL_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let cluster = self.observer.next_state().await;
+            let silent = cluster.others().filter(|member| !member.responds());
+            join_all(silent.map(|member| self.check(member))).await;
+        }
+    }
+
+    async fn check(&self, member: &Member) {
+        let reply = self.bootstrap.ask(&self.peers, &member.addresses.peer, None, POLL_TIMEOUT).await;
+        let phase = if let Ok(Discovered::Member { cluster, starting: Some(starting) }) = reply
+            && cluster == *self.cluster.as_bytes()
+            && starting.node == member.id
+        {
+            Some(if starting.lacks_space { StartPhase::WaitingForSpace } else { StartPhase::Loading })
+        } else {
+            None
+        };
+        self.observer.record_start_phase(member.id, phase);
+    }
+}
