@@ -34,6 +34,11 @@ impl fmt::Display for StartAdvice {
                 "Start another node of the cluster, and then this one. If all others are lost for good, restore a backup, or \
                  run {recover}."
             ),
+            Remedy::MoveAside => write!(
+                f,
+                "Nothing was deleted. Once the directory is moved aside, start this node with an empty one and --join. To keep \
+                 this node's history instead of the cluster's, stop all nodes, and run {recover}."
+            ),
             Remedy::UseOtherRelease => f.write_str(
                 "Start the release that has last used this directory. If that is this release, the file is damaged: move it \
                  out of the directory, and start again to see the next step.",

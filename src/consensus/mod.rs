@@ -21,6 +21,7 @@ mod admin_command;
 pub(crate) mod batcher;
 mod codec;
 mod disk;
+mod divergence;
 mod ephemeral;
 mod leadership;
 mod membership;
@@ -47,6 +48,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use thiserror::Error;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
 
@@ -145,6 +147,10 @@ struct Inner {
     exports: SnapshotExports,
     peers: Peers,
     log: Log,
+    /// Reads the log as Raft entries.
+    entries: LogStorage,
+    /// Cancelled once a leader has [contradicted](divergence) this node's history.
+    diverged: CancellationToken,
     export_dir: PathBuf,
     incoming_dir: PathBuf,
     timing: Timing,
@@ -224,7 +230,7 @@ impl Consensus {
             producer,
             incoming_dir.clone(),
         );
-        let raft = Raft::new(node, Arc::new(config), network, entries, machine)
+        let raft = Raft::new(node, Arc::new(config), network, entries.clone(), machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
         let before = membership::members(&raft).get_node(&node).cloned();
@@ -254,6 +260,8 @@ impl Consensus {
             exports,
             peers,
             log,
+            entries,
+            diverged: CancellationToken::new(),
             export_dir,
             incoming_dir,
             timing,

@@ -209,6 +209,7 @@ impl Member {
         self.down_reason.as_ref().is_some_and(|reason| match reason {
             DownReason::Down
             | DownReason::Failed(_)
+            | DownReason::Diverged
             | DownReason::Starting(_)
             | DownReason::Empty
             | DownReason::Replaced(_)

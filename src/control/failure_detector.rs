@@ -110,7 +110,7 @@ impl FailureDetector {
     /// Records why a node doesn't respond. A fatal error is kept until the node responds again.
     pub(crate) fn record_failure(&mut self, node: NodeId, reason: DownReason) {
         if let Some(peer) = self.peers.get_mut(&node)
-            && !matches!(peer.failure, Some(DownReason::Failed(_)))
+            && !matches!(peer.failure, Some(DownReason::Failed(_) | DownReason::Diverged))
         {
             peer.failure = Some(reason);
         }

@@ -212,6 +212,11 @@ impl Finding {
             DownReason::Failed(cause) => {
                 ("has stopped after a storage error", "Repair or replace its disk, and start it again.", Some(cause))
             }
+            DownReason::Diverged => (
+                "has stopped because the leader contradicts its history",
+                "Move its data directory aside, since it may hold the only copy of some messages. Then start it with `--join`.",
+                None,
+            ),
             DownReason::Rejected(cause) => {
                 ("fails the handshake", "Compare the nodes' secrets, certificates and addresses.", Some(cause))
             }

@@ -110,6 +110,8 @@ pub(crate) enum DownReason {
     Down,
     /// It has reported this fatal error, and exited.
     Failed(String),
+    /// It has reported that the leader contradicts its history, and exited.
+    Diverged,
     /// It has been restarted, and takes no part in Raft yet.
     Starting(StartPhase),
     /// A node without a cluster runs at its address: it has lost its data.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info};
 
+use super::cluster::divergence::DIVERGED;
 use super::cluster::ephemeral::remove_absent_nodes;
 use super::cluster::initial_format;
 use super::cluster::second_cluster::SeedWatcher;
@@ -51,6 +52,7 @@ impl Node {
         tasks.spawn("seed watcher", seed_watcher.run(settings.clone()));
         tasks.spawn("cluster observer", observer.clone().run(tasks.clone()));
         tasks.spawn("catch-up", self.clone().catch_up());
+        tasks.spawn("divergence", self.clone().stop_if_diverged());
         tasks.spawn("announcements", self.clone().announce());
         tasks.spawn(
             "leadership log",
@@ -90,6 +92,9 @@ impl Node {
     /// The fatal error that has stopped this node, if any.
     #[must_use]
     pub fn fault(&self) -> Option<Fault> {
+        if self.inner.consensus.has_diverged() {
+            return Some(Fault::Engine(DIVERGED.to_owned()));
+        }
         let panic = self.inner.tasks.fatal_panic().map(|panic| Fault::Engine(panic.to_string()));
         panic.or_else(|| self.inner.consensus.fault())
     }

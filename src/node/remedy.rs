@@ -16,6 +16,8 @@ pub(crate) enum Remedy {
     Replace,
     /// The store is lost, and the other nodes didn't respond.
     StartOthers,
+    /// The data is intact, but the cluster has continued with another history.
+    MoveAside,
     UseOtherRelease,
     /// The operating system has refused a read or a write.
     FixVolume,

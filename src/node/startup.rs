@@ -13,6 +13,7 @@ use tracing::error;
 use uuid::Uuid;
 
 use super::cluster::bootstrap::{self, Bootstrap};
+use super::cluster::divergence::DIVERGED;
 use super::cluster::drain::Drain;
 use super::cluster::full_disk::make_room_to_start;
 use super::cluster::join::join;
@@ -94,6 +95,10 @@ impl Node {
         tasks: Supervisor,
     ) -> Result<Self, NodeError> {
         let dir = open_data_dir(&settings.data_dir)?;
+        if DataDir::has_diverged(dir.path()) {
+            return Err(StartError::Storage(DIVERGED.to_owned()).into());
+        }
+
         let endpoint = settings.unidentified_endpoint(tasks.tracker.clone(), tasks.stop.clone());
         let unidentified = Peers::new(endpoint.clone());
         let startup = Startup { settings, dir, tasks };

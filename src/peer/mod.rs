@@ -183,6 +183,10 @@ impl Service {
                 node.record_fault(failed);
                 respond(&())
             }
+            NodeCall::Diverged(diverged, respond) => {
+                node.record_divergence(diverged.node);
+                respond(&())
+            }
             NodeCall::Stopping(stopping, respond) => {
                 node.take_notice(stopping.node, deadline).await;
                 respond(&())

@@ -11,7 +11,7 @@ use super::{KeysError, Listener, Remedy};
 use crate::http::OriginError;
 use crate::node::{Expelled, Fault, NodeError, StartError};
 use crate::rpc::SecretError;
-use crate::storage::DataDirError;
+use crate::storage::{DataDir, DataDirError};
 use crate::tls::TlsError;
 
 /// Why a server could not start, or had to stop.
@@ -76,10 +76,11 @@ pub enum RunError {
 }
 
 impl RunError {
-    /// What to do, if the data directory has stopped the start.
+    /// What to do, if the data directory has stopped the node or its start.
     pub(crate) fn remedy(&self, data_dir: &Path) -> Option<Remedy> {
         match self {
             Self::DataDir(error) => Some(Remedy::of_data_dir(error, data_dir)),
+            Self::Node(_) | Self::Fault(_) if DataDir::has_diverged(data_dir) => Some(Remedy::MoveAside),
             Self::Node(error) => Remedy::of_start(error, data_dir),
             _ => None,
         }

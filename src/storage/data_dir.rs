@@ -4,6 +4,7 @@
 //! lock        held by the process that uses the directory
 //! node.json   cluster and node, once the node belongs to a cluster; text, so that an operator can read it
 //! removed     a copy of node.json, from when the cluster had removed this ephemeral node
+//! diverged    a copy of node.json, from when a leader had contradicted this node's history
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! founding    exists until a cluster that this node has created has its initial data format
 //! peers       the last known addresses of the other nodes
@@ -42,6 +43,7 @@ const FORMAT_VERSION: u32 = 2;
 
 const NODE: &str = "node.json";
 const REMOVED: &str = "removed";
+const DIVERGED: &str = "diverged";
 const FOUNDING: &str = "founding";
 const LOG: &str = "log";
 const STATE: &str = "state";
@@ -184,6 +186,18 @@ impl DataDir {
             }
         }
         sync_directory(&self.path).map(|()| true).map_err(io_error("cannot write", &self.path))
+    }
+
+    /// Notes that a leader has contradicted the node's history. The note is void once the directory has another identity.
+    pub(crate) fn mark_diverged(&self) -> Result<(), DataDirError> {
+        let file = self.path.join(DIVERGED);
+        write_atomically(&file, |out| out.write_all(&fs::read(self.path.join(NODE))?))
+            .map_err(io_error("cannot write", &file))
+    }
+
+    pub(crate) fn has_diverged(path: &Path) -> bool {
+        let read = |name| fs::read(path.join(name)).ok();
+        read(DIVERGED).is_some_and(|marked| Some(marked) == read(NODE))
     }
 
     /// Notes, durably, that this node is creating a cluster.
@@ -395,6 +409,7 @@ fn is_ours(name: &OsStr) -> bool {
         .iter()
         .any(|ours| name == *ours)
         || name == REMOVED
+        || name == DIVERGED
         || name == FOUNDING
         || [NODE, PLAN, PEERS, FORMATS, UPGRADED].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX) || SetAside::is_known_name(name))

@@ -31,6 +31,7 @@ mod declared_policies;
 mod deploy;
 mod digest;
 mod disaster;
+mod divergence;
 mod drain;
 mod embedding;
 mod ephemeral;

@@ -12,7 +12,7 @@ use crate::cluster::{
 };
 
 /// Small enough that a few hundred messages cause checkpoints and purge the log.
-const SMALL_CHECKPOINTS: [&str; 4] = ["--checkpoint-bytes", "32KiB", "--checkpoint-interval", "500ms"];
+pub(crate) const SMALL_CHECKPOINTS: [&str; 4] = ["--checkpoint-bytes", "32KiB", "--checkpoint-interval", "500ms"];
 
 /// Publishes until this node has purged its log beyond an entry.
 pub(crate) async fn publish_until_purged(cluster: &Cluster, node: usize, topic: &str, entry: u64) -> Vec<Message> {

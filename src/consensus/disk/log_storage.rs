@@ -36,6 +36,11 @@ impl LogStorage {
         Self { log, backoff }
     }
 
+    /// The entry at an index. `None` if the log doesn't have it, or can't read it.
+    pub(in crate::consensus) async fn entry(&self, index: u64) -> Option<RaftEntry> {
+        self.read_from(index, index + 1, None).await.ok()?.pop()
+    }
+
     /// An entry of [`RaftLogReader::entries_stream`], with its proposal.
     pub(super) async fn complete(&self, entry: RaftEntry) -> io::Result<RaftEntry> {
         if !matches!(&entry.payload, EntryPayload::Normal(Proposal(bytes)) if bytes.is_empty()) {

@@ -21,6 +21,9 @@ use crate::state::log::{Command, Entry, Outcome};
 use crate::state::{Event, Machine, UnindexedTopics};
 use crate::storage::{Store, StoreError};
 
+/// For how many terms a node remembers the first entry. Each adds a few bytes to the offer of a snapshot.
+const TERM_STARTS_MAX: usize = 256;
+
 /// How far this node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
@@ -69,6 +72,8 @@ pub(in crate::consensus) struct State {
     pub(in crate::consensus) applied: Option<LogId>,
     pub(in crate::consensus) membership: StoredMembership,
     pub(in crate::consensus) departed: BTreeSet<NodeId>,
+    /// The first entries of the latest terms that this process has applied, oldest first.
+    pub(in crate::consensus) term_starts: Vec<LogId>,
     /// Not while a snapshot is loaded.
     pub(super) has_topics: bool,
     /// Stays set if a write panics, since this lock isn't poisoned. Half an entry must be neither served nor saved.
@@ -303,7 +308,7 @@ enum Change {
 impl State {
     fn new(machine: Machine, checkpoint_meta: &StoreMetadata) -> Self {
         let StoreMetadata { applied, membership, departed } = checkpoint_meta.clone();
-        Self { machine, applied, membership, departed, has_topics: true, is_torn: false }
+        Self { machine, applied, membership, departed, term_starts: Vec::new(), has_topics: true, is_torn: false }
     }
 
     /// The metadata of a store that holds this state.
@@ -315,6 +320,12 @@ impl State {
         let index = LogIndex::new(log_id.index);
         let begins_term = self.applied.is_none_or(|applied| applied.leader_id != log_id.leader_id);
         self.applied = Some(log_id);
+        if begins_term {
+            if self.term_starts.len() == TERM_STARTS_MAX {
+                self.term_starts.remove(0);
+            }
+            self.term_starts.push(log_id);
+        }
 
         match change {
             Change::Nothing => self.machine.skip(index),

@@ -185,7 +185,8 @@ impl Connection {
         // A damaged store is being repaired: openraft tries again.
         let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
         let (export_time, kept_bytes) = (begun.elapsed(), self.kept_bytes());
-        let request = InstallSnapshot { vote, offer, source: network.own_address.clone() };
+        let term_starts = network.replica.read_state(|state| state.term_starts.clone());
+        let request = InstallSnapshot { vote, offer, source: network.own_address.clone(), term_starts };
         let reply = match self.call(&request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
             Ok(reply) => reply,
             Err(RPCError::Timeout(error)) => return Err(error.into()),

@@ -29,12 +29,19 @@ const SESSION_QUEUE: usize = 64;
 
 impl Consensus {
     /// Handles one of Raft's requests. `None` if the kind isn't Raft's, the body can't be decoded, or this node
-    /// has failed or can't store.
+    /// has failed, has diverged or can't store.
     pub(crate) async fn handle_request(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
+        if self.has_diverged() {
+            return None;
+        }
+
         let raft = &self.inner.raft;
         let own_vote = || raft.server_metrics().borrow_watched().vote;
         Some(match RaftCall::decode(kind, body)? {
             RaftCall::Append(Append { request, .. }, respond) => {
+                if !self.admits_append(&request).await {
+                    return None;
+                }
                 let heartbeat = request.entries.is_empty().then_some(request.vote);
                 let reply = tokio::select! {
                     biased;
@@ -58,6 +65,7 @@ impl Consensus {
                 self.record_transfer(request.from_leader().leader_id.term);
                 respond(&Timed::now(raft.handle_transfer_leader(request).await.ok()?))
             }
+            RaftCall::InstallSnapshot(request, _) if !self.admits_snapshot(&request) => return None,
             RaftCall::InstallSnapshot(request, respond) => respond(&self.install_snapshot(request).await),
             RaftCall::OpenSnapshot(OpenSnapshot { purged }, respond) => {
                 respond(&self.offer_snapshot(purged).await.map_err(|error| error.to_string()))
@@ -93,7 +101,7 @@ impl Consensus {
     }
 
     async fn install_snapshot(&self, request: InstallSnapshot) -> Result<Vote, String> {
-        let InstallSnapshot { vote, offer, source } = request;
+        let InstallSnapshot { vote, offer, source, .. } = request;
         // After its timeout the leader asks again while the first attempt still runs.
         let _guard = self.inner.installing.lock().await;
         let replica = &self.inner.replica;
@@ -145,9 +153,13 @@ struct Session {
 }
 
 impl AppendPipeline {
-    /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded.
+    /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded, or this node has diverged.
     pub(crate) async fn push(&mut self, request: Request) -> Option<()> {
         let Append { session: number, request: append } = Append::decode(&request.payload).ok()?;
+        if !self.consensus.admits_append(&append).await {
+            return None;
+        }
+
         if self.session.as_ref().is_none_or(|session| session.number != number) {
             self.session = Some(Session::start(&self.consensus, number));
         }
@@ -216,7 +228,8 @@ mod tests {
         let meta = SnapshotMeta { last_log_id: applied, ..Default::default() };
         let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
         // No node listens there.
-        let request = InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned() };
+        let request =
+            InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned(), term_starts: Vec::new() };
         assert_eq!(handle(&consensus, request).await, Ok(vote(9)));
     }
 

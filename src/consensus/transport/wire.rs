@@ -48,6 +48,7 @@ pub(crate) mod kind {
     pub(crate) const REBALANCE: u8 = 27;
     pub(crate) const PROFILES: u8 = 28;
     pub(crate) const DESCRIBE_STORE: u8 = 29;
+    pub(crate) const DIVERGED: u8 = 30;
 }
 
 calls! {
@@ -272,6 +273,10 @@ pub(in crate::consensus) struct InstallSnapshot {
     pub(in crate::consensus) offer: SnapshotOffer,
     /// The peer address of the node that has it.
     pub(in crate::consensus) source: String,
+    /// The first entries of recent terms, which let the follower [compare](crate::consensus::divergence) its history with entries
+    /// that the leader has purged. Releases before 0.6.0 neither send nor read them.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_default")]
+    pub(in crate::consensus) term_starts: Vec<LogId>,
 }
 
 /// A node that has lost its store asks for a snapshot.
@@ -341,7 +346,7 @@ mod tests {
         let transfer = TransferLeaderRequest::new(vote, NodeId::new(2), last);
         let meta = SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() };
         let offer = SnapshotOffer { meta, bytes: 300, digest: [b'd'; 32] };
-        let install = InstallSnapshot { vote, offer: offer.clone(), source: "a:1".to_owned() };
+        let install = InstallSnapshot { vote, offer: offer.clone(), source: "a:1".to_owned(), term_starts: Vec::new() };
         let chunk = SnapshotChunk { data: Some(Bytes::from_static(b"chunk")), crc32c: 5 };
         check_encoding(
             &Append { session: 7, request },

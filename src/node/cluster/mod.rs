@@ -19,6 +19,7 @@
 //! | `capacity` | refuses publishes before disks are full |
 //! | `repair` | finds damage on this node's disk, and repairs it from other nodes |
 //! | `full_disk` | replaces the data of a node that has filled its disk |
+//! | `divergence` | stops a node whose history the leader contradicts |
 //! | `initial_format` | the data format of a new cluster |
 //! | `verify` | checks that all nodes hold the same data |
 //! | `backup`, `disaster_recovery` | backups; a new cluster from one, or after the majority is lost |
@@ -33,6 +34,7 @@ pub(super) mod bootstrap;
 pub(super) mod capacity;
 pub(super) mod cpu;
 pub(super) mod disaster_recovery;
+pub(super) mod divergence;
 pub(super) mod drain;
 pub(super) mod ephemeral;
 pub(super) mod formats;

@@ -12,14 +12,15 @@ use tracing::{error, info, warn};
 use super::formats::reported_formats;
 use super::second_cluster;
 use super::status::clock_offsets;
-use super::wire::{Failed, GetStatus, StatusReply};
+use super::wire::{Diverged, Failed, GetStatus, StatusReply};
+use crate::consensus::call::Call;
 use crate::consensus::{Consensus, Peers};
 use crate::control::ClusterState;
 use crate::control::monitor::{Monitor, failed_links, settings_finding};
 use crate::control::readiness::readiness;
 use crate::control::report::HealthReport;
 use crate::domain::{NodeId, Timestamp};
-use crate::health::{Counters, Event, EventLog, Finding, Health, LoadHistory, SAMPLE_INTERVAL, Severity};
+use crate::health::{Counters, DownReason, Event, EventLog, Finding, Health, LoadHistory, SAMPLE_INTERVAL, Severity};
 use crate::node::{ClusterView, Fault, Inner, Node, ticker};
 use crate::rpc::{Channel, Endpoint};
 use crate::state::{MEMBERS_PER_TOPIC_MAX, Machine};
@@ -122,22 +123,34 @@ impl Node {
         }
     }
 
-    /// Sends the storage error that stopped this node, if any, to its peers: only they can still report it.
+    /// Tells the peers if this node has stopped because of its data or its disk: only they can still report it.
     pub(crate) async fn report_fault(&self) {
-        let Some(fault @ (Fault::Log(_) | Fault::Checkpoint(_))) = self.fault() else { return };
+        let node = self.inner.consensus.node();
+        if self.inner.consensus.has_diverged() {
+            self.notify_peers(&Diverged { node }).await;
+        } else if let Some(fault @ (Fault::Log(_) | Fault::Checkpoint(_))) = self.fault() {
+            self.notify_peers(&Failed { node, error: with_causes(&fault) }).await;
+        }
+    }
+
+    async fn notify_peers(&self, notice: &(impl Call<Response = ()> + Sync)) {
         let consensus = &self.inner.consensus;
-        let failed = Failed { node: consensus.node(), error: with_causes(&fault) };
         // The node's own connections are closed by now.
         let peers = Peers::new(Endpoint { stop: CancellationToken::new(), ..self.endpoint().clone() });
         let others = consensus.members_with_roles().into_iter().filter(|(id, ..)| *id != consensus.node());
         let others: Vec<_> =
             others.map(|(id, member, _)| peers.connect(&member.peer, Some(id), Channel::Status)).collect();
-        join_all(others.iter().map(|peer| peer.ask(&failed, REPORT_FAULT_TIMEOUT))).await;
+        join_all(others.iter().map(|peer| peer.ask(notice, REPORT_FAULT_TIMEOUT))).await;
     }
 
     /// Records the fatal error of another node.
     pub(crate) fn record_fault(&self, Failed { node, error }: Failed) {
-        self.inner.observer.record_fault(node, error);
+        self.inner.observer.record_fault(node, DownReason::Failed(error));
+    }
+
+    /// Records that another node has stopped because the leader contradicts its history.
+    pub(crate) fn record_divergence(&self, node: NodeId) {
+        self.inner.observer.record_fault(node, DownReason::Diverged);
     }
 
     fn state_with_own_report(&self) -> ClusterState {

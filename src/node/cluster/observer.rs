@@ -144,8 +144,8 @@ impl Observer {
     }
 
     /// Records the fatal error of another node.
-    pub(super) fn record_fault(&self, node: NodeId, error: String) {
-        self.detector.lock().record_failure(node, DownReason::Failed(error));
+    pub(super) fn record_fault(&self, node: NodeId, reason: DownReason) {
+        self.detector.lock().record_failure(node, reason);
     }
 
     /// Polls the other nodes, and publishes the state at every tick. Never completes.

@@ -45,6 +45,7 @@ calls! {
         kind::LEAVE => Leave -> AnnounceReply,
         kind::REBALANCE => Rebalance -> u64,
         kind::PROFILES => AskProfiles -> Vec<Option<Profile>>,
+        kind::DIVERGED => Diverged -> (),
     }
 }
 
@@ -199,6 +200,12 @@ pub(crate) struct ReadMessages {
 pub(crate) struct Failed {
     pub(crate) node: NodeId,
     pub(crate) error: String,
+}
+
+/// A node is about to exit because the leader contradicts its history. Releases before 0.6.0 ignore it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Diverged {
+    pub(crate) node: NodeId,
 }
 
 /// A node takes no more writes. The response comes once no write of the receiver depends on it. Older versions don't
@@ -373,6 +380,7 @@ mod tests {
         );
         check_encoding(&Failed { node, error: "full".to_owned() }, &(), 18, ["020466756c6c", ""]);
         check_encoding(&read, &vec![(b"key".to_vec(), b"row".to_vec())], 19, ["046e6577730009", "01036b657903726f77"]);
+        check_encoding(&Diverged { node }, &(), 30, ["02", ""]);
         check_encoding(&Stopping { node }, &(), 20, ["02", ""]);
         let status = WebhookStatus { is_on: true, gaps: 3, failure: Some("x".to_owned()), ..WebhookStatus::default() };
         check_encoding(&AskWebhook { skip: Some(position) }, &status, 21, ["0109", "0100000300010178000000"]);

@@ -1,0 +1,210 @@
+//! Detects that the leader's log contradicts the entries that this node has applied.
+//!
+//! Raft rules that out, unless disks lose what they have acknowledged. That happens when volumes are restored from snapshots of
+//! different ages: a majority with older data commits new entries in place of those that only this node still has. openraft assumes
+//! that committed entries match, and would continue this node's history with the rest of the leader's. So each request is checked
+//! before openraft sees it, and after a contradiction openraft sees no more of them.
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
+
+use super::Consensus;
+use super::transport::wire::InstallSnapshot;
+use super::types::{LogId, RaftEntry, TypeConfig, Vote};
+
+/// This node's Raft state when a request arrives.
+#[derive(Clone, Copy, Debug)]
+struct LocalHistory {
+    applied: LogId,
+    last_index: Option<u64>,
+    term: u64,
+    vote: Vote,
+    /// Whether the node has learned of a commit since it was started.
+    has_rejoined: bool,
+}
+
+impl Consensus {
+    /// Whether a leader has contradicted this node's history. The node must then stop.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.inner.diverged.is_cancelled()
+    }
+
+    pub(crate) async fn wait_until_diverged(&self) {
+        self.inner.diverged.cancelled().await;
+    }
+
+    /// Checks an append, and returns whether openraft may handle it.
+    pub(super) async fn admits_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        if let Some(own) = self.local_history()
+            && self.is_contradicted_by(own, request).await
+        {
+            self.inner.diverged.cancel();
+        }
+        !self.has_diverged()
+    }
+
+    /// Checks a snapshot, and returns whether it may replace this node's data.
+    pub(super) fn admits_snapshot(&self, request: &InstallSnapshot) -> bool {
+        let mut committed = request.term_starts.iter().chain(&request.offer.meta.last_log_id);
+        if let Some(own) = self.local_history()
+            && own.follows(request.vote)
+            && committed.any(|id| !fit_one_log(own.applied, *id))
+        {
+            self.inner.diverged.cancel();
+        }
+        !self.has_diverged()
+    }
+
+    async fn is_contradicted_by(&self, own: LocalHistory, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        // Terms of different histories can't be compared, so a returning node yields to a leader of any term. Otherwise it could
+        // depose that leader, and the majority would have to stop.
+        if !own.has_rejoined
+            && let Some(committed) = request.leader_commit
+            && (own.has_other_leader_of(request.vote) || self.has_applied_other_than(own, committed).await)
+        {
+            return true;
+        }
+
+        // A former leader may have entries that were never committed. Raft rejects its request.
+        if !own.follows(request.vote) {
+            return false;
+        }
+
+        let entry_ids = request.entries.iter().map(|entry| &entry.log_id);
+        if entry_ids.chain(&request.prev_log_id).chain(&request.leader_commit).any(|id| !fit_one_log(own.applied, *id))
+        {
+            return true;
+        }
+
+        // Both histories may have used the same term, and then only the contents of their entries differ. It is enough to
+        // compare one entry, since each proposal has a timestamp.
+        let last_applied = request.entries.iter().rfind(|entry| entry.log_id.index <= own.applied.index);
+        let Some(theirs) = last_applied.or(request.entries.first()) else { return false };
+        match self.own_entry(own, theirs.log_id.index).await {
+            Some(ours) if ours.log_id == theirs.log_id => ours.payload != theirs.payload,
+            Some(_) => self.has_applied_other_than(own, theirs.log_id).await,
+            None => false,
+        }
+    }
+
+    /// Whether the applied entries are known to rule out an entry with this id.
+    async fn has_applied_other_than(&self, own: LocalHistory, id: LogId) -> bool {
+        if !fit_one_log(own.applied, id) {
+            return true;
+        }
+        if id.index >= own.applied.index {
+            return false;
+        }
+
+        // Just after a snapshot was installed, the log may still hold entries that were never committed.
+        let last_applied = self.own_entry(own, own.applied.index).await;
+        let is_log_applied = last_applied.is_some_and(|entry| entry.log_id == own.applied);
+        is_log_applied && self.own_entry(own, id.index).await.is_some_and(|entry| entry.log_id != id)
+    }
+
+    /// Reads an entry, if the log has it. Normal replication sends only new entries, and so causes no read.
+    async fn own_entry(&self, own: LocalHistory, index: u64) -> Option<RaftEntry> {
+        if Some(index) > own.last_index {
+            return None;
+        }
+        self.inner.entries.entry(index).await
+    }
+
+    /// Returns `None` if this node has applied nothing.
+    fn local_history(&self) -> Option<LocalHistory> {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        Some(LocalHistory {
+            applied: metrics.last_applied?,
+            last_index: metrics.last_log_index,
+            term: metrics.current_term,
+            vote: metrics.vote,
+            has_rejoined: metrics.cluster_committed.is_some(),
+        })
+    }
+}
+
+impl LocalHistory {
+    /// Whether a leader is recent enough that its log must have all the applied entries (Leader Completeness, Raft, section 5.4).
+    fn follows(self, leader: Vote) -> bool {
+        // A node that has fetched a snapshot during its start may have applied entries of a later term than its own.
+        leader.leader_id.term >= self.term.max(self.applied.leader_id.term) && !self.has_other_leader_of(leader)
+    }
+
+    /// Whether the last applied entry is of this leader's term, but came from another node.
+    fn has_other_leader_of(self, leader: Vote) -> bool {
+        let term = leader.leader_id.term;
+        self.vote.committed
+            && self.vote.leader_id.term == term
+            && self.applied.leader_id.term == term
+            && self.vote.leader_id.voted_for != leader.leader_id.voted_for
+    }
+}
+
+/// Whether one log can have both entries: an index has one term, and terms never decrease.
+fn fit_one_log(one: LogId, other: LogId) -> bool {
+    let by_term = one.leader_id.term.cmp(&other.leader_id.term);
+    by_term.is_eq() || by_term == one.index.cmp(&other.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+
+    use super::*;
+    use crate::consensus::Timing;
+    use crate::consensus::testing::start_first_node;
+    use crate::domain::NodeId;
+    use crate::state::log::Command;
+
+    #[tokio::test]
+    async fn only_a_request_that_rules_out_an_applied_entry_is_a_contradiction() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let last = consensus.replicate(vec![Command::Tick.encode()]).await.expect("it leads").index.get();
+        let term = consensus.leadership().term;
+        let id = |term: u64, index| LogId { leader_id: term.into(), index };
+        let vote = |term, node| Vote::new_committed(term, NodeId::new(node));
+
+        let running = LocalHistory {
+            applied: id(term, last),
+            last_index: Some(last),
+            term,
+            vote: vote(term, 1),
+            has_rejoined: true,
+        };
+        let returning = LocalHistory { has_rejoined: false, ..running };
+        let commit =
+            |vote, id| AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: Some(id) };
+        let blank = |vote, log_id| {
+            let entries = vec![RaftEntry { log_id, payload: EntryPayload::Blank }];
+            AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: None }
+        };
+        let former = vote(term - 1, 2);
+        let rival = vote(term, 2);
+        let next = vote(term + 1, 2);
+
+        for (case, own, request, expected) in [
+            ("a new entry", running, blank(next, id(term + 1, last + 1)), false),
+            ("a repeated entry", running, blank(next, id(term, last - 1)), false),
+            ("an earlier commit", returning, commit(next, id(term, last - 1)), false),
+            (
+                "truncation",
+                LocalHistory { applied: id(term, last - 1), ..running },
+                blank(next, id(term + 1, last)),
+                false,
+            ),
+            ("a former leader's entry", returning, blank(former, id(term - 1, last)), false),
+            ("a replaced entry", running, blank(next, id(term + 1, last)), true),
+            ("a replaced earlier entry", running, blank(next, id(term - 1, last - 1)), true),
+            ("other contents", running, blank(next, id(term, last)), true),
+            ("a shorter history", running, commit(next, id(term + 1, last - 1)), true),
+            ("a lower term, on return", returning, commit(former, id(term - 1, last - 1)), true),
+            ("a lower term, while running", running, commit(former, id(term - 1, last - 1)), false),
+            ("a second leader, on return", returning, commit(rival, id(term, last)), true),
+            ("a second leader, while running", running, blank(rival, id(term, last)), false),
+        ] {
+            assert_eq!(consensus.is_contradicted_by(own, &request).await, expected, "{case}");
+        }
+    }
+}
