@@ -11,12 +11,13 @@ impl Node {
     ///
     /// Unlike [`Self::read_barrier`] it never fails, so that reads stay available: after [`LEADER_TIMEOUT`] it waits only
     /// while this node hears from a leader. A permanent learner doesn't wait, since it may be far from the leader.
-    /// Neither does a node that can't store.
+    /// Neither does a node that can't store, or that [has no leader](Self::is_leaderless).
     pub(crate) async fn catch_up_for_read(&self, deadline: Instant) {
         let consensus = &self.inner.consensus;
-        if self.is_permanent_learner(consensus.node()) || !consensus.can_store() {
+        if self.is_permanent_learner(consensus.node()) || !consensus.can_store() || self.is_leaderless() {
             return;
         }
+
         let caught_up = async {
             loop {
                 match self.commit_progress_since(Instant::now()).await {
@@ -36,6 +37,13 @@ impl Node {
             () = leader_lost => {}
             () = self.inner.drain.detached.cancelled() => {}
         }
+    }
+
+    /// Whether this node has been without a leader for longer than an election takes. Time in which its process was paused
+    /// doesn't count, since the leader may be there as soon as the node runs again.
+    pub(super) fn is_leaderless(&self) -> bool {
+        // The first condition saves most reads from building the cluster state.
+        !self.inner.consensus.has_leader_contact() && self.inner.observer.state().local.is_leaderless
     }
 
     /// How far the log was committed at some time after `since`. Concurrent callers share one request to the leader.

@@ -120,7 +120,7 @@ impl Node {
         if id.is_none() && topic.is_none() {
             return None;
         }
-        let is_current = self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.is_ok();
+        let is_current = !self.is_leaderless() && self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.is_ok();
         let (lookup, newest) = if let Some(id) = id {
             (self.look_up_id(id, topic).await, None)
         } else {

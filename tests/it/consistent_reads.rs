@@ -1,9 +1,12 @@
 //! Reads see the writes that other nodes have acknowledged, and stay available without a leader.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 use serde_json::json;
+use tokio::time::timeout;
 
-use crate::cluster::{Cluster, STABLE_LEADER};
+use crate::cluster::{Cluster, STABLE_LEADER, wait_until};
 
 #[tokio::test]
 async fn a_follower_reads_what_the_leader_has_just_acknowledged() {
@@ -43,5 +46,20 @@ async fn a_voter_and_a_learner_answer_from_their_own_state_while_the_leader_is_s
     cluster.nodes[0].suspend().await;
     for node in [1, 2] {
         assert_eq!(client.messages(cluster.url(node), "orders").await.as_ref(), Some(&messages));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_lost_its_majority_stops_waiting_for_a_leader() {
+    /// A read that waits for a leader takes at least a second, however fast the machine is.
+    const SHORTER_THAN_A_WAIT: Duration = Duration::from_millis(900);
+
+    for (survivor, lost) in [(0, 1), (1, 0)] {
+        let cluster = Cluster::with(2, &[]).await;
+        cluster.nodes[lost].suspend().await;
+
+        let read =
+            async || timeout(SHORTER_THAN_A_WAIT, cluster.client.get(cluster.url(survivor), "/topics")).await.ok();
+        wait_until("a read doesn't wait", read).await.expect(200);
     }
 }
