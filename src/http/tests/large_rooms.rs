@@ -1,5 +1,6 @@
 //! Member lists that streams share, and streams that resume with the changes only.
 
+use std::collections::HashMap;
 use std::io::Read;
 use std::ops::Range;
 
@@ -61,6 +62,31 @@ async fn streams_share_the_bytes_of_a_list_while_other_rooms_change() {
     let mut inflated = String::new();
     GzDecoder::new(&*read("&compress=gzip").await.concat()).read_to_string(&mut inflated).expect("gzip");
     assert_eq!(listed(&inflated), 101);
+}
+
+#[tokio::test]
+async fn versions_of_a_list_share_most_of_their_bytes() {
+    let api = with_room().await;
+    let mut members = join(&api, 10..1_500).await;
+    let mut pieces_by_address = HashMap::new();
+    let mut sent_bytes = 0;
+
+    // Each newcomer is near the start of the list, and shifts the rest of it.
+    for newcomer in 0..10 {
+        members.extend(join(&api, newcomer..newcomer + 1).await);
+        let mut body = api.get_raw("/sse?presence=room&wait=0s", None).await.into_body();
+        let mut text = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let piece = frame.expect("no error").into_data().expect("data");
+            text.extend_from_slice(&piece);
+            pieces_by_address.insert(piece.as_ptr(), piece);
+        }
+        assert_eq!(listed(&String::from_utf8_lossy(&text)), members.len());
+        sent_bytes += text.len();
+    }
+
+    let held_bytes: usize = pieces_by_address.values().map(Bytes::len).sum();
+    assert!(held_bytes < sent_bytes * 2 / 3, "{held_bytes} of {sent_bytes}");
 }
 
 #[tokio::test]

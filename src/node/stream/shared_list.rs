@@ -1,15 +1,23 @@
 //! The member list of a large room, which is encoded once for each version and shared by all streams.
+//!
+//! Each slow reader may hold a different version. So a list is cut at places that depend only on its content (content-defined
+//! chunking), and a version shares the pieces that haven't changed with the one before it.
+
+use std::collections::HashSet;
 
 use bytes::Bytes;
 
 use crate::broker::Chunk;
 use crate::broker::frame::{self, Control};
-use crate::domain::TopicName;
+use crate::domain::{TopicName, lookup_hash};
 use crate::node::Node;
 use crate::state::{EncodedList, Roster};
 
-/// A list is written in pieces of this size, because TLS keeps an encrypted copy of a write until the client has room for it.
+/// A list is written in pieces of at most this size, because TLS keeps an encrypted copy of a write until the client has room for it.
 const PIECE_BYTES: usize = 8 * 1024;
+
+/// The average size of a section. A change to one member affects only the pieces of their section.
+const SECTION_BYTES: u64 = 16 * 1024;
 
 /// The part of a list's `data:` line that one stream has yet to send.
 #[derive(Debug)]
@@ -23,14 +31,14 @@ pub(super) struct SharedList {
 impl SharedList {
     /// The current members of a topic. `None` unless the topic is a large room.
     pub(super) fn of(node: &Node, topic: &TopicName) -> Option<Self> {
-        let (pieces, roster) = node.inner.consensus.replica().read(|machine| {
+        let (pieces, earlier, roster) = node.inner.consensus.replica().read(|machine| {
             let pieces = machine.encoded_list(topic)?;
             let roster = if pieces.get().is_none() { Some(machine.roster(topic, None, usize::MAX)?) } else { None };
-            Some((pieces, roster))
+            Some((pieces, machine.last_encoded_list(topic), roster))
         })?;
         // Encoding takes milliseconds, so it must not hold the lock of the state.
         if let Some(roster) = roster {
-            pieces.get_or_init(|| encode(topic, &roster));
+            pieces.get_or_init(|| encode(topic, &roster, &earlier));
         }
         Some(Self { topic: TopicName::presence(topic), pieces, sent: 0 })
     }
@@ -50,8 +58,30 @@ impl SharedList {
     }
 }
 
-fn encode(topic: &TopicName, roster: &Roster) -> Box<[Bytes]> {
+fn encode(topic: &TopicName, roster: &Roster, earlier: &EncodedList) -> Box<[Bytes]> {
     let mut data = String::new();
     frame::event_data(&Control::roster(topic, roster), &mut data);
-    data.as_bytes().chunks(PIECE_BYTES).map(|piece| Chunk::from(piece).http_chunk_bytes().clone()).collect()
+
+    let earlier: HashSet<&Bytes> = earlier.get().into_iter().flatten().collect();
+    let share = |piece: &[u8]| {
+        let chunk = Chunk::from(piece);
+        let bytes = chunk.http_chunk_bytes();
+        earlier.get(bytes).copied().unwrap_or(bytes).clone()
+    };
+    sections(&data).into_iter().flat_map(|section| section.as_bytes().chunks(PIECE_BYTES)).map(share).collect()
+}
+
+/// Cuts a list after some of its members, which their hashes select. A cut within a member's data is harmless.
+fn sections(list: &str) -> Vec<&str> {
+    let mut sections = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    for member in list.split_inclusive("},{") {
+        end += member.len();
+        if lookup_hash(member) % SECTION_BYTES < member.len() as u64 || end == list.len() {
+            sections.push(&list[start..end]);
+            start = end;
+        }
+    }
+    sections
 }

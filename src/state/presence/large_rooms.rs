@@ -25,12 +25,25 @@ pub(super) struct LargeRoom {
     pub(super) remembered_after: u64,
     is_full: bool,
     list: EncodedList,
+    /// The last version before `list` that was encoded.
+    earlier_list: EncodedList,
+}
+
+impl LargeRoom {
+    fn last_encoded_list(&self) -> EncodedList {
+        Arc::clone(if self.list.get().is_some() { &self.list } else { &self.earlier_list })
+    }
 }
 
 impl Machine {
     /// The cache for the current member list of a topic. `None` unless the topic is a large room.
     pub(crate) fn encoded_list(&self, topic: &TopicName) -> Option<EncodedList> {
         self.presence.large_rooms.get(topic).map(|room| Arc::clone(&room.list))
+    }
+
+    /// The newest version of a large room's member list that was encoded. The next version reuses its unchanged pieces.
+    pub(crate) fn last_encoded_list(&self, topic: &TopicName) -> EncodedList {
+        self.presence.large_rooms.get(topic).map(LargeRoom::last_encoded_list).unwrap_or_default()
     }
 
     /// A topic that has reached [`MEMBERS_PER_TOPIC_MAX`], if there is one.
@@ -45,7 +58,7 @@ impl Machine {
         }
     }
 
-    /// Discards a topic's encoded list, and updates whether it is a large room. Must be called whenever its members
+    /// Outdates a topic's encoded list, and updates whether it is a large room. Must be called whenever its members
     /// change.
     pub(super) fn update_large_room(&mut self, topic: &TopicRef) {
         let Some(name) = self.name_of(topic).filter(|name| !name.is_hub()).cloned() else { return };
@@ -59,6 +72,7 @@ impl Machine {
             remembered_after: self.presence.remembered_after(Some(&name)),
             is_full: members >= MEMBERS_PER_TOPIC_MAX,
             list: EncodedList::default(),
+            earlier_list: self.last_encoded_list(&name),
         };
         self.presence.large_rooms.insert(name, room);
     }
