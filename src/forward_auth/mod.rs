@@ -26,7 +26,7 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, Head
 use reqwest::{Client, redirect};
 use thiserror::Error;
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use self::concurrency::Outcome;
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
@@ -39,14 +39,10 @@ use crate::domain::{OriginPattern, Timestamp};
 use crate::proxy::{self, RequestError};
 use crate::text::{self, SecretUrl, TextError};
 
-/// Timeout of the wait for a permit. It is separate from the call's timeout: under overload, calls would otherwise
-/// start just before their deadline, and none would succeed.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// When a call is abandoned. It is also the default worker timeout of Gunicorn.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limit on running and queued calls, since anyone can send made-up cookies.
+/// Bounds the memory of running and queued calls, since anyone can send made-up cookies. Load is shed by the [`permits`].
 const PENDING_MAX: usize = 4_096;
 
 /// How long an error is reported.
@@ -277,8 +273,8 @@ impl ForwardAuth {
         will_retry: bool,
     ) {
         let mut cookies = Vec::new();
-        let result = match timeout(QUEUE_TIMEOUT, self.permits.acquire(will_retry)).await {
-            Ok(permit) => {
+        let result = match self.permits.acquire_or_shed(will_retry).await {
+            Some(permit) => {
                 lookup.start();
                 let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
                 if let Some(permit) = permit {
@@ -286,7 +282,7 @@ impl ForwardAuth {
                 }
                 result
             }
-            Err(_) => Err(CallError::Overloaded),
+            None => Err(CallError::Overloaded),
         };
         let mut state = self.lock();
         // If the application is too busy for a hedged call, the first may still succeed.

@@ -2,16 +2,29 @@
 //!
 //! Overdue calls are either in the application's queue or lost, for example with one of its servers. A later call shows which: if
 //! that is answered in time, the calls that it has overtaken give up their permits. So one *probe* may start when all calls are overdue.
+//!
+//! Load is shed by the time that calls wait, as in CoDel. The queue absorbs a burst for [`QUEUE_TIMEOUT`]. Once a call has waited
+//! that long in vain, the queue is *standing*: a longer queue wouldn't get more sessions checked. Streams then wait only briefly,
+//! until one of them finds a free permit.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::concurrency::{AdaptiveLimit, CALLS_MAX, Outcome};
 use super::lookup::RESPONSE_TIMEOUT;
 use super::pool::{Pool, Slot};
+
+/// Timeout of the wait for a permit. It is separate from the call's timeout: under overload, calls would otherwise
+/// start just before their deadline, and none would succeed.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The timeout for streams while the queue is standing.
+const STANDING_QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Permits {
@@ -21,6 +34,7 @@ pub(super) struct Permits {
     limit: Mutex<AdaptiveLimit>,
     /// The start of the last call that has identified a user in time.
     timely_call: watch::Sender<Instant>,
+    is_queue_standing: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -35,7 +49,13 @@ impl Permits {
         let now = Instant::now();
         let limit = AdaptiveLimit::new(now);
         let (all, adaptive) = (Pool::new(CALLS_MAX), Pool::new(limit.get()));
-        Self { all, adaptive, limit: limit.into(), timely_call: watch::Sender::new(now) }
+        Self {
+            all,
+            adaptive,
+            limit: limit.into(),
+            timely_call: watch::Sender::new(now),
+            is_queue_standing: AtomicBool::new(false),
+        }
     }
 
     /// Whether at most half of each limit is in use.
@@ -43,9 +63,25 @@ impl Permits {
         self.all.has_spare() && self.adaptive.has_spare()
     }
 
+    /// Waits for a permit. Returns `None` if the call is shed.
+    pub(super) async fn acquire_or_shed(&self, will_retry: bool) -> Option<Permit<'_>> {
+        if self.all.has_free() && self.adaptive.has_free() {
+            self.is_queue_standing.store(false, Ordering::Relaxed);
+        }
+        if will_retry && self.is_queue_standing.load(Ordering::Relaxed) {
+            return timeout(STANDING_QUEUE_TIMEOUT, self.acquire(will_retry)).await.ok();
+        }
+
+        let permit = timeout(QUEUE_TIMEOUT, self.acquire(will_retry)).await.ok();
+        if permit.is_none() {
+            self.is_queue_standing.store(true, Ordering::Relaxed);
+        }
+        permit
+    }
+
     /// `will_retry`: the client retries automatically. Any other request would fail at the adaptive limit, so that limit applies to
     /// it only while the application is too slow for the request anyway.
-    pub(super) async fn acquire(&self, will_retry: bool) -> Permit<'_> {
+    async fn acquire(&self, will_retry: bool) -> Permit<'_> {
         let is_adaptive = will_retry || self.limit.lock().is_overloaded();
         let adaptive = if is_adaptive { Some(self.adaptive.acquire().await) } else { None };
         let slots = (adaptive, self.all.acquire().await);
@@ -79,16 +115,85 @@ impl Permit<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::future::pending;
-    use std::time::Duration;
 
     use futures_util::FutureExt;
+    use futures_util::future::join_all;
+    use tokio::sync::Semaphore;
     use tokio::task::unconstrained;
+    use tokio::time::sleep;
 
     use super::*;
 
     fn acquire_all(permits: &Permits, will_retry: bool) -> Vec<Permit<'_>> {
         std::iter::from_fn(|| unconstrained(permits.acquire(will_retry)).now_or_never()).collect()
+    }
+
+    /// An application with a fixed number of workers, behind the permits.
+    struct Application {
+        permits: Permits,
+        workers: Semaphore,
+        service_time: Duration,
+        calls: Cell<usize>,
+    }
+
+    impl Application {
+        /// Checks the session of a stream. Returns how long it was queued, and whether it got a response in time.
+        async fn check_after(&self, delay: Duration) -> (Duration, bool) {
+            sleep(delay).await;
+            let arrived = Instant::now();
+            let permit = self.permits.acquire_or_shed(true).await;
+            let queued = arrived.elapsed();
+            let Some(permit) = permit else { return (queued, false) };
+
+            self.calls.set(self.calls.get() + 1);
+            assert!(self.calls.get() <= CALLS_MAX);
+            let _worker = self.workers.acquire().await;
+            sleep(self.service_time).await;
+            permit.record(Outcome::Identified, self.calls.get());
+            self.calls.set(self.calls.get() - 1);
+            (queued, arrived.elapsed() - queued < RESPONSE_TIMEOUT)
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn at_ten_times_its_capacity_the_application_stays_busy_and_the_excess_is_shed_quickly() {
+        const SESSIONS: u32 = 10_000;
+
+        for (workers, service_ms) in [(4, 20), (4, 400), (32, 1_200)] {
+            let service_time = Duration::from_millis(service_ms);
+            let application = Application {
+                permits: Permits::new(),
+                workers: Semaphore::new(workers as usize),
+                service_time,
+                calls: Cell::new(0),
+            };
+            let interval = service_time / (10 * workers);
+            let checks =
+                unconstrained(join_all((0..SESSIONS).map(|number| application.check_after(interval * number)))).await;
+
+            let (_, second_half) = checks.split_at(checks.len() / 2);
+            let capacity = second_half.len() / 10;
+            let served = second_half.iter().filter(|(_, is_served)| *is_served).count();
+            assert!(served >= capacity * 9 / 10, "{service_ms} ms: {served} of {capacity}");
+            let shed_late = second_half.iter().filter(|(queued, _)| *queued > 2 * STANDING_QUEUE_TIMEOUT).count();
+            assert!(shed_late < second_half.len() / 4, "{service_ms} ms: {shed_late}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_streams_wait_less_and_only_until_the_queue_has_drained() {
+        let permits = Permits::new();
+        for _overload in 0..2 {
+            let _first = permits.acquire_or_shed(true).await.expect("a free permit");
+            let _others = acquire_all(&permits, false);
+            for (will_retry, wait) in [(true, QUEUE_TIMEOUT), (true, STANDING_QUEUE_TIMEOUT), (false, QUEUE_TIMEOUT)] {
+                let arrived = Instant::now();
+                assert!(permits.acquire_or_shed(will_retry).await.is_none());
+                assert_eq!(arrived.elapsed(), wait);
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -29,6 +29,10 @@ impl Pool {
         Self { free: Semaphore::new(limit), state: State { limit, slots: limit, last_acquired: Instant::now() }.into() }
     }
 
+    pub(super) fn has_free(&self) -> bool {
+        self.free.available_permits() > 0
+    }
+
     /// Whether at most half of the slots are in use.
     pub(super) fn has_spare(&self) -> bool {
         2 * self.free.available_permits() >= self.state.lock().slots
