@@ -157,6 +157,8 @@ struct State {
     outage: Option<(Instant, String)>,
     /// The last response that couldn't be used. It may concern only some users, so others who sign in don't clear it.
     invalid: Option<(Instant, String)>,
+    /// The start of the first call since the last usable response.
+    unanswered_since: Option<Instant>,
 }
 
 /// Why calls have failed lately.
@@ -241,6 +243,11 @@ impl ForwardAuth {
         self.wait_for(&lookup, own_attempt).await
     }
 
+    /// How long the application has been called without a usable response.
+    pub(crate) fn silence(&self) -> Duration {
+        self.lock().unanswered_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     pub(crate) fn errors(&self) -> Errors {
         let recent = |error: &Option<(Instant, String)>| {
             error.as_ref().filter(|(at, _)| at.elapsed() < ERROR_TTL).map(|(_, error)| error.clone())
@@ -276,6 +283,7 @@ impl ForwardAuth {
         let result = match self.permits.acquire_or_shed(will_retry).await {
             Some(permit) => {
                 lookup.start();
+                self.lock().unanswered_since.get_or_insert_with(Instant::now);
                 let (result, permit) = permit.hold_during(Box::pin(self.call(headers, &mut cookies))).await;
                 if let Some(permit) = permit {
                     permit.record(outcome(&result), self.lock().pending.len());
@@ -295,6 +303,7 @@ impl ForwardAuth {
         match &result {
             Ok(response) => {
                 self.store(key, response);
+                state.unanswered_since = None;
                 // Calls may still fail for signed-in users, even if they succeed for guests.
                 state.outage.take_if(|_| response.user.is_some() && !lookup.is_overdue());
             }

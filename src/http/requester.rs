@@ -9,11 +9,11 @@ use axum::http::request::Parts;
 use super::access::Caller;
 use super::limits::{Limit, RateLimitKey, Remote};
 use super::server::ConnectionAdmission;
-use super::{App, Code, Problem};
+use super::{App, Code, Problem, session};
 use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
-use crate::node::stream::Subscriber;
+use crate::node::stream::{MissingCheck, Subscriber};
 use crate::node::write::WriteError;
 use crate::node::{Payer, Stored};
 use crate::state::log::Refusal;
@@ -26,6 +26,7 @@ pub(super) struct Requester {
     pub(super) remote: Option<Remote>,
     /// `None`: the request didn't come from the listener, or needs nothing from its connection.
     pub(super) connection: Option<ConnectionAdmission>,
+    missing_check: Option<MissingCheck>,
 }
 
 impl FromRequestParts<Arc<App>> for Requester {
@@ -44,7 +45,8 @@ impl Requester {
         // A service has no place among the streams of its address either.
         let remote =
             remote.map(|remote| Remote { rate_limit_ip: remote.rate_limit_ip.filter(|_| !is_service), ..remote });
-        Self { caller, is_service, remote, connection: parts.extensions.get().cloned() }
+        let missing_check = session::missing_check(&caller, parts);
+        Self { caller, is_service, remote, connection: parts.extensions.get().cloned(), missing_check }
     }
 
     /// A Mercure client: it is limited by IP address, and has no access to any topic.
@@ -66,7 +68,14 @@ impl Requester {
     pub(super) fn subscriber(&self) -> Subscriber {
         let address = self.remote.map(|remote| remote.address);
         let (auth, key) = (self.caller.stream_auth(), self.caller.key());
-        Subscriber { auth, key, allowed: self.allowed(), address, payer: self.payer() }
+        Subscriber {
+            auth,
+            key,
+            allowed: self.allowed(),
+            address,
+            payer: self.payer(),
+            missing_check: self.missing_check,
+        }
     }
 
     fn allowed(&self) -> Option<Allowed> {

@@ -3,6 +3,8 @@
 //! A cached response of the application may lack a permission that the user has just been given. So if a route denies a request
 //! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
 //! checks permissions before any write that isn't idempotent.
+//!
+//! If a session can't be checked, a stream of public topics is served as a guest's, and is later [asked to reconnect](MissingCheck).
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -18,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tower::Service;
 
+use super::access::Caller;
 use super::limits::Remote;
 use super::metrics::StreamResult;
 use super::refusal::{Attribution, lacks_permission};
@@ -27,6 +30,7 @@ use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
+use crate::node::stream::MissingCheck;
 
 /// A request extension through which [`user`] reports to [`route`].
 struct SessionContext {
@@ -35,6 +39,8 @@ struct SessionContext {
     cookies: Mutex<Vec<HeaderValue>>,
     /// The session and its user, if the application's response may be older than the request.
     cached: OnceLock<(Session, Arc<Credential>)>,
+    /// When to check the session again, if its check was shed.
+    skipped_for: OnceLock<Duration>,
 }
 
 /// A request extension for the second pass: the user after the refresh, or `None` if they have signed out.
@@ -50,7 +56,12 @@ pub(super) async fn route(
 ) -> Response {
     let (parts, body) = request.into_parts();
     let body = ReplayableBody::new(body);
-    let context = Arc::new(SessionContext { body: body.clone(), cookies: Mutex::default(), cached: OnceLock::new() });
+    let context = Arc::new(SessionContext {
+        body: body.clone(),
+        cookies: Mutex::default(),
+        cached: OnceLock::new(),
+        skipped_for: OnceLock::new(),
+    });
     let mut request = Request::from_parts(parts.clone(), Body::new(body));
     request.extensions_mut().insert(Arc::clone(&context));
     let mut response = router.call(request).await.into_response();
@@ -120,7 +131,8 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     // Boxed, so that it doesn't make the future of every request larger.
     let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
 
-    if let Some(context) = parts.extensions.get::<Arc<SessionContext>>() {
+    let context = parts.extensions.get::<Arc<SessionContext>>();
+    if let Some(context) = context {
         context.cookies.lock().extend(cookies);
         if !is_fresh && let Ok(Some(user)) = &user {
             context.cached.get_or_init(|| (session, Arc::clone(user)));
@@ -135,9 +147,24 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
             (Some(overload), Unavailable::Unreachable) => overload.expect_retry(),
             (None, _) | (_, Unavailable::Failed) => {}
         }
+        if let (Some(context), Unavailable::Overloaded) = (context, unavailable) {
+            // Guests are interrupted less often the longer the application hangs.
+            let backoff = forward_auth.silence().clamp(MissingCheck::BACKOFF_MIN, MissingCheck::BACKOFF_MAX);
+            context.skipped_for.get_or_init(|| wait + backoff);
+        }
+
         let detail = "The application can't check your session now. Try again in a moment.";
         Problem::new(Code::NotReady, detail).with("session", true).retry_after(wait)
     })
+}
+
+/// Why a caller is a guest for now, if a later request with the same cookies may identify them.
+pub(super) fn missing_check(caller: &Caller, parts: &Parts) -> Option<MissingCheck> {
+    if !matches!(caller, Caller::Unidentified(_, problem) if problem.code() == Code::NotReady) {
+        return None;
+    }
+    let skipped_for = parts.extensions.get::<Arc<SessionContext>>().and_then(|context| context.skipped_for.get());
+    Some(skipped_for.map_or(MissingCheck::Failed, |&retry_after| MissingCheck::Skipped { retry_after }))
 }
 
 /// A full node doesn't call the application for a stream that it would reject anyway.

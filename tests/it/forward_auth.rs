@@ -1,5 +1,6 @@
 //! `--auth-url`: signing in with the session of an application.
 
+mod guests;
 mod refresh;
 
 use std::sync::{Arc, Mutex};

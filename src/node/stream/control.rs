@@ -169,7 +169,11 @@ impl Stream {
 
     /// Whether this stream makes its user a member of a topic, or is listed by the hub.
     pub(super) fn is_member(&self) -> bool {
+        (self.presence.is_some() || self.hub().is_some()) && self.has_presence_topic()
+    }
+
+    pub(super) fn has_presence_topic(&self) -> bool {
         let has_presence = |machine: &Machine| self.selection.topics.iter().any(|topic| machine.has_presence(topic));
-        (self.presence.is_some() || self.hub().is_some()) && self.node.inner.consensus.replica().read(has_presence)
+        self.node.inner.consensus.replica().read(has_presence)
     }
 }

@@ -51,6 +51,7 @@ use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
 use self::raw::Raw;
+pub(crate) use self::recheck::MissingCheck;
 use self::recheck::Recheck;
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
@@ -181,7 +182,7 @@ impl Node {
             gap_topics_max,
             subscriber,
         } = request;
-        let Subscriber { auth, key, allowed, address, payer } = subscriber;
+        let Subscriber { auth, key, allowed, address, payer, missing_check } = subscriber;
         let from = subscription.start_position();
         let selection = Arc::new(selection);
         let subject = || UserId::parse(auth.as_ref()?.bearer.subject.as_ref()?).ok();
@@ -195,7 +196,11 @@ impl Node {
         let issued_at = auth.as_ref().and_then(|auth| auth.bearer.issued_at);
         let presence = presence_user.map(|user| Box::new(self.join_topics(user, issued_at, &selection)));
         let recheck_interval = [recheck_interval, self.inner.settings.presence_recheck].into_iter().flatten().min();
-        let recheck = recheck_interval.filter(|_| presence.is_some()).map(Recheck::after).map(Box::new);
+        let recheck = if presence.is_some() {
+            recheck_interval.map(Recheck::after)
+        } else {
+            missing_check.map(Recheck::of_guest)
+        };
         let known = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
         let last_sent = Instant::now();
         let mut stream = Stream {
@@ -222,7 +227,7 @@ impl Node {
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth, key))),
             presence,
             watch: (!presence_targets.is_empty()).then(|| Box::new(Watch { targets: presence_targets, known })),
-            recheck,
+            recheck: recheck.map(Box::new),
         };
         if stream.is_pinned() {
             stream.migration.pin(&self.inner.migrations);

@@ -2,6 +2,8 @@
 //!
 //! A proxy acknowledges what the node sends, also for a client that has vanished, until its own kernel gives up: after a quarter
 //! of an hour on Linux. No stream ends whose client can't come back.
+//!
+//! A guest whose cookies couldn't be checked is rechecked too, so that their next request identifies them.
 
 use std::time::Duration;
 
@@ -17,17 +19,45 @@ const WINDOW_MAX: Duration = Duration::from_secs(10);
 /// The pause of the clients that wait for the end. It can be short, since they don't all return at once.
 const RETRY: Duration = Duration::from_millis(250);
 
+/// Why a subscriber is served as a guest, although they may be signed in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MissingCheck {
+    /// The node has shed the check, and expects to have room for it after this time.
+    Skipped { retry_after: Duration },
+    /// The check has failed, and may fail again each time. So it is only repeated if it would make the user a member.
+    Failed,
+}
+
+impl MissingCheck {
+    /// The shortest time until a skipped check is repeated.
+    pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
+
+    /// The time until a check is repeated while the application is down.
+    pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
+}
+
 /// When a stream is rechecked.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recheck {
     interval: Duration,
     /// When its window begins.
     pub(super) due: Instant,
+    /// `None` for the stream of an identified user.
+    missing_check: Option<MissingCheck>,
 }
 
 impl Recheck {
     pub(super) fn after(interval: Duration) -> Self {
-        Self { interval, due: Instant::now() + interval.saturating_sub(window(interval)) }
+        Self { interval, due: Instant::now() + interval.saturating_sub(window(interval)), missing_check: None }
+    }
+
+    pub(super) fn of_guest(missing_check: MissingCheck) -> Self {
+        let backoff = match missing_check {
+            MissingCheck::Skipped { retry_after } => retry_after,
+            MissingCheck::Failed => MissingCheck::BACKOFF_MAX,
+        };
+        let jitter = backoff.min(MissingCheck::BACKOFF_MAX).mul_f64(fastrand::f64());
+        Self { missing_check: Some(missing_check), ..Self::after(backoff + jitter) }
     }
 }
 
@@ -38,12 +68,11 @@ impl Stream {
             return false;
         };
         let window = window(recheck.interval);
+        let missing_check = recheck.missing_check;
         // Its topics may have presence by then.
-        *recheck = Recheck::after(recheck.interval);
-        // A client that is waiting for this node would take the member's place.
-        let is_contested = || self.node.inner.overload.report().expects_clients;
-        let is_asked =
-            self.ending.deadline().is_none() && self.is_member() && self.can_be_reopened() && !is_contested();
+        recheck.due = Recheck::after(recheck.interval).due;
+
+        let is_asked = self.ending.deadline().is_none() && self.needs_recheck(missing_check);
         if is_asked {
             let mut retry = String::new();
             frame::retry(RETRY, &mut retry);
@@ -61,12 +90,25 @@ impl Stream {
         is_asked
     }
 
-    /// The reader of a raw stream may not know how to resume. The route for one topic answers 404 once that has expired.
+    fn needs_recheck(&self, missing_check: Option<MissingCheck>) -> bool {
+        match missing_check {
+            // A client that is waiting for this node would take the member's place.
+            None => self.is_member() && self.can_be_reopened() && !self.node.inner.overload.report().expects_clients,
+            // This client is one of those that an overloaded node has told when to return.
+            Some(MissingCheck::Skipped { .. }) => self.is_resumable(),
+            Some(MissingCheck::Failed) => self.has_presence_topic() && self.can_be_reopened(),
+        }
+    }
+
     pub(super) fn can_be_reopened(&self) -> bool {
+        self.is_resumable() && !self.node.inner.overload.is_overloaded()
+    }
+
+    /// The reader of a raw stream may not know how to resume. The route for one topic answers 404 once that has expired.
+    fn is_resumable(&self) -> bool {
         let is_found = |topic: &TopicName| self.node.knows_topic(topic) || self.node.creates_topic(topic);
         !self.is_raw()
             && self.node.check_serving().is_ok()
-            && !self.node.inner.overload.is_overloaded()
             && (!self.ends_with_topic || self.selection.topics.iter().all(is_found))
     }
 }

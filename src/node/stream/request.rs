@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{KnownVersions, PollRequest, StreamAuth};
+use super::{KnownVersions, MissingCheck, PollRequest, StreamAuth};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
@@ -68,6 +68,8 @@ pub(crate) struct Subscriber {
     pub(crate) address: Option<SocketAddr>,
     /// Is charged for the stream's searches.
     pub(crate) payer: Payer,
+    /// Set for a guest who may be signed in.
+    pub(crate) missing_check: Option<MissingCheck>,
 }
 
 /// Where a stream starts.
