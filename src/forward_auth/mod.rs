@@ -7,12 +7,14 @@
 //! - The cache key covers the credentials and the site: users never share a response.
 //! - Requests with the same key wait for one call. Only the first gets its `Set-Cookie`: strangers may send equal cookies.
 //! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
+//! - A response that isn't cached serves no later request, except for the next [polls] of the same series.
 //! - Before a request is rejected on a response that it has not caused, that response is [refreshed](refresh).
 //! - A call outlives the requests that wait for it, and keeps its permit: the application goes on working on an abandoned call.
 
 mod concurrency;
 mod lookup;
 mod permits;
+mod polls;
 mod pool;
 mod refresh;
 mod response;
@@ -31,6 +33,7 @@ use tokio::time::Instant;
 use self::concurrency::Outcome;
 use self::lookup::{Answer, Attempt, Lookup, RESPONSE_TIMEOUT};
 use self::permits::Permits;
+use self::polls::PollResults;
 use self::refresh::Refresh;
 use self::response::StatusError;
 pub(crate) use self::site::Arrival;
@@ -105,6 +108,7 @@ pub struct ForwardAuth {
     client: OnceCell<Client>,
     permits: Permits,
     cache: Cache<Cached>,
+    poll_results: PollResults,
     state: Mutex<State>,
 }
 
@@ -112,6 +116,8 @@ pub struct ForwardAuth {
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     key: Fingerprint,
+    /// For a continued poll, the key of its session, series and topics.
+    poll_key: Option<Fingerprint>,
     headers: HeaderMap,
     /// When the request arrived.
     arrived: Instant,
@@ -184,6 +190,7 @@ impl ForwardAuth {
             client: OnceCell::new(),
             permits: Permits::new(),
             cache: Cache::default(),
+            poll_results: PollResults::default(),
             state: Mutex::default(),
         }
     }
@@ -200,15 +207,19 @@ impl ForwardAuth {
         credentials
     }
 
-    /// The session of a request with these [credentials](Self::credentials).
-    pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>) -> Session {
+    /// The session of a request with these [credentials](Self::credentials). `poll_series` identifies the series that
+    /// the request continues, if it is a poll.
+    pub(crate) fn session(&self, mut headers: HeaderMap, arrival: Arrival<'_>, poll_series: Option<&str>) -> Session {
         let site = site::headers(&self.sites, self.url.expose(), arrival);
         let client = arrival.client.filter(|_| !site.is_empty()).and_then(|ip| ip.to_string().parse().ok());
         headers.extend(site);
         let lines = headers.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
-        let key = Fingerprint::of(&lines.collect::<String>());
+        let text: String = lines.collect();
+        let key = Fingerprint::of(&text);
+        let poll_key = poll_series.map(|series| Fingerprint::of(&format!("{text}\n{series}")));
+
         headers.extend(client.map(|client: HeaderValue| (HeaderName::from_static("x-forwarded-for"), client)));
-        Session { key, headers, arrived: Instant::now() }
+        Session { key, poll_key, headers, arrived: Instant::now() }
     }
 
     /// Identifies a session, if possible by a cached response that wasn't revoked. `will_retry`: the client retries automatically
@@ -223,10 +234,17 @@ impl ForwardAuth {
         let (lookup, own_attempt) = {
             // Under the lock, or a call could end between the cache lookup and that of `pending`, and be made again.
             let mut state = self.lock();
-            let cached = self.cache.get(key).and_then(|cached| cached.valid_user());
+            let latest = self.cache.get(key);
+            let cached = latest.as_deref().and_then(Cached::valid_user);
             if let Some(user) = cached.filter(|user| !is_revoked(&user.principal)) {
                 return Identity::without_call(Ok(Some(user)));
             }
+            if let Some(poll_key) = session.poll_key
+                && let Some(result) = self.poll_results.get(poll_key, latest.as_deref(), is_revoked)
+            {
+                return Identity::without_call(Ok(result.user.clone()));
+            }
+
             match state.pending.get(&key) {
                 Some(lookup) if self.permits.has_spare() => (lookup.clone(), lookup.try_hedge()),
                 Some(lookup) => (lookup.clone(), None),
@@ -240,7 +258,7 @@ impl ForwardAuth {
             // In its own task, since the request may be dropped.
             tokio::spawn(Arc::clone(self).look_up(session.clone(), lookup.clone(), attempt, will_retry));
         }
-        self.wait_for(&lookup, own_attempt).await
+        self.wait_for(session, &lookup, own_attempt).await
     }
 
     /// How long the application has been called without a usable response.
@@ -257,9 +275,12 @@ impl ForwardAuth {
     }
 
     /// `own_attempt` is the call that the waiting request has caused, if any.
-    async fn wait_for(&self, lookup: &Lookup, own_attempt: Option<Attempt>) -> Identity {
+    async fn wait_for(&self, session: &Session, lookup: &Lookup, own_attempt: Option<Attempt>) -> Identity {
         match lookup.answer().await {
             Some(Answer { attempt, user, cookies }) if own_attempt == Some(attempt) => {
+                if let Ok(user) = &user {
+                    self.poll_results.insert(session, user.clone());
+                }
                 Identity { user, cookies, is_fresh: true }
             }
             Some(Answer { user, .. }) => Identity::without_call(user),

@@ -28,7 +28,7 @@ impl ForwardAuth {
     /// application may have granted the permission in between.
     pub(crate) async fn refresh(self: &Arc<Self>, session: &Session) -> Identity {
         match self.join_refresh(session) {
-            Some((lookup, own_attempt)) => self.wait_for(&lookup, own_attempt).await,
+            Some((lookup, own_attempt)) => self.wait_for(session, &lookup, own_attempt).await,
             None => Identity::without_call(Err(Unavailable::Overloaded)),
         }
     }

@@ -45,7 +45,7 @@ impl<A: FromParameters, B: FromParameters, C: FromParameters> FromParameters for
 pub(super) struct Parameters(Vec<(String, Vec<u8>)>);
 
 impl Parameters {
-    fn parse(query: &str) -> Self {
+    pub(super) fn parse(query: &str) -> Self {
         let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (String::from_utf8_lossy(&decode(name)).into_owned(), decode(value))

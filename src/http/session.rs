@@ -26,6 +26,7 @@ use super::metrics::StreamResult;
 use super::refusal::{Attribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
 use super::retry_later::is_raw_stream;
+use super::routes::polling;
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin};
 use crate::auth::{Credential, Principal};
@@ -127,7 +128,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
     let will_retry = overload.is_some() && !is_raw_stream(&parts.uri);
-    let session = forward_auth.session(credentials, arrival);
+    let session = forward_auth.session(credentials, arrival, polling::continued_series(parts).as_deref());
     // Boxed, so that it doesn't make the future of every request larger.
     let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
 

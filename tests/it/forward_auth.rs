@@ -1,6 +1,7 @@
 //! `--auth-url`: signing in with the session of an application.
 
 mod guests;
+mod polls;
 mod refresh;
 
 use std::sync::{Arc, Mutex};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use jiff::SignedDuration;
@@ -59,6 +60,17 @@ impl PollQuery {
     pub(super) fn request(&self) -> Option<PollRequest> {
         self.wait.map(|wait| PollRequest { wait, token: self.token })
     }
+}
+
+/// If a request continues a series of polls, returns a text that identifies the series and what it selects.
+pub(in crate::http) fn continued_series(parts: &Parts) -> Option<String> {
+    if parts.uri.path() != "/sse" {
+        return None;
+    }
+    let mut parameters = Parameters::parse(parts.uri.query()?);
+    let token = PollQuery::from_parameters(&mut parameters).ok()?.token?;
+    let selection = ["topic", "match", "presence", "user"].map(|name| parameters.all(name).ok());
+    Some(format!("{} {selection:?}", token.series))
 }
 
 /// The check has the path of a stream, so that proxies apply the same rules to it. It reveals nothing, and needs no token.

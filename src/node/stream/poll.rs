@@ -42,7 +42,7 @@ pub(crate) struct PollRequest {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PollToken {
     /// The stream number under which the user's history lists all of these polls.
-    series: u64,
+    pub(crate) series: u64,
     /// The client has all changes of presence up to this version.
     presence_version: u64,
     /// The number of deletions in the cluster, if the poll has reported one that the next poll may repeat.

@@ -1,0 +1,90 @@
+//! Lets a series of polls reuse a result that may not be cached, as a stream keeps the result that it was opened with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Cached, Session};
+use crate::auth::{Cache, Credential, Fingerprint, Principal};
+use crate::domain::Timestamp;
+
+/// How long a result is reused, and so how late a page that polls notices a sign-in or a sign-out.
+const REUSE_MAX: Duration = Duration::from_secs(10);
+
+/// The last result of each series. They have a cache of their own, so that guests can't evict the sessions of users.
+#[derive(Debug, Default)]
+pub(super) struct PollResults(Cache<PollResult>);
+
+#[derive(Debug)]
+pub(super) struct PollResult {
+    /// `None` if nobody is signed in.
+    pub(super) user: Option<Arc<Credential>>,
+    /// When the poll arrived that has caused the call.
+    asked: Instant,
+}
+
+impl PollResults {
+    /// Keeps the result of a call that this request has caused, if the request is a continued poll.
+    pub(super) fn insert(&self, session: &Session, user: Option<Arc<Credential>>) {
+        if let Some(key) = session.poll_key {
+            self.0.insert(key, &Arc::new(PollResult { user, asked: session.arrived }));
+        }
+    }
+
+    /// The result that a poll may reuse. `latest` is the application's latest known response for the same session.
+    pub(super) fn get(
+        &self,
+        key: Fingerprint,
+        latest: Option<&Cached>,
+        is_revoked: impl Fn(&Principal) -> bool,
+    ) -> Option<Arc<PollResult>> {
+        let result = self.0.get(key)?;
+        if result.asked.elapsed() >= REUSE_MAX || latest.is_some_and(|latest| result.is_contradicted_by(latest)) {
+            return None;
+        }
+
+        let is_expired = |user: &Principal| user.expires_at.is_some_and(|at| at <= Timestamp::now());
+        if result.user.as_ref().is_some_and(|user| is_expired(&user.principal) || is_revoked(&user.principal)) {
+            return None;
+        }
+        Some(result)
+    }
+}
+
+impl PollResult {
+    /// Whether somebody has signed in or out since.
+    fn is_contradicted_by(&self, response: &Cached) -> bool {
+        let [before, now] =
+            [&self.user, &response.user].map(|user| user.as_ref().map(|user| &user.principal.bearer.subject));
+        response.began >= self.asked && before != now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use reqwest::header::HeaderMap;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::auth::Rights;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_result_ends_ten_seconds_after_its_request_or_when_it_expires() {
+        let key = Fingerprint::of("a series");
+        let session = Session { key, poll_key: Some(key), headers: HeaderMap::new(), arrived: Instant::now() };
+        let is_reused = |expires_at: Timestamp| {
+            let user = Principal { expires_at: Some(expires_at), ..Principal::anonymous(Rights::default()) };
+            let results = PollResults::default();
+            results.insert(&session, Some(Arc::new(Arc::new(user).into())));
+            results.get(key, None, |_| false).is_some()
+        };
+
+        advance(Duration::from_millis(9_999)).await;
+        assert!(is_reused(Timestamp::MAX));
+        assert!(!is_reused(Timestamp::now()));
+
+        advance(Duration::from_millis(1)).await;
+        assert!(!is_reused(Timestamp::MAX));
+    }
+}
