@@ -288,6 +288,32 @@ fn a_crowd_stays_online_and_loses_nothing_while_nodes_are_killed_and_restarted()
     assert_eq!(status.success(), row["elections_without_fault"] == 0.0 && row["refused"] == 0, "{stderr}");
 }
 
+/// Kills one of three limited nodes. A busy machine may cause further elections, so the exit code isn't checked.
+fn check_kill(arguments: &str) {
+    let load = "--users 60 --rate 50 --seconds 0.3 --settle 0 --leavers 0";
+    let Output { stdout, stderr, .. } =
+        bench(&format!("crowd --scenario kill --cpu-limit 0.5 {load} {arguments} --json"));
+    let report: Value = serde_json::from_slice(&stdout).expect("JSON");
+    assert_eq!(report["failures"], json!([]), "{}", String::from_utf8_lossy(&stderr));
+
+    let row = &report["rows"][0];
+    assert_eq!((count(row, "online"), &row["unfinished"]), (60, &json!([])), "{row}");
+    assert_eq!(count(row, "delivered"), count(row, "acknowledged"), "{row}");
+    assert_positive(row, &["displaced"]);
+    assert_positive(&row["to_connected"], &["delivered"]);
+}
+
+#[test]
+fn users_with_their_own_tls_connections_return_after_a_kill() {
+    check_kill("--tls-per-user rsa");
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn users_behind_the_nginx_of_the_production_guide_return_after_a_kill() {
+    check_kill("--tls-per-user ecdsa --proxy nginx");
+}
+
 /// Runs a crowd on one node, where a busy machine can't cause an election. The run fails if it breaks a promise.
 fn crowd_on_one_node(arguments: &str) -> Value {
     rows(&format!("crowd --nodes 1 --rate 1 --group-rate 0.1 --settle 0 --patience 120 {arguments}")).remove(0)

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, Command, value_parser};
 use crate::load::message::PayloadCodec;
 use crate::modes::crowd::Scenario;
 use crate::systems::{ProxyKind, System};
-use crate::wire::Transport;
+use crate::wire::{KeyType, Transport};
 
 pub(super) const SERVE_AXUM: &str = "serve-axum";
 pub(super) const SERVE_BASELINE: &str = "serve-floor";
@@ -157,6 +157,16 @@ pub(super) fn command() -> Command {
             argument("scenario", "failover", "What happens to the users", one_of(&Scenario::ALL, Scenario::name))
                 .value_name("NAME"),
             count("nodes", "3", "Nodes in the cluster"),
+            Arg::new("cpu-limit")
+                .long("cpu-limit")
+                .value_name("CORES")
+                .value_parser(float_parser(0.01, 64.0))
+                .help("Limit each node to this many cores in `kill`, such as 0.25"),
+            Arg::new("tls-per-user")
+                .long("tls-per-user")
+                .value_name("KEY")
+                .value_parser(one_of(&KeyType::ALL, KeyType::name))
+                .help("Give each user their own TLS connection, with this server key, and don't pace reconnects"),
             Arg::new("proxy")
                 .long("proxy")
                 .value_name("NAME")
@@ -300,11 +310,15 @@ fn list(name: &'static str, default: &'static str, help: &'static str) -> Arg {
 }
 
 fn float_in_range(name: &'static str, default: &'static str, help: &'static str, min: f64, max: f64) -> Arg {
+    argument(name, default, help, float_parser(min, max))
+}
+
+fn float_parser(min: f64, max: f64) -> ValueParser {
     let parse = move |text: &str| {
         let number = text.parse::<f64>().ok().filter(|number| (min..=max).contains(number));
         number.ok_or_else(|| format!("a number from {min} to {max}"))
     };
-    argument(name, default, help, parse)
+    parse.into()
 }
 
 fn seconds(name: &'static str, default: &'static str, help: &'static str) -> Arg {

@@ -173,6 +173,8 @@ pub(crate) fn parse() -> Invocation {
                 manual: matches.get_one("manual").cloned().unwrap_or_else(|| PathBuf::from(Proxy::MANUAL)),
             }),
             users: many(matches, "users"),
+            tls_per_user: matches.get_one("tls-per-user").copied(),
+            cpu_limit: matches.get_one("cpu-limit").copied(),
             event_sources: Percent(one(matches, "event-sources")),
             leavers: Percent(one(matches, "leavers")),
             application: Capacity { workers: one(matches, "auth-workers"), call_seconds: one(matches, "auth-seconds") },
@@ -212,7 +214,8 @@ pub(crate) fn parse() -> Invocation {
 /// The clients of a mode. Those without arguments for them have the default.
 fn clients(mode: &str, matches: &ArgMatches) -> Clients {
     if mode == "crowd" {
-        let transport = if matches.contains_id("proxy") { Transport::Http1 } else { Transport::Http2 };
+        let is_plain = matches.contains_id("proxy") && !matches.contains_id("tls-per-user");
+        let transport = if is_plain { Transport::Http1 } else { Transport::Http2 };
         return Clients { transport, tokens: true, compress: false, audience: Audience::OneUser };
     }
     if !matches.ids().any(|id| id == "transport") {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 
 use crate::load::audience::Audience;
-use crate::wire::{IDENTITY, Transport};
+use crate::wire::{Transport, identity};
 
 /// The default is the cheapest kind: anonymous subscribers of one topic, without TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -34,8 +34,8 @@ impl Clients {
 
 /// Writes the certificate and the key of a server, and returns their paths.
 pub(super) fn write_identity(dir: &Path) -> Result<[String; 2]> {
-    let certificate = write(dir, "certificate.pem", &IDENTITY.cert.pem())?;
-    Ok([certificate, write(dir, "key.pem", &IDENTITY.signing_key.serialize_pem())?])
+    let certificate = write(dir, "certificate.pem", &identity().cert.pem())?;
+    Ok([certificate, write(dir, "key.pem", &identity().signing_key.serialize_pem())?])
 }
 
 /// Writes a file, and returns its path.

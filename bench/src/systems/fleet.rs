@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
+use super::cpu_limit::CpuLimit;
 use super::server::Server;
 use super::{Cluster, Proxy, Setup, System, centrifugo, redis};
 use crate::load::crowd::Route;
@@ -20,7 +21,8 @@ const METRICS_RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Fleet {
     nodes: Nodes,
     addresses: Vec<SocketAddr>,
-    proxy: Option<(Server, SocketAddr)>,
+    proxy: Option<(Server, Route)>,
+    cpu_limits: Vec<CpuLimit>,
     /// The versions, and the settings that differ from the defaults.
     pub(crate) configuration: String,
     dir: TempDir,
@@ -29,7 +31,7 @@ pub(crate) struct Fleet {
 #[derive(Debug)]
 enum Nodes {
     Repl(Cluster),
-    Centrifugo { nodes: Vec<(Server, SocketAddr)>, _redis: Server },
+    Centrifugo { nodes: Vec<(Server, SocketAddr)>, redis: Server },
 }
 
 impl Fleet {
@@ -53,13 +55,13 @@ impl Fleet {
                 redis::version(address).await?
             );
             let addresses: Vec<_> = nodes.iter().map(|(_, address)| *address).collect();
-            (addresses, configuration, Nodes::Centrifugo { nodes, _redis: server })
+            (addresses, configuration, Nodes::Centrifugo { nodes, redis: server })
         } else {
             let cluster = Cluster::start(setup, dir.path(), count, &[]).await?;
             let configuration = format!("repl {} {}", cluster.version(), cluster.settings().join(" "));
             (cluster.addresses(), configuration, Nodes::Repl(cluster))
         };
-        Ok(Self { nodes, addresses, proxy: None, configuration, dir })
+        Ok(Self { nodes, addresses, proxy: None, cpu_limits: Vec::new(), configuration, dir })
     }
 
     /// Puts a proxy for this many users in front of the nodes.
@@ -70,7 +72,24 @@ impl Fleet {
     }
 
     pub(crate) fn route(&self) -> Route {
-        self.proxy.as_ref().map_or_else(|| Route::Nodes(self.addresses.clone()), |(_, address)| Route::Proxy(*address))
+        self.proxy.as_ref().map_or_else(|| Route::Nodes(self.addresses.clone()), |(_, route)| route.clone())
+    }
+
+    /// Limits each running node, and Redis, to this many cores. A proxy has no limit.
+    pub(crate) fn limit_cpu(&mut self, cores: f64) -> Result<()> {
+        let pids: Vec<u32> = match &self.nodes {
+            Nodes::Repl(cluster) => cluster.pids().collect(),
+            Nodes::Centrifugo { nodes, redis } => {
+                nodes.iter().map(|(node, _)| node.pid()).chain([redis.pid()]).collect()
+            }
+        };
+        self.cpu_limits = pids.into_iter().map(|pid| CpuLimit::apply(pid, cores)).collect::<Result<_>>()?;
+        self.configuration = format!("{}; {cores} cores for each server", self.configuration);
+        Ok(())
+    }
+
+    pub(crate) fn lift_cpu_limits(&mut self) {
+        self.cpu_limits.clear();
     }
 
     pub(crate) fn proxy_pid(&self) -> Option<u32> {

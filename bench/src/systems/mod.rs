@@ -9,6 +9,7 @@ mod axum;
 mod baseline;
 mod centrifugo;
 mod clients;
+mod cpu_limit;
 mod etcd;
 mod fleet;
 mod mercure;

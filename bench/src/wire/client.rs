@@ -1,6 +1,7 @@
 //! How a client connects, and what it sends with every request.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use aws_lc_rs::hmac;
@@ -53,6 +54,8 @@ pub(crate) enum Transport {
 pub(crate) struct Client {
     pub(super) tls: Option<Tls>,
     pub(super) http2: bool,
+    /// Set for [a single device](Self::on_device).
+    pub(super) device_address: Option<IpAddr>,
     /// Complete lines, including line breaks.
     pub(super) headers: String,
     /// The claims of a subscriber's token.
@@ -110,6 +113,13 @@ impl Client {
 
     pub(crate) fn with_browser_headers(self) -> Self {
         self.with_headers(BROWSER_HEADERS)
+    }
+
+    /// The same client on one user's device. It has its own address and TLS sessions, and opens an HTTP/2 connection for each
+    /// request.
+    pub(crate) fn on_device(&self, address: IpAddr) -> Self {
+        let tls = self.tls.as_ref().map(|tls| tls.keeping_sessions(1));
+        Self { tls, device_address: Some(address), ..self.clone() }
     }
 
     pub(crate) fn accepting_gzip(self) -> Self {

@@ -4,6 +4,7 @@
 mod client;
 pub(crate) mod http;
 mod http2;
+mod identity;
 pub(crate) mod jetstream;
 mod link;
 mod multiplex;
@@ -18,11 +19,12 @@ use std::net::SocketAddr;
 use anyhow::{Error, Result};
 
 pub(crate) use self::client::{Client, TOKEN_SECRET, Transport, token};
+pub(crate) use self::identity::{KeyType, SERVER_NAME, identity};
 pub(crate) use self::link::{Call, Link, ResponseBody};
 pub(crate) use self::multiplex::Multiplexer;
 pub(crate) use self::nats::{Ack, SUBJECT, request as nats_request};
 pub(crate) use self::redis::command as redis_command;
-pub(crate) use self::socket::{ByteCount, IDENTITY};
+pub(crate) use self::socket::ByteCount;
 pub(crate) use self::sse::Event;
 pub(crate) use self::stream::{Stream, SubscribeEndpoint, SubscribedWhen};
 

@@ -1,4 +1,4 @@
-//! An HTTP/2 connection that many clients share.
+//! An HTTP/2 connection that many clients share, unless the client is [a single device](Client::on_device).
 
 use std::io::{Error, Result};
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{Request, Response};
-use tokio::net::TcpStream;
+use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 
 use super::{Client, http2};
@@ -41,6 +41,11 @@ impl Multiplexer {
     }
 
     async fn sender(&self) -> Result<SendRequest<Bytes>> {
+        // A connection that isn't kept closes at the end of its request.
+        if self.client.device_address.is_some() {
+            return Box::pin(self.connect()).await;
+        }
+
         let mut connection = self.connection.lock().await;
         if let Some(sender) = connection.clone()
             && let Ok(sender) = sender.ready().await
@@ -52,7 +57,12 @@ impl Multiplexer {
     }
 
     async fn connect(&self) -> Result<SendRequest<Bytes>> {
-        let tcp = TcpStream::connect(self.server).await?;
+        let local = TcpSocket::new_v4()?;
+        if let Some(address) = self.client.device_address {
+            local.bind(SocketAddr::new(address, 0))?;
+        }
+        let tcp = local.connect(self.server).await?;
+
         let socket = self.client.socket(tcp, 0).await?;
         let handshake = http2::like_chrome()
             // Requests pile up during a slow handshake, and are sent before the server has said how many it takes.

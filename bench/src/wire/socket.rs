@@ -2,11 +2,10 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 
-use rcgen::{CertifiedKey, KeyPair};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
@@ -17,17 +16,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-const SERVER_NAME: &str = "localhost";
+use super::{SERVER_NAME, identity};
 
 /// Without a buffer, rustls makes a system call for every 4 KiB.
 const TLS_READ_BYTES: usize = 32 * 1024;
 
 /// The sessions that a client keeps: eight for each of a few servers.
 const SESSIONS_MAX: usize = 32;
-
-/// The self-signed certificate (ECDSA, P-256) that all servers present, and its key.
-pub(crate) static IDENTITY: LazyLock<CertifiedKey<KeyPair>> =
-    LazyLock::new(|| rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]).expect("the name is valid"));
 
 /// The TLS settings of clients, by their number. Clients that keep no sessions share them.
 #[derive(Clone, Debug)]
@@ -59,7 +54,7 @@ impl Tls {
             ..default_provider()
         };
         let mut roots = RootCertStore::empty();
-        roots.add(IDENTITY.cert.der().clone()).expect("the certificate is valid");
+        roots.add(identity().cert.der().clone()).expect("the certificate is valid");
         let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .expect("the cipher suite is one of TLS 1.3")

@@ -3,6 +3,7 @@
 //! A user reads a topic of their own, which has presence, and that of their group. Each is a task that behaves like the
 //! TypeScript client or like an `EventSource`, and checks what it receives. Behind a proxy, each stream has an HTTP/1.1
 //! connection. Otherwise users share HTTP/2 connections, since a machine has far fewer descriptors than a large crowd has users.
+//! A smaller crowd can have [a TLS connection for each user](Behaviour::has_own_connections).
 
 mod application;
 mod backend;
@@ -16,7 +17,7 @@ mod topics;
 mod user;
 
 use std::mem;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,8 +32,8 @@ pub(crate) use self::application::{Application, Capacity, Usage};
 pub(crate) use self::backend::{Backend, Refusal};
 pub(crate) use self::presence::PresenceLog;
 pub(crate) use self::protocol::Protocol;
-pub(crate) use self::tally::Attempts;
 use self::tally::Tally;
+pub(crate) use self::tally::{Attempts, Timeliness};
 use self::throttle::Throttle;
 pub(crate) use self::topics::Topics;
 use self::user::User;
@@ -42,6 +43,12 @@ use crate::wire::{Client, Link, Multiplexer};
 
 /// Users who open their first stream at the same time, if they arrive early.
 const ARRIVING_MAX: usize = 1_000;
+
+/// The same limit for users who each need a TLS handshake.
+const CONNECTING_MAX: usize = 100;
+
+/// Users with their own connections have consecutive addresses. All of 127/8 is this machine.
+const FIRST_DEVICE: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 
 /// What the users have in common, and what they have received.
 #[derive(Debug)]
@@ -64,6 +71,8 @@ pub(crate) struct Behaviour {
     pub(crate) keep_alive: Duration,
     /// Whether users have a session cookie instead of a token.
     pub(crate) has_sessions: bool,
+    /// Whether each stream has its own TLS connection. Users then reconnect without the [`Throttle`].
+    pub(crate) has_own_connections: bool,
     pub(crate) event_sources: Percent,
     pub(crate) leavers: Percent,
 }
@@ -77,6 +86,7 @@ pub(crate) struct Percent(pub(crate) u8);
 pub(crate) enum Route {
     Nodes(Vec<SocketAddr>),
     Proxy(SocketAddr),
+    TlsProxy(SocketAddr),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +108,10 @@ struct Received {
 impl Crowd {
     pub(crate) fn new(topics: Topics, route: Route, behaviour: Behaviour) -> Result<Self> {
         ensure_descriptors(match &route {
-            Route::Nodes(nodes) => topics.users.div_ceil(Multiplexer::REQUESTS_MAX) * nodes.len(),
+            Route::Nodes(nodes) if !behaviour.has_own_connections => {
+                topics.users.div_ceil(Multiplexer::REQUESTS_MAX) * nodes.len()
+            }
+            Route::Nodes(_) | Route::TlsProxy(_) => topics.users,
             // The proxy inherits the limit, and needs two for each stream.
             Route::Proxy(_) => 2 * topics.users,
         })?;
@@ -119,6 +132,13 @@ impl Crowd {
         tokio::spawn(Arc::clone(&self.throttle).refill(runtime.clone()));
     }
 
+    /// Waits until a user may send a request.
+    async fn pace(&self) {
+        if !self.behaviour.has_own_connections {
+            self.throttle.wait().await;
+        }
+    }
+
     /// Starts these users on this runtime.
     pub(crate) async fn arrive(
         self: &Arc<Self>,
@@ -127,12 +147,23 @@ impl Crowd {
         runtime: &Handle,
     ) -> Result<()> {
         let client = self.route.client().with_browser_headers();
-        let turns = Arc::new(Semaphore::new(if arrival == Arrival::Early { ARRIVING_MAX } else { users.len() }));
+        let turns = Arc::new(Semaphore::new(match arrival {
+            Arrival::Early if self.behaviour.has_own_connections => CONNECTING_MAX,
+            Arrival::Early => ARRIVING_MAX,
+            Arrival::Late => users.len(),
+        }));
         for first in users.clone().step_by(Multiplexer::REQUESTS_MAX) {
-            let links = self.route.links(&client)?;
+            let shared_links = self.route.links(&client)?;
             for number in (first..users.end).take(Multiplexer::REQUESTS_MAX) {
+                let links = if self.behaviour.has_own_connections {
+                    let address = Ipv4Addr::from_bits(FIRST_DEVICE.to_bits() + u32::try_from(number)?);
+                    self.route.links(&client.on_device(address.into()))?
+                } else {
+                    Arc::clone(&shared_links)
+                };
+
                 let turn = Arc::clone(&turns).acquire_owned().await?;
-                let user = User::new(Arc::clone(self), number, arrival, turn).run(Arc::clone(&links));
+                let user = User::new(Arc::clone(self), number, arrival, turn).run(links);
                 if self.behaviour.leavers.includes(number) {
                     lock(&self.leavers).spawn_on(user, runtime);
                 } else {
@@ -162,7 +193,7 @@ impl Crowd {
     pub(crate) fn live_on(&self, node: usize) -> usize {
         match self.route {
             Route::Nodes(_) => *self.tally().live_on(node),
-            Route::Proxy(_) => 0,
+            Route::Proxy(_) | Route::TlsProxy(_) => 0,
         }
     }
 
@@ -203,13 +234,13 @@ impl Route {
     fn addresses(&self) -> &[SocketAddr] {
         match self {
             Self::Nodes(nodes) => nodes,
-            Self::Proxy(proxy) => std::slice::from_ref(proxy),
+            Self::Proxy(proxy) | Self::TlsProxy(proxy) => std::slice::from_ref(proxy),
         }
     }
 
     fn client(&self) -> Client {
         match self {
-            Self::Nodes(_) => Client::http2(),
+            Self::Nodes(_) | Self::TlsProxy(_) => Client::http2(),
             Self::Proxy(_) => Client::default(),
         }
     }

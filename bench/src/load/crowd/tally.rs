@@ -10,6 +10,9 @@ use crate::meter::histogram::Latencies;
 /// Longer waits are recorded as this.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
+/// A message that takes longer than this is late.
+const LATE_AFTER: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(crate) struct Tally {
     /// The users who have arrived, and have neither left nor given up.
@@ -30,6 +33,16 @@ pub(crate) struct Tally {
     /// How long users have waited for a stream since `returns_since`.
     pub(crate) returns: Latencies,
     returns_since: Instant,
+    /// When the run stopped waiting for users to return.
+    pub(crate) returns_until: Option<Instant>,
+    pub(crate) to_connected: Timeliness,
+}
+
+/// The deliveries that were due while some users were returning, to users who were connected at that moment.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Timeliness {
+    pub(crate) delivered: u64,
+    pub(crate) late: u64,
 }
 
 /// How many requests for a stream were sent, and how they have ended.
@@ -57,6 +70,8 @@ impl Tally {
             delivery: Latencies::up_to(WAIT_MAX),
             returns: Latencies::up_to(WAIT_MAX),
             returns_since: Instant::now(),
+            returns_until: None,
+            to_connected: Timeliness::default(),
         }
     }
 
@@ -64,6 +79,15 @@ impl Tally {
     pub(crate) fn time_returns_from(&mut self, now: Instant) {
         self.returns = Latencies::up_to(WAIT_MAX);
         self.returns_since = now;
+        self.to_connected = Timeliness::default();
+    }
+
+    /// Records a message for a user who was connected when it was due.
+    pub(super) fn record_timeliness(&mut self, due: Instant) {
+        if due >= self.returns_since && self.returns_until.is_none_or(|until| due < until) {
+            self.to_connected.delivered += 1;
+            self.to_connected.late += u64::from(due.elapsed() > LATE_AFTER);
+        }
     }
 
     pub(super) fn record_return(&mut self, waiting_since: Instant) {

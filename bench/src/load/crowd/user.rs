@@ -32,6 +32,8 @@ pub(super) struct User {
     crowd: Arc<Crowd>,
     page: Page,
     state: State,
+    /// When the user got a stream, and when they lost it, in turn.
+    transitions: Vec<Instant>,
     position: Position,
     nodes: Nodes,
     /// Attempts in a row that brought no event.
@@ -82,6 +84,7 @@ impl User {
         Self {
             page: Page { user, arrival, has_session: has_sessions, is_event_source: event_sources.includes(user) },
             state: State::Waiting { since: Instant::now() },
+            transitions: Vec::new(),
             position: protocol.start(),
             nodes: Nodes::new(crowd.route.addresses().len()),
             failures: 0,
@@ -104,7 +107,7 @@ impl User {
     async fn run_event_source(&mut self, link: &Link) {
         let mut retry = EVENT_SOURCE_RETRY;
         loop {
-            self.crowd.throttle.wait().await;
+            self.crowd.pace().await;
             let mut attempt = Attempt::default();
             let mut parser = Parser::default();
             let end = match Box::pin(self.open(link)).await {
@@ -129,7 +132,7 @@ impl User {
 
     async fn run_client(&mut self, links: &[Link]) {
         loop {
-            self.crowd.throttle.wait().await;
+            self.crowd.pace().await;
             let node = match self.nodes.choose(Instant::now()) {
                 Ok(node) => node,
                 Err(available) => {
@@ -219,13 +222,22 @@ impl User {
         if has_been_live {
             self.crowd.tally().delivery.record(payload.age_us());
         }
+
+        let due = Instant::now() - Duration::from_micros(payload.age_us());
+        let was_connected = self.transitions.partition_point(|at| *at <= due) % 2 == 1;
+        if was_connected {
+            self.crowd.tally().record_timeliness(due);
+        }
     }
 
     fn record_live(&mut self, node: usize) {
         self.turn = None;
         let mut tally = self.crowd.tally();
         match self.state {
-            State::Waiting { since } => tally.record_return(since),
+            State::Waiting { since } => {
+                tally.record_return(since);
+                self.transitions.push(Instant::now());
+            }
             State::Rechecking => {}
             State::Live { .. } => return,
         }
@@ -250,6 +262,7 @@ impl User {
         } else {
             tally.attempts.interrupted += 1;
             tally.waiting += 1;
+            self.transitions.push(Instant::now());
             State::Waiting { since: Instant::now() }
         };
     }
@@ -301,6 +314,7 @@ mod tests {
             protocol,
             keep_alive: Duration::ZERO,
             has_sessions: false,
+            has_own_connections: false,
             event_sources: Percent(100),
             leavers: Percent(0),
         };

@@ -19,6 +19,7 @@ use crate::meter::affinity;
 use crate::print_progress;
 use crate::report::{self, Report};
 use crate::systems::{Fleet, Proxy, Setup, System, SystemsUnderTest};
+use crate::wire::KeyType;
 
 pub(crate) const SYSTEMS: [System; 2] = [System::Repl3, System::Centrifugo];
 
@@ -36,6 +37,10 @@ pub(crate) struct Options {
     pub(crate) nodes: usize,
     pub(crate) proxy: Option<Proxy>,
     pub(crate) users: Vec<usize>,
+    /// If set, each user has their own TLS connection, and the certificate has this type of key.
+    pub(crate) tls_per_user: Option<KeyType>,
+    /// The cores for each server in [`Scenario::Kill`].
+    pub(crate) cpu_limit: Option<f64>,
     /// This applies only behind a proxy, since an `EventSource` can't change its node.
     pub(crate) event_sources: Percent,
     /// The users who leave at the end, to show that leaves are noticed.
@@ -57,8 +62,13 @@ pub(crate) struct Options {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    ensure!(options.scenario != Scenario::Failover || options.nodes >= 3, "a failover needs at least three nodes");
+    ensure!(!options.scenario.kills_a_node() || options.nodes >= 3, "a failover needs at least three nodes");
     ensure!(options.scenario != Scenario::Overload || options.proxy.is_some(), "an overload needs --proxy");
+    ensure!(options.scenario == Scenario::Kill || options.cpu_limit.is_none(), "--cpu-limit needs --scenario kill");
+    if let Some(key_type) = options.tls_per_user {
+        key_type.select()?;
+    }
+
     let mut report = Report::begin("crowd", &options.under_test.setup, options.clone())?;
     let _affinity = options.under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
     for users in &options.users {
@@ -75,12 +85,13 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 impl Options {
     fn behaviour(&self, system: System) -> Result<Behaviour> {
         let protocol = if system == System::Centrifugo { Protocol::Centrifugo } else { Protocol::Repl };
-        let needs_repl = self.proxy.is_some() || self.scenario != Scenario::Failover;
+        let needs_repl = self.proxy.is_some() || !self.scenario.kills_a_node();
         ensure!(protocol == Protocol::Repl || !needs_repl, "it is only measured in a failover without a proxy");
         Ok(Behaviour {
             protocol,
             keep_alive: Duration::from_secs(self.keep_alive_seconds as u64),
             has_sessions: self.scenario == Scenario::SignIn,
+            has_own_connections: self.tls_per_user.is_some(),
             event_sources: if self.proxy.is_some() { self.event_sources } else { Percent(0) },
             leavers: if self.scenario == Scenario::Overload { OVERLOAD_LEAVERS } else { self.leavers },
         })

@@ -147,7 +147,8 @@ impl Phase {
 
 /// All processes that this one has started, except for the proxy.
 fn servers(proxy_pid: Option<u32>) -> impl Iterator<Item = u32> {
-    tree(process::id()).into_iter().skip(1).filter(move |pid| Some(*pid) != proxy_pid)
+    let proxy = proxy_pid.map(tree).unwrap_or_default();
+    tree(process::id()).into_iter().skip(1).filter(move |pid| !proxy.contains(pid))
 }
 
 fn gb(kib: u64) -> f64 {

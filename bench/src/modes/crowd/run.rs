@@ -171,6 +171,10 @@ impl<'a> Run<'a> {
         Recovery { seconds, returns: tally.returns.summary() }
     }
 
+    pub(super) fn has_lost_patience(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
     /// Until every user has a live stream, and none on the node that is down.
     pub(super) async fn wait_for_streams(&mut self, down: Option<usize>) -> Result<()> {
         let are_back =
@@ -248,6 +252,7 @@ impl<'a> Run<'a> {
             delivered,
             errors,
             delivery: tally.delivery.summary(),
+            to_connected: tally.returns_until.map(|_| tally.to_connected),
             gaps: tally.gaps,
             closed_for_good: tally.closed_for_good,
             present,

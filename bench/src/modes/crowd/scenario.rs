@@ -1,6 +1,8 @@
 //! What happens to a crowd: the phases of each scenario, in their order.
 
-use anyhow::Result;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -15,11 +17,16 @@ pub(super) const OVERLOAD_LEAVERS: Percent = Percent(60);
 /// The name of the phase in which the streams of a killed node return.
 pub(super) const STORM: &str = "storm";
 
+/// Longer than any run.
+const FOREVER: Duration = Duration::from_secs(365 * 86_400);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Scenario {
     /// The leader is killed, and then every node restarts.
     Failover,
+    /// The leader is killed, and stays down. The nodes may have a CPU limit.
+    Kill,
     /// Twice as many users come as the nodes have places for, and then there is room.
     Overload,
     /// All users come at once, and a slow application has to check their sessions.
@@ -27,20 +34,26 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 3] = [Self::Failover, Self::Overload, Self::SignIn];
+    pub(crate) const ALL: [Self; 4] = [Self::Failover, Self::Kill, Self::Overload, Self::SignIn];
 
     /// The name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Failover => "failover",
+            Self::Kill => "kill",
             Self::Overload => "overload",
             Self::SignIn => "sign-in",
         }
     }
 
+    pub(super) fn kills_a_node(self) -> bool {
+        matches!(self, Self::Failover | Self::Kill)
+    }
+
     pub(super) async fn play(self, run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
         match self {
             Self::Failover => failover(run).await,
+            Self::Kill => lose_leader(run).await,
             Self::Overload => overload(run).await,
             Self::SignIn => sign_in(run).await,
         }
@@ -69,6 +82,51 @@ async fn failover(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
         run.phase(&format!("restart {}{role}", node + 1), elections, async |run| restart(run, node).await).await?;
     }
     Ok((recovery, Outcome::Failover))
+}
+
+async fn lose_leader(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {
+    let options = run.options;
+    run.arrive_early(run.crowd.topics.users).await?;
+    if let Some(cores) = options.cpu_limit {
+        run.fleet.limit_cpu(cores)?;
+    }
+    run.start_backend();
+    run.calm("all nodes", options.seconds).await?;
+
+    let victim = run.fleet.leader().await?.unwrap_or(0);
+    let displaced = streams_on(run, victim).await?;
+    let before = run.crowd.tally().attempts;
+    let killed = run.begin_recovery();
+
+    // The end of a phase reads the nodes' metrics, which an overloaded node may not serve. So the election has no phase of its own.
+    let storm = async |run: &mut Run<'_>| {
+        kill(run, victim).await?;
+        run.wait_for_streams(Some(victim)).await?;
+        run.crowd.tally().returns_until = Some(Instant::now());
+        if run.has_lost_patience() {
+            run.fleet.lift_cpu_limits();
+        }
+        Ok(())
+    };
+    run.phase(STORM, ANY_ELECTIONS, storm).await?;
+    let recovery = run.recovery_since(killed);
+    run.calm("one node down", options.seconds).await?;
+    run.fleet.lift_cpu_limits();
+
+    if options.proxy.is_none() {
+        run.outages.push(Outage { node: Some(victim), times: killed..killed + FOREVER });
+    }
+    let interrupted = run.crowd.tally().attempts.since(before).interrupted;
+    Ok((recovery, Outcome::Kill { displaced, dropped: interrupted.saturating_sub(displaced) }))
+}
+
+/// Behind a proxy, only the node knows how many streams it has.
+async fn streams_on(run: &Run<'_>, node: usize) -> Result<u64> {
+    if run.options.proxy.is_none() {
+        return Ok(run.crowd.live_on(node) as u64);
+    }
+    let nodes = run.fleet.counters().await?;
+    Ok(nodes.get(node).context("no such node")?.get("http_streams").to_string().parse()?)
 }
 
 async fn overload(run: &mut Run<'_>) -> Result<(Recovery, Outcome)> {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::phase::Phase;
-use crate::load::crowd::{Refusal, Usage};
+use crate::load::crowd::{Refusal, Timeliness, Usage};
 use crate::load::sequence::DeliveryErrors;
 use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
@@ -16,6 +16,7 @@ use crate::systems::System;
 const MEMORY_GB_MAX: f64 = 12.0;
 const SIGN_IN_RATIO_MAX: f64 = 1.5;
 const ACK_SECONDS_MAX: f64 = 1.0;
+const LATE_PERCENT_MAX: f64 = 5.0;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
@@ -28,6 +29,8 @@ pub(crate) struct Measurement {
     #[serde(rename = "faults")]
     pub(super) errors: DeliveryErrors,
     pub(super) delivery: Summary,
+    /// Only the scenario `kill` measures this.
+    pub(super) to_connected: Option<Timeliness>,
     pub(super) gaps: u64,
     pub(super) closed_for_good: u64,
     /// The users whose pages were open when the load stopped, and how many every node and the presence log showed.
@@ -65,6 +68,12 @@ pub(super) struct Recovery {
 #[serde(tag = "scenario", rename_all = "kebab-case")]
 pub(super) enum Outcome {
     Failover,
+    Kill {
+        /// The streams of the killed node.
+        displaced: u64,
+        /// How often a user lost a stream on another node.
+        dropped: u64,
+    },
     Overload {
         /// The live streams at the end of the overload.
         served: usize,
@@ -130,7 +139,7 @@ impl Measurement {
             none("elections that no fault caused", elections),
             none("publishes refused, beyond the failover", Some(to_f64(self.refused as u64))),
         ];
-        if let Outcome::Overload { interrupted, .. } = self.outcome {
+        if let Outcome::Overload { interrupted, .. } | Outcome::Kill { dropped: interrupted, .. } = self.outcome {
             promises.push(none("connected users who lost their stream", Some(to_f64(interrupted))));
         }
         promises
@@ -156,6 +165,15 @@ impl Measurement {
         match self.outcome {
             Outcome::Failover => {
                 figures.push(at_most("longest ack in the storm, s", self.storm_ack_seconds, ACK_SECONDS_MAX));
+            }
+            Outcome::Kill { displaced, .. } => {
+                let Timeliness { delivered, late } = self.to_connected.unwrap_or_default();
+                let late_percent = (delivered > 0).then(|| 100.0 * to_f64(late) / to_f64(delivered));
+                figures.extend([
+                    plain("streams of the killed node", displaced.to_string()),
+                    plain("messages to connected users in the storm", delivered.to_string()),
+                    at_most("those that took over 1 s, %", late_percent, LATE_PERCENT_MAX),
+                ]);
             }
             Outcome::Overload { served, .. } => figures.push(plain("streams during the overload", count(served))),
             Outcome::SignIn { minimum_seconds, application } => {
@@ -236,6 +254,7 @@ mod tests {
             delivered: 5,
             errors: DeliveryErrors::default(),
             delivery: Latencies::new().summary(),
+            to_connected: None,
             gaps: 0,
             closed_for_good: 0,
             present: 10,
