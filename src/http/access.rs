@@ -23,6 +23,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
 use super::refusal::Attribution;
+use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, credentials, origin, path, query, session, ticket};
 use crate::auth::{Action, ClaimError, Credential, Principal, Refused, RefusedToken, TokenError, TokenVerifier};
@@ -446,7 +447,8 @@ impl FromRequestParts<Arc<App>> for Admin {
 
 /// A stream whose credentials may be accepted in a moment is told to reconnect.
 fn retry_if_stream(problem: Problem, parts: &Parts) -> Problem {
-    if problem.code() == Code::NotReady && credentials::is_for_stream(parts) { problem.into_retry() } else { problem }
+    let kind = RequestKind::of(parts);
+    if problem.code() == Code::NotReady && kind.is_stream() { problem.into_retry(kind) } else { problem }
 }
 
 fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Result<Arc<Credential>, TokenRejection> {

@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
@@ -23,24 +23,21 @@ use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
 use super::metrics::StreamResult;
-use super::path::HadUnescapedSlashes;
 use super::refusal::Attribution;
 use super::refused_origins::RefusedOrigins;
+use super::request_kind::{Classifier, RequestKind};
+use super::retry_later::RetryLater;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
-use super::{
-    App, Code, Problem, TRACEPARENT, console, credentials, hub, limits, manual, origin, path, retry_later, session,
-};
+use super::{App, Code, Problem, TRACEPARENT, console, hub, limits, manual, origin, session};
 use crate::domain::TraceContext;
-use crate::mercure;
 
 /// The API as a service. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Api {
     app: Arc<App>,
-    /// The path of each route, such as `/topics/{topic}`.
-    paths: Arc<[&'static str]>,
+    pub(super) classifier: Classifier,
     router: Cors<Entrance>,
     refused_origins: Arc<RefusedOrigins>,
 }
@@ -67,7 +64,7 @@ impl Api {
             .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
         let router = origin::cors(&app.options).layer(Entrance { app: Arc::clone(&app), router });
-        Self { app, paths: paths.into(), router, refused_origins: Arc::default() }
+        Self { app, classifier: Classifier::new(&paths), router, refused_origins: Arc::default() }
     }
 
     pub(super) fn app(&self) -> &Arc<App> {
@@ -81,12 +78,10 @@ impl Api {
 
     /// Like [`Self::handle`], but an SSE stream is not turned into a body.
     pub(super) async fn handle_streaming(&self, mut request: Request) -> ServiceResponse<Events> {
-        if let Some(uri) = self.reencoded_uri(request.uri()) {
-            *request.uri_mut() = uri;
-            request.extensions_mut().insert(HadUnescapedSlashes);
-        }
-        let timer = self.app.metrics.request(request.method(), self.route(request.uri().path()));
-        let (method, route) = (timer.method(), timer.route());
+        let target = self.classifier.classify(&mut request);
+        let route = target.route;
+        let timer = self.app.metrics.request(request.method(), route);
+        let method = timer.method();
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
         // The hub has keys of its own, and a proxy may pass on nothing else.
         let is_for_hub = route.starts_with("/.well-known/");
@@ -101,7 +96,7 @@ impl Api {
         request.extensions_mut().insert(attribution.clone());
         let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
         let response = response.map(|response| response.unwrap_or_else(panicked).into_response());
-        let response = response.inspect(|response| self.app.note_refusal(method, route, &uri, &attribution, response));
+        let response = response.inspect(|response| self.app.note_refusal(method, target, &uri, &attribution, response));
         let mut response = span.scope(response).await;
         // The client will fetch another token at once, and give up if that is refused too.
         if response.status() == StatusCode::UNAUTHORIZED
@@ -112,7 +107,6 @@ impl Api {
         if is_for_hub {
             hub::adapt_cors(method, is_preflight, &mut response);
         }
-        retry_later::adapt_to_reader(&uri, &mut response);
         origin::allow_credentials(page, &mut response);
         if let Some(page) = &foreign_page {
             self.refused_origins.note(page, &response);
@@ -137,25 +131,6 @@ impl Api {
             Some(events) => ServiceResponse::Stream(response.map(|_| events)),
             None => ServiceResponse::Complete(response),
         }
-    }
-
-    /// Re-encodes slashes in a name, if the URL matches no route because a proxy has decoded them.
-    pub(super) fn reencoded_uri(&self, uri: &Uri) -> Option<Uri> {
-        if self.route(uri.path()) == "none" { path::with_encoded_slashes(uri, &self.paths) } else { None }
-    }
-
-    /// The route of a path, or `none`: this bounds the cardinality of the metric label, whatever clients send.
-    pub(super) fn route(&self, path: &str) -> &'static str {
-        let matches = |route: &&&str| {
-            let mut segments = path.split('/');
-            let matches_segment = |part: &str| {
-                segments.next().is_some_and(|segment| segment == part || part.starts_with('{') && !segment.is_empty())
-            };
-            route.split('/').all(matches_segment) && segments.next().is_none()
-        };
-        // `/console/` is the same page as `/console`.
-        let found = self.paths.iter().find(matches);
-        found.map_or("none", |route| route.strip_suffix('/').filter(|route| !route.is_empty()).unwrap_or(route))
     }
 }
 
@@ -197,15 +172,12 @@ impl Service<Request> for Entrance {
         if let Err(problem) = origin::check_host(&self.app.options, &request) {
             return Either::Right(ready(Ok(problem.into_response())).boxed());
         }
-        let path = request.uri().path();
-        if request.method() == Method::GET
-            && (credentials::is_stream_path(path) || path == mercure::PATH)
+        let kind = RequestKind::from_extensions(request.extensions());
+        if kind.opens_stream(request.method())
             && let Err(wait) = self.app.node.overload().admit_stream()
         {
             self.app.metrics.stream_requested(StreamResult::Overloaded);
-            // An `EventSource` keeps a delay until it gets another, and a hub stream sends none of its own.
-            let response =
-                if path == mercure::PATH { retry_later::retry_later() } else { retry_later::retry_after(wait) };
+            let response = RetryLater::new(kind).after(wait).into_response();
             return Either::Right(ready(Ok(response)).boxed());
         }
         if let Some(forward_auth) = &self.app.options.forward_auth {

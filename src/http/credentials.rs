@@ -4,10 +4,11 @@
 //! a token that a gateway has added. The page can't remove them, so they are ignored. Cookies are bytes: only the broker's
 //! own names and values have to be text.
 
+use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, COOKIE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method};
 
+use super::request_kind::RequestKind;
 use super::{Code, Problem};
 
 /// Holds a token for pages that use a native `EventSource`, which can't send headers. Because of its prefix, browsers
@@ -20,19 +21,9 @@ const COOKIES_MAX: usize = 8;
 /// The query parameter for tickets.
 pub(super) const TICKET: &str = "ticket";
 
-/// Whether the request is for an SSE stream. An `EventSource` never retries after an error status.
-pub(super) fn is_for_stream(parts: &Parts) -> bool {
-    is_stream_path(parts.uri.path()) && matches!(parts.method, Method::GET | Method::HEAD)
-}
-
-/// Whether it is that of a stream, other than one of the hub.
-pub(super) fn is_stream_path(path: &str) -> bool {
-    path == "/sse" || path.strip_prefix("/topics/").is_some_and(|topic| topic.ends_with("/sse"))
-}
-
 /// The ticket in the URL of a stream. For other routes it is an unknown parameter.
 pub(super) fn ticket(parts: &Parts) -> Option<String> {
-    let query = parts.uri.query().filter(|_| is_for_stream(parts))?;
+    let query = parts.uri.query().filter(|_| RequestKind::of(parts).is_stream())?;
     let mut tickets = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == TICKET);
     tickets.next().map(|(_, ticket)| ticket.into_owned())
 }
@@ -69,8 +60,8 @@ fn token_in<'a>(cookie: &'a [u8], name: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderValue;
     use axum::http::header::HeaderName;
-    use axum::http::{HeaderValue, Request};
 
     use super::*;
 
@@ -108,21 +99,5 @@ mod tests {
         );
         assert_eq!(tokens(&["__Secure-repl_token=é"]), "é", "the value is returned even if it isn't a valid token");
         assert_eq!(cookies(&headers(&COOKIE, &["__Secure-repl_token=x; "].repeat(100))).len(), COOKIES_MAX);
-    }
-
-    #[test]
-    fn a_topic_named_sse_is_not_a_stream() {
-        let is_stream = |method: &str, uri: &str| {
-            let request = Request::builder().method(method).uri(uri).body(()).expect("a request");
-            is_for_stream(&request.into_parts().0)
-        };
-        assert!(
-            is_stream("GET", "/sse?topic=a")
-                && is_stream("HEAD", "/topics/a/sse")
-                && is_stream("GET", "/topics/sse/sse")
-        );
-        for (method, uri) in [("GET", "/topics/sse"), ("POST", "/topics/sse"), ("POST", "/sse"), ("GET", "/topics/a")] {
-            assert!(!is_stream(method, uri), "{method} {uri}");
-        }
     }
 }

@@ -273,10 +273,6 @@ impl RequestTimer<'_> {
         self.labels.method
     }
 
-    pub(super) fn route(&self) -> &'static str {
-        self.labels.route
-    }
-
     pub(super) fn finish(self, response: &Response) {
         let took = self.started.elapsed();
         if PUBLISHES.contains(&self.labels) {

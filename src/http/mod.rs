@@ -9,6 +9,7 @@
 //!   and each route for the rest.
 //! - Bodies are types of this module, so that what `domain` stores can change its form without changing the API.
 //! - [`Api`] handles requests; [`serve()`] accepts connections. Tests mostly need only the first.
+//! - Each request is classified once, by `request_kind`. Admission, authentication and `retry_later` all use that result.
 //! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
 //! - The console and the manual are for people, and not part of the API.
 //! - Only [`serve_admin`] changes the cluster, on a listener of its own. Monitors may have one too.
@@ -36,6 +37,7 @@ mod quotas;
 mod refusal;
 mod refused_origins;
 mod replayable_body;
+mod request_kind;
 mod requester;
 mod retry_later;
 mod routes;

@@ -11,7 +11,8 @@ use serde::ser::{SerializeMap, Serializer};
 use serde_json::Value;
 use tracing::error;
 
-use super::retry_later::retry_after;
+use super::request_kind::RequestKind;
+use super::retry_later::RetryLater;
 use super::{Code, ProblemType};
 use crate::api::settings::{EndPermissionBody, RetentionBody};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
@@ -39,8 +40,8 @@ pub struct Problem {
     kind: Box<ProblemType>,
     detail: String,
     extras: Vec<(&'static str, Value)>,
-    /// It is sent as a stream that only says when to reconnect.
-    is_retry: bool,
+    /// If this is set, the response is a [`RetryLater`] for this kind of stream.
+    retry_as: Option<RequestKind>,
     /// For `Retry-After`, if this is longer than what the code says.
     wait: Duration,
 }
@@ -52,7 +53,7 @@ impl Problem {
     }
 
     pub(super) fn of(kind: ProblemType, detail: String) -> Self {
-        Self { kind: Box::new(kind), detail, extras: Vec::new(), is_retry: false, wait: Duration::ZERO }
+        Self { kind: Box::new(kind), detail, extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
     }
 
     pub(super) fn no_room_for_changes() -> Self {
@@ -112,13 +113,13 @@ impl Problem {
     }
 
     /// For a stream that this node can't serve now: see [`super::retry_later`].
-    pub(super) fn retry_later() -> Self {
-        Self { is_retry: true, ..Self::new(Code::NotReady, "Try again in a moment.") }
+    pub(super) fn retry_later(kind: RequestKind) -> Self {
+        Self { retry_as: Some(kind), ..Self::new(Code::NotReady, "Try again in a moment.") }
     }
 
     /// As [`Self::retry_later`], in place of this problem and with its wait.
-    pub(super) fn into_retry(self) -> Self {
-        Self::retry_later().retry_after(self.wait)
+    pub(super) fn into_retry(self, kind: RequestKind) -> Self {
+        Self::retry_later(kind).retry_after(self.wait)
     }
 
     pub(super) fn revocation_not_found() -> Self {
@@ -252,8 +253,8 @@ impl Serialize for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        if self.is_retry {
-            return retry_after(self.wait);
+        if let Some(kind) = self.retry_as {
+            return RetryLater::new(kind).after(self.wait).into_response();
         }
         let (kind, wait) = (*self.kind, self.wait);
         // The trace id lets operators find the request in the log.

@@ -1,5 +1,6 @@
 //! Query strings.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 
 use axum::extract::FromRequestParts;
@@ -46,10 +47,8 @@ pub(super) struct Parameters(Vec<(String, Vec<u8>)>);
 
 impl Parameters {
     pub(super) fn parse(query: &str) -> Self {
-        let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (String::from_utf8_lossy(&decode(name)).into_owned(), decode(value))
-        });
+        let pairs = encoded_pairs(query)
+            .map(|(name, value)| (String::from_utf8_lossy(&decode(name)).into_owned(), decode(value).into_owned()));
         Self(pairs.collect())
     }
 
@@ -119,10 +118,19 @@ pub(super) fn truncate_page<T>(items: &mut Vec<T>, limit: usize) -> Option<&T> {
     items.last().filter(|_| has_next)
 }
 
+/// The names and values of a query, which are yet to be [decoded](decode).
+pub(super) fn encoded_pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
 /// Decodes `application/x-www-form-urlencoded`. `form_urlencoded` would replace invalid UTF-8, and so might make the
 /// name of another topic.
-fn decode(text: &str) -> Vec<u8> {
-    percent_decode_str(&text.replace('+', " ")).collect()
+pub(super) fn decode(text: &str) -> Cow<'_, [u8]> {
+    if text.contains('+') {
+        Cow::Owned(percent_decode_str(&text.replace('+', " ")).collect())
+    } else {
+        percent_decode_str(text).into()
+    }
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use tracing::debug;
 
+use super::request_kind::{RequestKind, StreamRoute, Target};
 use super::retry_later::RetryLater;
-use super::routes::events::StreamRoute;
 use super::{App, Code, Limit, Problem, ProblemType};
 use crate::diagnosis::{Event, Name, Names, Refusal, RefusalReason, Source};
 use crate::domain::{Pattern, Timestamp, TopicName, UserId};
@@ -50,24 +50,25 @@ pub(super) struct RefusedLines(pub(super) Vec<Option<TopicName>>);
 
 impl App {
     /// Does nothing unless the response is a refusal.
-    pub(super) fn note_refusal(&self, method: &str, route: &str, uri: &Uri, by: &Attribution, response: &Response) {
-        let stated = match (response.extensions().get::<Problem>(), response.extensions().get()) {
-            (Some(problem), _) => reason(problem),
-            (None, Some(RetryLater { limit, .. })) => limit.map_or(RefusalReason::NotServing, limited),
+    pub(super) fn note_refusal(&self, method: &str, target: Target, uri: &Uri, by: &Attribution, response: &Response) {
+        let Target { route, kind } = target;
+        let stated = match (response.extensions().get(), response.extensions().get::<Problem>()) {
+            (Some(RetryLater { limit, .. }), _) => limit.map_or(RefusalReason::NotServing, limited),
+            (None, Some(problem)) => reason(problem),
             (None, None) => return,
         };
         let (user, unstated) = by.0.lock().clone();
         if method == "POST" {
             self.note_refused_publish(route, uri, unstated.as_ref(), response);
         }
-        let stream = StreamRoute::of(route).filter(|_| method == "GET");
-        let trusts_names = self.options.auth.is_none() && stream.is_some_and(|stream| stream != StreamRoute::Hub);
+        let is_stream = kind.is_stream() && method == "GET";
+        let trusts_names = self.options.auth.is_none() && is_stream && kind != RequestKind::HubStream;
         let user = user.or_else(|| stated_user(uri).filter(|_| trusts_names));
         // A stale cookie is not the reason if the request was let in without it, and then met a limit.
         let reason = unstated.filter(|_| !matches!(stated, RefusalReason::Limit(_))).unwrap_or(stated);
         let is_for_ticket = (method, route) == ("POST", "/tickets");
         // The errors of other routes may quote a message.
-        let is_for_reading = stream.is_some() || is_for_ticket;
+        let is_for_reading = is_stream || is_for_ticket;
         let asked = asked(route, uri);
         debug!(
             user = user.as_ref().map(UserId::as_str),

@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 
 use super::access::Caller;
 use super::limits::{Limit, RateLimitKey, Remote};
+use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
 use super::{App, Code, Problem, session};
 use crate::auth::{Grants, Principal, Rights};
@@ -18,10 +19,11 @@ use crate::node::write::WriteError;
 use crate::node::{Payer, Stored};
 use crate::state::log::Refusal;
 
-/// A [`Caller`], and where it connects from.
+/// A [`Caller`], the kind of its request, and where it connects from.
 #[derive(Debug)]
 pub(super) struct Requester {
     pub(super) caller: Caller,
+    pub(super) kind: RequestKind,
     pub(super) is_service: bool,
     pub(super) remote: Option<Remote>,
     /// `None`: the request didn't come from the listener, or needs nothing from its connection.
@@ -46,7 +48,14 @@ impl Requester {
         let remote =
             remote.map(|remote| Remote { rate_limit_ip: remote.rate_limit_ip.filter(|_| !is_service), ..remote });
         let missing_check = session::missing_check(&caller, parts);
-        Self { caller, is_service, remote, connection: parts.extensions.get().cloned(), missing_check }
+        Self {
+            caller,
+            kind: RequestKind::of(parts),
+            is_service,
+            remote,
+            connection: parts.extensions.get().cloned(),
+            missing_check,
+        }
     }
 
     /// A Mercure client: it is limited by IP address, and has no access to any topic.

@@ -8,11 +8,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::http::Uri;
-use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use axum::response::{IntoResponse, Response};
 
 use super::limits::Limit;
+use super::request_kind::RequestKind;
 use super::{Code, Problem};
 use crate::broker::frame;
 
@@ -30,74 +30,75 @@ pub(super) const STREAM_HEADERS: [(HeaderName, &str); 3] = [
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
 
-/// Marks a response that only says when to reconnect.
+/// The response that tells a stream's client when to try again. It is also an extension of that response, for the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RetryLater {
+    kind: RequestKind,
+    /// The limit that has rejected the stream, if any.
     pub(super) limit: Option<Limit>,
-    /// On top of the usual delay.
+    /// How long the client has to wait in addition to the usual delay.
     wait: Duration,
 }
 
-/// Tells an `EventSource` to reconnect after a moment.
-pub(super) fn retry_later() -> Response {
-    retry_after(Duration::ZERO)
-}
+impl RetryLater {
+    pub(super) fn new(kind: RequestKind) -> Self {
+        Self { kind, limit: None, wait: Duration::ZERO }
+    }
 
-/// The same, but so much later.
-pub(super) fn retry_after(wait: Duration) -> Response {
-    let body = with_retry(frame::COMMENT.to_owned(), wait);
-    (STREAM_HEADERS, Extension(RetryLater { limit: None, wait }), body).into_response()
-}
+    pub(super) fn after(self, wait: Duration) -> Self {
+        Self { wait, ..self }
+    }
 
-/// As [`retry_later`], with a comment that names the limit which has refused the stream.
-pub(super) fn refused_by(limit: Limit) -> Response {
-    let comment = format!(": refused for now, at the limit --{}\n", limit.setting());
-    let wait = Duration::ZERO;
-    (STREAM_HEADERS, Extension(RetryLater { limit: Some(limit), wait }), with_retry(comment, wait)).into_response()
-}
+    pub(super) fn at_limit(self, limit: Limit) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
 
-/// Makes such a response a 503 if the request is for a raw stream, and shortens its delay for a poll. It keeps its CORS headers.
-pub(super) fn adapt_to_reader(uri: &Uri, response: &mut Response) {
-    let Some(RetryLater { limit, wait }) = response.extensions().get().copied() else { return };
-    if is_raw_stream(uri) {
-        let cause = limit.map(|limit| format!(" (`--{}`)", limit.setting())).unwrap_or_default();
+    fn delay(self) -> Duration {
+        // An `EventSource` keeps a delay until it gets another, and a hub stream sends none of its own.
+        if self.kind == RequestKind::HubStream || self.limit.is_none() && self.wait.is_zero() {
+            return usual_delay(self.kind);
+        }
+        // A node that is full or overloaded doesn't want polls back sooner than streams.
+        self.wait + usual_delay(RequestKind::Stream)
+    }
+
+    fn to_event_stream(self) -> String {
+        let mut text = match self.limit {
+            Some(limit) => format!(": refused for now, at the limit --{}\n", limit.setting()),
+            None => frame::COMMENT.to_owned(),
+        };
+        frame::retry(self.delay(), &mut text);
+        text
+    }
+
+    fn to_problem(self) -> Problem {
+        let cause = self.limit.map(|limit| format!(" (`--{}`)", limit.setting())).unwrap_or_default();
         let detail =
             format!("This node can't serve the stream now{cause}. Try again in a moment, or use another node.");
-        let mut refusal = Problem::new(Code::NotReady, detail).retry_after(wait).into_response();
-        let mut headers = std::mem::take(response.headers_mut());
-        headers.remove(CONTENT_LENGTH);
-        headers.extend(std::mem::take(refusal.headers_mut()));
-        *refusal.headers_mut() = headers;
-        *response = refusal;
-    } else if limit.is_none() && wait.is_zero() && uri.path() == "/sse" && query(uri).any(|(name, _)| name == "wait") {
-        // Behind a balancer, every client that polls soon meets a node that is starting or stopping.
-        response.headers_mut().remove(CONTENT_LENGTH);
-        *response.body_mut() = poll_preamble().into();
+        Problem::new(Code::NotReady, detail).retry_after(self.wait)
     }
 }
 
-pub(super) fn is_raw_stream(uri: &Uri) -> bool {
-    uri.path().ends_with("/sse") && query(uri).any(|(name, value)| name == "format" && value == "raw")
+impl IntoResponse for RetryLater {
+    fn into_response(self) -> Response {
+        if self.kind == RequestKind::RawStream {
+            let [_content_type, proxy_headers @ ..] = STREAM_HEADERS;
+            (proxy_headers, Extension(self), self.to_problem()).into_response()
+        } else {
+            (STREAM_HEADERS, Extension(self), self.to_event_stream()).into_response()
+        }
+    }
 }
 
 /// The first bytes of a stream: a comment, so that proxies forward the headers, and when to reconnect after the end. No
 /// blank line follows: several clients take one for an event.
-pub(super) fn preamble() -> String {
-    with_retry(frame::COMMENT.to_owned(), Duration::ZERO)
+pub(super) fn preamble(kind: RequestKind) -> String {
+    let mut text = frame::COMMENT.to_owned();
+    frame::retry(usual_delay(kind), &mut text);
+    text
 }
 
-/// As [`preamble`], for a poll.
-pub(super) fn poll_preamble() -> String {
-    let mut preamble = frame::COMMENT.to_owned();
-    frame::retry(Duration::from_millis(fastrand::u64(POLL_RETRY_MS)), &mut preamble);
-    preamble
-}
-
-fn query(uri: &Uri) -> form_urlencoded::Parse<'_> {
-    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
-}
-
-fn with_retry(mut comment: String, wait: Duration) -> String {
-    frame::retry(wait + Duration::from_millis(fastrand::u64(RETRY_MS)), &mut comment);
-    comment
+fn usual_delay(kind: RequestKind) -> Duration {
+    let range = if matches!(kind, RequestKind::Poll { .. }) { POLL_RETRY_MS } else { RETRY_MS };
+    Duration::from_millis(fastrand::u64(range))
 }

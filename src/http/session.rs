@@ -25,10 +25,10 @@ use super::limits::Remote;
 use super::metrics::StreamResult;
 use super::refusal::{Attribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
-use super::retry_later::is_raw_stream;
+use super::request_kind::RequestKind;
 use super::routes::polling;
 use super::server::ConnectionAdmission;
-use super::{App, Code, Problem, credentials, origin};
+use super::{App, Code, Problem, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
 use crate::node::stream::MissingCheck;
@@ -91,7 +91,7 @@ impl SessionContext {
         mut parts: Parts,
     ) -> Result<Option<Request>, Problem> {
         let Some((session, cached)) = self.cached.get() else { return Ok(None) };
-        let _permit = if credentials::is_for_stream(&parts) { admit_pending_stream(app, &parts)? } else { None };
+        let _permit = if RequestKind::of(&parts).is_stream() { admit_pending_stream(app, &parts)? } else { None };
         let Identity { user, cookies, .. } = forward_auth.refresh(session).await;
         self.cookies.lock().extend(cookies);
 
@@ -124,10 +124,11 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         is_from_trusted_proxy: remote.is_some_and(|remote| remote.is_proxied),
     };
     let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
-    let overload = credentials::is_for_stream(parts).then(|| app.node.overload());
+    let kind = RequestKind::of(parts);
+    let overload = kind.is_stream().then(|| app.node.overload());
     let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
     let _pending = overload.map(|overload| overload.pending_users());
-    let will_retry = overload.is_some() && !is_raw_stream(&parts.uri);
+    let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
     let session = forward_auth.session(credentials, arrival, polling::continued_series(parts).as_deref());
     // Boxed, so that it doesn't make the future of every request larger.
     let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
@@ -179,6 +180,6 @@ fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphor
         app.metrics.refused(limit, remote);
         app.metrics.stream_requested(StreamResult::Full);
         app.node.overload().expect_retry();
-        Problem::retry_later()
+        Problem::retry_later(RequestKind::of(parts))
     })
 }

@@ -4,25 +4,25 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::{Method, Uri};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::registry::Registry;
 use tower::ServiceExt;
 
 use super::api::default_to_no_store;
-use super::retry_later::{adapt_to_reader, retry_later};
+use super::request_kind::{Classifier, RequestKind};
+use super::retry_later::RetryLater;
 use super::routes::events::Events;
 use super::routes::{health, metrics_page};
 use super::server::{CloseReason, ServiceResponse};
 use super::{Api, Options, Problem, origin};
-use crate::mercure;
 
 /// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams are
 /// told to reconnect, and everything else is "not ready". Clones share the API.
 #[derive(Clone, Debug)]
 pub struct StartupGate {
     starting: Router,
+    classifier: Classifier,
     origins: Arc<[origin::Origin]>,
     api: Arc<OnceLock<Api>>,
     /// The routes that both the port for clients and the port for monitors serve during the start.
@@ -43,14 +43,14 @@ impl StartupGate {
             early_routes =
                 early_routes.route("/metrics", get(async || metrics_page::encode_page(&Registry::default())));
         }
-        let starting = early_routes
-            .clone()
-            .fallback(async |method: Method, uri: Uri| match method {
-                Method::GET if uri.path().ends_with("/sse") || uri.path() == mercure::PATH => retry_later(),
-                _ => Problem::starting().into_response(),
-            })
-            .layer(origin::cors(options));
-        Self { starting, origins: options.cors_origins.as_slice().into(), api: Arc::default(), early_routes }
+        let starting = early_routes.clone().fallback(not_ready).layer(origin::cors(options));
+        Self {
+            starting,
+            classifier: Classifier::for_streams(),
+            origins: options.cors_origins.as_slice().into(),
+            api: Arc::default(),
+            early_routes,
+        }
     }
 
     /// Lets requests through to the API from now on. Only the first call counts.
@@ -73,17 +73,26 @@ impl StartupGate {
         api.app().node.takes_requests().await.then_some(api)
     }
 
-    pub(super) async fn handle(&self, request: Request) -> ServiceResponse<Events> {
+    pub(super) async fn handle(&self, mut request: Request) -> ServiceResponse<Events> {
         match self.api().await {
             Some(api) => api.handle_streaming(request).await,
             None => {
-                let (uri, page) = (request.uri().clone(), origin::page_among_all(&self.origins, request.headers()));
+                self.classifier.classify(&mut request);
+                let page = origin::page_among_all(&self.origins, request.headers());
                 let mut response = self.starting.clone().oneshot(request).await.into_response();
-                adapt_to_reader(&uri, &mut response);
                 origin::allow_credentials(page, &mut response);
                 default_to_no_store(&mut response);
                 ServiceResponse::Complete(response)
             }
         }
+    }
+}
+
+async fn not_ready(request: Request) -> Response {
+    let kind = RequestKind::from_extensions(request.extensions());
+    if kind.opens_stream(request.method()) {
+        RetryLater::new(kind).into_response()
+    } else {
+        Problem::starting().into_response()
     }
 }

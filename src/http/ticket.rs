@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 
 use super::refusal::Attribution;
+use super::request_kind::RequestKind;
 use super::{App, Code, Problem};
 use crate::auth::{Credential, Principal, Rights, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
@@ -33,8 +34,9 @@ pub(super) async fn credential(
         app.metrics.token_refused("ticket");
         Problem::new(Code::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
     };
+    let retry_later = || Problem::retry_later(RequestKind::of(parts));
     let id = TicketId::of(text);
-    let found = app.node.ticket(id).await.ok_or_else(Problem::retry_later)?;
+    let found = app.node.ticket(id).await.ok_or_else(retry_later)?;
     let is_expired = found.as_ref().is_some_and(|(_, expires_at)| *expires_at <= Timestamp::now());
     let subject = found.as_ref().and_then(|(ticket, _)| ticket.bearer.subject.as_deref());
     Attribution::set(parts, subject, is_expired.then_some(RefusalReason::Expired));
@@ -42,7 +44,7 @@ pub(super) async fn credential(
     let (ticket, expires_at) = found.ok_or_else(|| refuse("There is no such ticket, or it has expired"))?;
     let key = text.get(2 * RANDOM_BYTES..).and_then(|id| u64::from_str_radix(id, 16).ok());
     let key = key.map(|id| verifier.key(id, Timestamp::now())).transpose().map_err(|error| match error {
-        TokenError::NewKey => Problem::retry_later(),
+        TokenError::NewKey => retry_later(),
         _ => refuse("This node doesn't have the key of the token that created the ticket"),
     })?;
     let Ticket { bearer: identity, subscribe, presence, data } = ticket;

@@ -15,6 +15,7 @@ use crate::diagnosis::RefusalReason;
 use crate::domain::Timestamp;
 use crate::http::access::check_revocation;
 use crate::http::refusal::Attribution;
+use crate::http::request_kind::RequestKind;
 use crate::http::{App, Code, Problem, credentials, origin};
 use crate::mercure::{HubUrl, PATH};
 
@@ -63,7 +64,7 @@ impl HubContext {
                 }
             })
         };
-        let is_stream = parts.method.is_safe() && parts.uri.path() == PATH;
+        let kind = RequestKind::of(parts);
         let accept = |verified: Result<Arc<Grants>, HubTokenError>, is_cookie: bool| {
             let grants = verified.map_err(|error| {
                 app.metrics.token_refused(error.reason());
@@ -71,7 +72,7 @@ impl HubContext {
                     HubTokenError::Expired { at } => is_cookie && now < at.plus(RENEWAL_WINDOW),
                     _ => error == HubTokenError::Token(TokenError::NewKey),
                 };
-                if is_temporary && is_stream { Problem::retry_later() } else { error.into() }
+                if is_temporary && kind.is_stream() { Problem::retry_later(kind) } else { error.into() }
             })?;
             check_revocation(app, parts, &grants.identity).map_err(|revoked| revoked.reject(app))?;
             Ok(Some(grants))

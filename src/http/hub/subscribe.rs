@@ -15,8 +15,8 @@ use super::first_id::FirstId;
 use crate::auth::Grants;
 use crate::broker::frame;
 use crate::domain::{MemberData, Timestamp, UserId};
+use crate::http::request_kind::{RequestKind, StreamRoute};
 use crate::http::requester::Requester;
-use crate::http::routes::events::StreamRoute;
 use crate::http::routes::subscribe::stream_response;
 use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
@@ -87,7 +87,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     if let (Some(first_id), Ok((stream, _))) = (first_id, &opened) {
         first_id.encode(stream.cursor(), &mut preamble);
     }
-    let mut response = stream_response(app, StreamRoute::Hub, None, opened, &preamble, false);
+    let mut response = stream_response(app, StreamRoute::Hub, RequestKind::HubStream, None, opened, &preamble, false);
     if let Some(id) = resumed_after {
         response.headers_mut().extend([(LAST_EVENT_ID, id.clone()), (MERCURE_LAST_EVENT_ID, id)]);
     }
@@ -165,7 +165,8 @@ async fn start(
     requester: &Requester,
 ) -> Result<(Start, Option<HeaderValue>), Problem> {
     let Some(id) = id else { return Ok((Start::Now, None)) };
-    let resumption = app.node.resume_hub(&id, filter, requester.payer()).await.ok_or_else(Problem::retry_later)?;
+    let resumption = app.node.resume_hub(&id, filter, requester.payer()).await;
+    let resumption = resumption.ok_or_else(|| Problem::retry_later(RequestKind::HubStream))?;
     let after = if resumption.is_complete { &id } else { event_id::EARLIEST };
     Ok((resumption.start, HeaderValue::from_str(after).ok()))
 }

@@ -12,34 +12,12 @@ use crate::domain::UserId;
 use crate::http::App;
 use crate::http::gzip::{self, Encoded, Encoder};
 use crate::http::metrics::GaugeGuard;
+use crate::http::request_kind::StreamRoute;
 use crate::http::server::{Chunks, CloseReason};
-use crate::mercure;
 use crate::node::Stream;
 
 /// Smaller amounts are added up before they are charged.
 const CHARGED_BYTES_MIN: usize = 4 * 1024;
-
-/// The routes that serve streams. A stream keeps this byte for the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StreamRoute {
-    One,
-    Many,
-    Hub,
-}
-
-impl StreamRoute {
-    pub(crate) fn of(path: &str) -> Option<Self> {
-        [Self::One, Self::Many, Self::Hub].into_iter().find(|route| route.path() == path)
-    }
-
-    pub(crate) fn path(self) -> &'static str {
-        match self {
-            Self::One => "/topics/{topic}/sse",
-            Self::Many => "/sse",
-            Self::Hub => mercure::PATH,
-        }
-    }
-}
 
 /// Carries a stream through the router, which only handles bodies, as a response extension (hence `Clone`).
 #[derive(Clone, Debug)]

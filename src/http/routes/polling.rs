@@ -10,13 +10,13 @@ use axum::handler::Handler;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
-use jiff::SignedDuration;
 use tokio::time::sleep;
 use utoipa::IntoParams;
 
 use super::subscribe;
 use crate::broker::frame;
 use crate::http::query::{self, FromParameters, Parameters};
+use crate::http::request_kind::RequestKind;
 use crate::http::retry_later::STREAM_HEADERS;
 use crate::http::{App, Problem};
 use crate::node::stream::{PollRequest, PollToken};
@@ -40,7 +40,8 @@ pub(crate) struct PollQuery {
     /// Long polling: end the response once it has delivered something, or after this time, such as `25s`. The node waits
     /// for at most 50 seconds.
     #[param(value_type = Option<String>)]
-    wait: Option<Duration>,
+    #[expect(dead_code, reason = "documentation: `RequestKind` has the value")]
+    wait: Option<()>,
     /// For long polling with `wait`: the `next` field of the `repl.poll` event that ended the previous response.
     #[param(value_type = Option<String>, rename = "poll")]
     token: Option<PollToken>,
@@ -48,23 +49,26 @@ pub(crate) struct PollQuery {
 
 impl FromParameters for PollQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let Some(wait) = parameters.one("wait")? else { return Ok(Self { wait: None, token: None }) };
-        let wait = parse_wait(&wait).ok_or_else(|| query::invalid("wait", "a duration, such as `25s`"))?;
+        let token = match parameters.matching(|name| name == "wait").len() {
+            0 => None,
+            1 => parameters.one("poll")?,
+            _ => return Err(query::invalid("wait", "give it once")),
+        };
         // A token that this node can't read only makes it send the member lists again.
-        let token = parameters.one("poll")?.and_then(|token| token.parse().ok());
-        Ok(Self { wait: Some(wait.min(WAIT_MAX)), token })
+        Ok(Self { wait: None, token: token.and_then(|token| token.parse().ok()) })
     }
 }
 
 impl PollQuery {
-    pub(super) fn request(&self) -> Option<PollRequest> {
-        self.wait.map(|wait| PollRequest { wait, token: self.token })
+    pub(super) fn request(&self, kind: RequestKind) -> Option<PollRequest> {
+        let RequestKind::Poll { wait } = kind else { return None };
+        Some(PollRequest { wait: wait.min(WAIT_MAX), token: self.token })
     }
 }
 
 /// If a request continues a series of polls, returns a text that identifies the series and what it selects.
 pub(in crate::http) fn continued_series(parts: &Parts) -> Option<String> {
-    if parts.uri.path() != "/sse" {
+    if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
         return None;
     }
     let mut parameters = Parameters::parse(parts.uri.query()?);
@@ -75,7 +79,7 @@ pub(in crate::http) fn continued_series(parts: &Parts) -> Option<String> {
 
 /// The check has the path of a stream, so that proxies apply the same rules to it. It reveals nothing, and needs no token.
 pub(super) async fn stream_or_check(State(app): State<Arc<App>>, request: Request) -> Response {
-    if request.uri().query() != Some("check=buffering") {
+    if RequestKind::from_extensions(request.extensions()) != RequestKind::BufferingCheck {
         return subscribe::many.call(request, app).await;
     }
     let chunks = stream::iter(CHECK).then(|(pause, chunk): (Duration, &'static str)| async move {
@@ -83,9 +87,4 @@ pub(super) async fn stream_or_check(State(app): State<Arc<App>>, request: Reques
         Ok::<_, Infallible>(chunk)
     });
     (STREAM_HEADERS, Body::from_stream(chunks.take_until(app.stop.clone().cancelled_owned()))).into_response()
-}
-
-/// A number without a unit counts seconds.
-fn parse_wait(text: &str) -> Option<Duration> {
-    text.parse().map(Duration::from_secs).ok().or_else(|| text.parse::<SignedDuration>().ok()?.try_into().ok())
 }

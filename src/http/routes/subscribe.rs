@@ -13,7 +13,7 @@ use thiserror::Error;
 use tracing::debug;
 use utoipa::IntoParams;
 
-use super::events::{Events, PendingEvents, StreamRoute};
+use super::events::{Events, PendingEvents};
 use super::polling::PollQuery;
 use super::presence::has_wildcard;
 use super::recheck_interval::RecheckInterval;
@@ -28,8 +28,9 @@ use crate::http::limits::{ClientIp, Limit, Permit, RateLimitKey};
 use crate::http::metrics::StreamResult;
 use crate::http::path::TopicPath;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
+use crate::http::request_kind::{RequestKind, StreamRoute};
 use crate::http::requester::Requester;
-use crate::http::retry_later::{STREAM_HEADERS, poll_preamble, preamble, refused_by, retry_later};
+use crate::http::retry_later::{RetryLater, STREAM_HEADERS, preamble};
 use crate::http::server::ConnectionAdmission;
 use crate::http::{App, Code, Problem, REPL_TIME, credentials};
 use crate::node::stream::{KnownVersions, StreamRequest};
@@ -205,10 +206,10 @@ pub(crate) async fn one(
             Some(false) if app.node.is_gone(&topic) => return Err(Problem::topic_gone()),
             Some(false) if app.node.creates_topic(&topic) => stream.await_creation(&topic),
             Some(false) => return Err(Problem::topic_not_found()),
-            None => return Ok(retry_later()),
+            None => return Err(Problem::retry_later(requester.kind)),
         }
     }
-    Ok(stream_response(&app, StreamRoute::One, None, opened, &preamble(), is_gzip))
+    Ok(stream_response(&app, StreamRoute::One, requester.kind, None, opened, &preamble(requester.kind), is_gzip))
 }
 
 /// Stream many topics
@@ -257,10 +258,17 @@ pub(crate) async fn many(
         return Err(query::invalid("match", &expected));
     }
     let request = query.request(selection, presence_targets, &resume, caller, &app)?;
-    let poll = poll.request();
-    let preamble = if poll.is_some() { poll_preamble() } else { preamble() };
+    let poll = poll.request(requester.kind);
     let opened = app.open(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester).await;
-    Ok(stream_response(&app, StreamRoute::Many, Some(asked), opened, &preamble, is_gzip))
+    Ok(stream_response(
+        &app,
+        StreamRoute::Many,
+        requester.kind,
+        Some(asked),
+        opened,
+        &preamble(requester.kind),
+        is_gzip,
+    ))
 }
 
 impl StreamQuery {
@@ -339,6 +347,7 @@ impl App {
 pub(crate) fn stream_response(
     app: &Arc<App>,
     route: StreamRoute,
+    kind: RequestKind,
     asked: Option<Names>,
     opened: Result<Opened, OpenError>,
     preamble: &str,
@@ -354,8 +363,8 @@ pub(crate) fn stream_response(
     let opened = opened.inspect_err(|error| debug!(error = error as &dyn Error, "can't serve a stream now"));
     let (mut stream, permits) = match opened {
         Ok(opened) => opened,
-        Err(OpenError::NotServing(_)) => return retry_later(),
-        Err(OpenError::Limit(limit)) => return refused_by(limit),
+        Err(OpenError::NotServing(_)) => return RetryLater::new(kind).into_response(),
+        Err(OpenError::Limit(limit)) => return RetryLater::new(kind).at_limit(limit).into_response(),
     };
     stream.remember_start(asked);
     let events = Events::new(app, route, stream, permits, preamble, is_gzip);

@@ -148,14 +148,15 @@ impl Api {
 
     /// Sends a request, and checks the response against the OpenAPI document.
     async fn send(&self, request: Request<Body>) -> TestResponse {
-        let uri = self.reencoded_uri(request.uri()).unwrap_or_else(|| request.uri().clone());
-        let (method, path) = (request.method().clone(), uri.path().to_owned());
+        let method = request.method().clone();
+        let mut routed = Request::get(request.uri()).body(Body::empty()).expect("a request");
+        self.classifier.classify(&mut routed);
         let response = self.handle(request).await;
         let (head, body) = response.into_parts();
         let streams = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"text/event"));
         let body = if streams { Bytes::new() } else { body.collect().await.expect("a body").to_bytes() };
         let response = TestResponse { status: head.status, headers: head.headers, body };
-        openapi::check(&method, &path, &response);
+        openapi::check(&method, routed.uri().path(), &response);
         response
     }
 

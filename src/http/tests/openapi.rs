@@ -64,10 +64,10 @@ async fn the_openapi_document_and_the_metrics_have_every_route() {
     let routed = routes().map(|(path, _)| path);
     assert_eq!(described, BTreeSet::from(routed));
     for path in routed.into_iter().chain(["/", "/console", "/console/feed", "/console/{file}", "/docs/{page}"]) {
-        assert_eq!(api.route(path), path, "the label in metrics");
+        assert_eq!(api.classifier.route(path), Some(path), "the label in metrics");
     }
     for path in ["", "*", "/topics/", "/topics//sse", "/topics/a/b", "/topics/a/sse/", "/sse/a", "/Topics", "//"] {
-        assert_eq!(api.route(path), "none", "{path}");
+        assert_eq!(api.classifier.route(path), None, "{path}");
     }
 
     for (path, item) in paths() {

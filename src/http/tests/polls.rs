@@ -61,7 +61,16 @@ async fn a_poll_ends_once_it_has_delivered_a_message_or_a_gap() {
         assert!(events.contains(expected) && !events.contains("live") && !has_waited(&events), "{events}");
     }
     api.check_metric("repl_http_polls_total 4").await;
-    assert_eq!(api.get("/sse?topic=news&wait=soon").await.code(), "invalid-query");
+}
+
+#[tokio::test]
+async fn a_wait_that_is_no_duration_is_ignored() {
+    let api = Api::start().await;
+    for wait in ["true", "", "-1", "%ff"] {
+        let response = api.get_raw(&format!("/sse?topic=news&wait={wait}"), None).await;
+        read_until(&mut response.into_body(), "repl.ready").await;
+    }
+    api.check_metric("repl_http_polls_total 0").await;
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use super::*;
 use crate::broker::Encoding;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TokenIdentity};
 use crate::http::StreamLimit;
-use crate::http::routes::events::StreamRoute;
+use crate::http::request_kind::{RequestKind, StreamRoute};
 use crate::http::routes::subscribe::{OpenError, stream_response};
 use crate::node::stream::{StreamRequest, Subscriber};
 use crate::node::{NotReady, Start, StreamAuth};
@@ -155,6 +155,7 @@ async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
     let response = stream_response(
         &app,
         StreamRoute::Many,
+        RequestKind::Stream,
         None,
         Err(OpenError::NotServing(NotReady::Starting.into())),
         "",
