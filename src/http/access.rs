@@ -25,7 +25,7 @@ use axum::http::request::Parts;
 use super::refusal::Attribution;
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
-use super::{App, Code, Problem, credentials, origin, path, query, session, ticket};
+use super::{App, ErrorCode, Problem, credentials, origin, path, query, session, ticket};
 use crate::auth::{Action, ClaimError, Credential, Principal, Refused, RefusedToken, TokenError, TokenVerifier};
 use crate::diagnosis::{Name, RefusalReason};
 use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, TokenKey, TopicName, UserId};
@@ -121,7 +121,7 @@ impl Caller {
         };
         if valid.iter().any(|other| other.principal.bearer.subject != newest.principal.bearer.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
-            return Err(Problem::new(Code::InvalidToken, detail));
+            return Err(Problem::of(ErrorCode::InvalidToken, detail));
         }
         Attribution::set(parts, newest.principal.bearer.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))
@@ -310,13 +310,13 @@ impl Caller {
 
     fn refuse(&self, what: &str) -> Problem {
         match self {
-            Self::Unrestricted | Self::Anonymous(_) => Problem::new(
-                Code::Unauthenticated,
+            Self::Unrestricted | Self::Anonymous(_) => Problem::of(
+                ErrorCode::Unauthenticated,
                 format!("{what} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
             Self::Unidentified(_, problem) => Problem::clone(problem),
             Self::Authenticated(_) => {
-                Problem::new(Code::Forbidden, format!("{what} with this token. Get one that allows it."))
+                Problem::of(ErrorCode::Forbidden, format!("{what} with this token. Get one that allows it."))
             }
         }
     }
@@ -357,7 +357,7 @@ impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let name = path::parameter(parts, TopicName::parse, Code::InvalidTopicName).await?;
+        let name = path::parameter(parts, TopicName::parse, ErrorCode::InvalidTopicName).await?;
         let caller = Caller::from_request_parts(parts, app).await?;
         caller.check(R::ACTION, &name).inspect_err(|_| caller.attribute_denial(parts, name.clone()))?;
         Ok(Self { name, permission: PhantomData })
@@ -372,7 +372,7 @@ impl FromRequestParts<Arc<App>> for User {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let user = path::parameter(parts, UserId::parse, Code::InvalidUser).await?;
+        let user = path::parameter(parts, UserId::parse, ErrorCode::InvalidUser).await?;
         Caller::from_request_parts(parts, app).await?.check_user(&user)?;
         Ok(Self(user))
     }
@@ -448,7 +448,7 @@ impl FromRequestParts<Arc<App>> for Admin {
 /// A stream whose credentials may be accepted in a moment is told to reconnect.
 fn retry_if_stream(problem: Problem, parts: &Parts) -> Problem {
     let kind = RequestKind::of(parts);
-    if problem.code() == Code::NotReady && kind.is_stream() { problem.into_retry(kind) } else { problem }
+    if problem.error_code() == ErrorCode::NotReady && kind.is_stream() { problem.into_retry(kind) } else { problem }
 }
 
 fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Result<Arc<Credential>, TokenRejection> {
@@ -515,8 +515,8 @@ impl TokenRejection {
         match self {
             Self::Token(error) => error.into(),
             Self::Revoked => Refusal::Revoked.into(),
-            Self::Undated => Problem::new(
-                Code::InvalidToken,
+            Self::Undated => Problem::of(
+                ErrorCode::InvalidToken,
                 "The token's subject was revoked, and the token has no `iat` to show that it is newer. Sign tokens with `iat`, in seconds.",
             ),
         }

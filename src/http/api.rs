@@ -30,7 +30,7 @@ use super::retry_later::RetryLater;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
-use super::{App, Code, Problem, TRACEPARENT, console, hub, limits, manual, origin, session};
+use super::{App, ErrorCode, Problem, TRACEPARENT, console, hub, limits, manual, origin, session};
 use crate::domain::TraceContext;
 
 /// The API as a service. Cheap to clone.
@@ -60,8 +60,8 @@ impl Api {
         let routes = routes.into_iter().inspect(|(path, _)| paths.push(*path));
         let router = routes
             .fold(Router::new(), |router, (path, methods)| router.route(path, methods))
-            .fallback(async || Problem::new(Code::RouteNotFound, "See /openapi.json for the routes of this API."))
-            .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
+            .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See /openapi.json for the routes of this API."))
+            .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
         let router = origin::cors(&app.options).layer(Entrance { app: Arc::clone(&app), router });
         Self { app, classifier: Classifier::new(&paths), router, refused_origins: Arc::default() }

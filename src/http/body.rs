@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 use crate::api::Object;
 use crate::text;
 
@@ -65,7 +65,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
         let byte = invalid.valid_up_to() + 1;
         let detail =
             format!("Byte {byte} is not valid UTF-8. Send the body as UTF-8, not in an encoding such as Windows-1252.");
-        return Err(Problem::new(Code::MalformedJson, detail));
+        return Err(Problem::of(ErrorCode::MalformedJson, detail));
     }
     Err(error.into())
 }
@@ -76,7 +76,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
 /// `application/json`.
 pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
     if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-        return Err(Problem::new(Code::UnsupportedMediaType, "Send the body without Content-Encoding."));
+        return Err(Problem::of(ErrorCode::UnsupportedMediaType, "Send the body without Content-Encoding."));
     }
     let value = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     Ok(value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase())
@@ -84,7 +84,7 @@ pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
 
 /// The error for a body with a media type that the route doesn't take.
 pub(super) fn unsupported(expected: &str) -> Problem {
-    Problem::new(Code::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
+    Problem::of(ErrorCode::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
 }
 
 /// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A body that takes
@@ -105,7 +105,7 @@ pub(super) async fn read(
         let chunk = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
             Err(error) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
-            Err(_) => return Err(Problem::new(Code::IncompleteBody, "Send the whole body.")),
+            Err(_) => return Err(Problem::of(ErrorCode::IncompleteBody, "Send the whole body.")),
         };
         buffer.push(chunk);
         let bytes = buffer.len();
@@ -118,7 +118,7 @@ pub(super) async fn read(
     }
     let body = buffer.into_bytes();
     let text = text::strip_bom(&body);
-    let text = text.map_err(|_| Problem::new(Code::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
+    let text = text.map_err(|_| Problem::of(ErrorCode::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
     Ok(body.slice_ref(text))
 }
 
@@ -155,12 +155,12 @@ impl BodyBuffer {
 
 fn too_slow() -> Problem {
     let (kibibytes, seconds) = (READ_STEP_BYTES / 1024, READ_TIMEOUT.as_secs());
-    Problem::new(Code::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
+    Problem::of(ErrorCode::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
 }
 
 /// The error for a body, or a line, of more than `bytes_max`.
 pub(super) fn too_large(bytes_max: usize) -> Problem {
-    Problem::new(Code::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
+    Problem::of(ErrorCode::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
 }
 
 #[cfg(test)]
@@ -172,14 +172,14 @@ mod tests {
     use super::*;
 
     /// Reads a body of which so many bytes come each second, for a minute.
-    async fn read_at(bytes_per_second: usize, is_revoked: bool) -> Result<usize, Code> {
+    async fn read_at(bytes_per_second: usize, is_revoked: bool) -> Result<usize, ErrorCode> {
         let chunks = stream::iter(0..60).then(move |_| async move {
             tokio::time::sleep(Duration::from_secs(1)).await;
             Ok::<_, Infallible>(vec![b'x'; bytes_per_second])
         });
-        let authenticate = || if is_revoked { Err(Problem::new(Code::InvalidToken, "")) } else { Ok(()) };
+        let authenticate = || if is_revoked { Err(Problem::of(ErrorCode::InvalidToken, "")) } else { Ok(()) };
         let body = read(Body::from_stream(chunks), usize::MAX, authenticate).await;
-        body.map(|body| body.len()).map_err(|problem| problem.code())
+        body.map(|body| body.len()).map_err(|problem| problem.error_code())
     }
 
     #[tokio::test]
@@ -193,11 +193,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_link_carries_any_body_but_a_trickle_is_refused() {
         assert_eq!(read_at(4_000, false).await, Ok(240_000));
-        assert_eq!(read_at(1_000, false).await, Err(Code::BodyTimeout));
+        assert_eq!(read_at(1_000, false).await, Err(ErrorCode::BodyTimeout));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_body_needs_a_token_that_is_still_valid_at_its_end() {
-        assert_eq!(read_at(4_000, true).await, Err(Code::InvalidToken));
+        assert_eq!(read_at(4_000, true).await, Err(ErrorCode::InvalidToken));
     }
 }

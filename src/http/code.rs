@@ -2,57 +2,51 @@
 
 use axum::http::StatusCode;
 
-/// Makes [`Code`] from a list: when the problem occurs, what to do then, its name in Rust, status, code and title.
+/// Makes [`ErrorCode`] from a list: when the problem occurs, what to do then, its name in Rust, status, code and title.
 macro_rules! catalogue {
     ($(
         #[doc = $condition:literal]
         #[doc = $advice:literal]
         $code:ident: $status:ident, $text:literal, $title:literal;
     )*) => {
-        /// The stable name of a problem. Clients branch on it, so its text and its meaning never change. The list is
-        /// closed: a problem that is newer has the nearest of these here, and its own `code` in the response.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Code {
+        /// The stable name of a problem. Clients branch on it, so its text and its meaning never change.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum ErrorCode {
             $(#[doc = $condition] $code,)*
         }
 
-        impl Code {
-            pub const ALL: &[Self] = &[$(Self::$code,)*];
+        impl ErrorCode {
+            pub(crate) const ALL: &[Self] = &[$(Self::$code,)*];
 
             /// The code as clients see it.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
+            pub(crate) const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$code => $text,)*
                 }
             }
 
-            #[must_use]
-            pub const fn status(self) -> StatusCode {
+            pub(crate) const fn status(self) -> StatusCode {
                 match self {
                     $(Self::$code => StatusCode::$status,)*
                 }
             }
 
             /// A human-readable summary, the same for every occurrence.
-            #[must_use]
-            pub const fn title(self) -> &'static str {
+            pub(crate) const fn title(self) -> &'static str {
                 match self {
                     $(Self::$code => $title,)*
                 }
             }
 
             /// When it occurs, for the reference.
-            #[must_use]
-            pub const fn condition(self) -> &'static str {
+            pub(crate) const fn condition(self) -> &'static str {
                 match self {
                     $(Self::$code => $condition,)*
                 }
             }
 
             /// What to do about it, for the reference.
-            #[must_use]
-            pub const fn advice(self) -> &'static str {
+            pub(crate) const fn advice(self) -> &'static str {
                 match self {
                     $(Self::$code => $advice,)*
                 }
@@ -218,89 +212,27 @@ catalogue! {
     /// The write may or may not have been stored: a node failed while the write was in progress, or `--publish-timeout` has passed.
     /// Retry with the same `Idempotency-Key`. If the request had no key, first check whether the write was applied.
     OutcomeUnknown: GATEWAY_TIMEOUT, "outcome-unknown", "The outcome of the write is unknown";
+    /// The disks of most voters are nearly full (the response lists these voters in `nodes`), or the total size of all topics has reached `--max-total-bytes` (the response gives the limit in `maxBytes`).
+    /// Nothing was written. Delete topics, lower their retention, or add storage capacity. Publishes then work again.
+    StorageFull: INSUFFICIENT_STORAGE, "storage-full", "There is no room for more messages";
+    /// The subject or token was never revoked, or its revocation has expired or was lifted.
+    /// `GET /revocations` lists the active revocations.
+    RevocationNotFound: NOT_FOUND, "revocation-not-found", "There is no such revocation";
+    /// The policy is defined in the node's configuration (`--policies`), so the API can't change or delete it.
+    /// Change `policies` in the settings of all nodes, and restart them.
+    PolicyDeclared: CONFLICT, "policy-declared", "The policy is declared";
+    /// The topic has already accepted this `writerSeq` or a higher one, usually from a competing publisher. A retry doesn't get this error as long as the topic remembers its idempotency key.
+    /// Stop publishing, so that the messages of two publishers don't get mixed. If you do want to append to the topic's existing messages, publish without `writerSeq`.
+    WriterSeqReused: CONFLICT, "writer-seq-reused", "Another writer has come this far";
+    // The status is not 429, which released clients wait out for hours, nor 403, for which they fetch a new token.
+    /// The user has stored as many bytes, or created as many topics, as the node allows per day.
+    /// Tell the user, and try again at the time in the response's `retryAt` field. The `setting` field names the quota. To exempt a backend, give it a token with the `repl.service` claim.
+    QuotaExceeded: CONFLICT, "quota-exceeded", "The user's quota is used up";
 }
 
-/// What the clients and the reference are told about a problem: a [`Code`], or one that is newer than that list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProblemType {
-    pub(crate) code: &'static str,
-    pub(crate) status: StatusCode,
-    pub(crate) title: &'static str,
-    pub(crate) condition: &'static str,
-    pub(crate) advice: &'static str,
-    /// It also decides on the headers.
-    pub(crate) nearest: Code,
-}
-
-impl ProblemType {
-    pub(crate) const STORAGE_FULL: Self = Self {
-        code: "storage-full",
-        status: StatusCode::INSUFFICIENT_STORAGE,
-        title: "There is no room for more messages",
-        condition: "The disks of most voters are nearly full (the response lists these voters in `nodes`), or the total size of all topics has reached `--max-total-bytes` (the response gives the limit in `maxBytes`).",
-        advice: "Nothing was written. Delete topics, lower their retention, or add storage capacity. Publishes then work again.",
-        nearest: Code::TopicsFull,
-    };
-
-    pub(crate) const REVOCATION_NOT_FOUND: Self = Self {
-        code: "revocation-not-found",
-        status: StatusCode::NOT_FOUND,
-        title: "There is no such revocation",
-        condition: "The subject or token was never revoked, or its revocation has expired or was lifted.",
-        advice: "`GET /revocations` lists the active revocations.",
-        nearest: Code::RouteNotFound,
-    };
-
-    pub(crate) const POLICY_DECLARED: Self = Self {
-        code: "policy-declared",
-        status: StatusCode::CONFLICT,
-        title: "The policy is declared",
-        condition: "The policy is defined in the node's configuration (`--policies`), so the API can't change or delete it.",
-        advice: "Change `policies` in the settings of all nodes, and restart them.",
-        nearest: Code::TopicExists,
-    };
-
-    pub(crate) const WRITER_SEQ_REUSED: Self = Self {
-        code: "writer-seq-reused",
-        status: StatusCode::CONFLICT,
-        title: "Another writer has come this far",
-        condition: "The topic has already accepted this `writerSeq` or a higher one, usually from a competing publisher. A retry doesn't get this error as long as the topic remembers its idempotency key.",
-        advice: "Stop publishing, so that the messages of two publishers don't get mixed. If you do want to append to the topic's existing messages, publish without `writerSeq`.",
-        nearest: Code::TopicEnded,
-    };
-
-    /// The status is not 429, which released clients wait out for hours, nor 403, for which they fetch a new token.
-    pub(crate) const QUOTA_EXCEEDED: Self = Self {
-        code: "quota-exceeded",
-        status: StatusCode::CONFLICT,
-        title: "The user's quota is used up",
-        condition: "The user has stored as many bytes, or created as many topics, as the node allows per day.",
-        advice: "Tell the user, and try again at the time in the response's `retryAt` field. The `setting` field names the quota. To exempt a backend, give it a token with the `repl.service` claim.",
-        nearest: Code::TopicEnded,
-    };
-
-    pub(crate) fn all() -> impl Iterator<Item = Self> {
-        Code::ALL.iter().copied().map(Self::from).chain([
-            Self::STORAGE_FULL,
-            Self::REVOCATION_NOT_FOUND,
-            Self::POLICY_DECLARED,
-            Self::WRITER_SEQ_REUSED,
-            Self::QUOTA_EXCEEDED,
-        ])
-    }
-}
-
-impl From<Code> for ProblemType {
-    fn from(code: Code) -> Self {
-        let (status, title, condition, advice) = (code.status(), code.title(), code.condition(), code.advice());
-        Self { code: code.as_str(), status, title, condition, advice, nearest: code }
-    }
-}
-
-impl Code {
+impl ErrorCode {
     /// The `WWW-Authenticate` header (RFC 6750, section 3).
-    #[must_use]
-    pub const fn challenge(self) -> Option<&'static str> {
+    pub(crate) const fn challenge(self) -> Option<&'static str> {
         match self {
             Self::Unauthenticated => Some("Bearer realm=\"repl\""),
             Self::InvalidToken => Some("Bearer realm=\"repl\", error=\"invalid_token\""),
@@ -312,13 +244,13 @@ impl Code {
 
     /// After how many seconds a retry may help, at the earliest: a rate limit may say more. An election takes one or two; a full quota only frees up once something
     /// is deleted or expires.
-    #[must_use]
-    pub fn retry_after_seconds(self) -> Option<u64> {
-        let is_temporary = matches!(
-            self.status(),
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
-        );
-        let is_full = matches!(self, Self::TopicsFull | Self::PoliciesFull | Self::SubjectTicketsFull);
-        is_temporary.then_some(if is_full { 60 } else { 1 })
+    pub(crate) fn retry_after_seconds(self) -> Option<u64> {
+        if matches!(self, Self::TopicsFull | Self::PoliciesFull | Self::SubjectTicketsFull | Self::StorageFull) {
+            return Some(60);
+        }
+        match self.status() {
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => Some(1),
+            _ => None,
+        }
     }
 }

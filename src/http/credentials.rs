@@ -9,7 +9,7 @@ use axum::http::header::{AUTHORIZATION, COOKIE};
 use axum::http::request::Parts;
 
 use super::request_kind::RequestKind;
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 
 /// Holds a token for pages that use a native `EventSource`, which can't send headers. Because of its prefix, browsers
 /// accept and send it only over TLS.
@@ -36,7 +36,7 @@ pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
         credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
     match (tokens.next(), tokens.next()) {
         (token, None) => Ok(token),
-        (_, Some(_)) => Err(Problem::new(Code::InvalidToken, "Send one header `Authorization: Bearer …`.")),
+        (_, Some(_)) => Err(Problem::of(ErrorCode::InvalidToken, "Send one header `Authorization: Bearer …`.")),
     }
 }
 

@@ -18,7 +18,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use tokio::time::Instant;
 
-use super::ProblemType;
+use super::Problem;
 use super::limits::{Limit, Refusals, Refusing};
 use super::server::CloseReason;
 use crate::health::Counters;
@@ -282,8 +282,8 @@ impl RequestTimer<'_> {
                 self.metrics.refused.inc();
             }
         }
-        if let Some(kind) = response.extensions().get::<ProblemType>() {
-            self.metrics.problems.get_or_create(&ProblemLabels { code: kind.code }).inc();
+        if let Some(problem) = response.extensions().get::<Problem>() {
+            self.metrics.problems.get_or_create(&ProblemLabels { code: problem.error_code().as_str() }).inc();
         }
         self.metrics.durations.get_or_create(&self.labels).observe(took.as_secs_f64());
         let RouteLabels { route, method } = self.labels;

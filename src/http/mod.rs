@@ -3,7 +3,7 @@
 //! A request is parsed into types of `domain` and handed to [`Node`], whose result becomes the response. The only state
 //! here is counters and limits, nothing knows of Raft or storage, and nothing waits except for the node and the client.
 //!
-//! - Every request gets a response: a success, or a [`Problem`] with a stable [`Code`]. Extractors reject with
+//! - Every request gets a response: a success, or a [`Problem`] with a stable code. Extractors reject with
 //!   problems, errors of the node become problems by an exhaustive `match`, and so does a panic.
 //! - Every client-controlled resource has an explicit limit: see [`Limits`] for connections, [`Options`] for messages,
 //!   and each route for the rest.
@@ -58,8 +58,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::api::Api;
-pub use self::code::Code;
-use self::code::ProblemType;
+pub(crate) use self::code::ErrorCode;
 pub use self::hub::Hub;
 pub(crate) use self::limits::{Limit, Proxies};
 pub use self::limits::{RateLimiter, StreamLimit};

@@ -18,7 +18,7 @@ use super::limits::Proxies;
 use super::routes::events::Events;
 use super::routes::{health, metrics_page};
 use super::server::{self, Limits, Service, ServiceResponse};
-use super::{App, Code, Problem, StartupGate};
+use super::{App, ErrorCode, Problem, StartupGate};
 use crate::api::cluster::ClusterBody;
 
 /// Monitors are few, and these connections take file descriptors from clients.
@@ -66,11 +66,11 @@ fn routes() -> Router<Arc<App>> {
         .route("/readyz", get(health::ready))
         .route("/cluster", get(async |State(app): State<Arc<App>>| Json(ClusterBody::for_monitors(&app.node))))
         .fallback(async || {
-            Problem::new(
-                Code::RouteNotFound,
+            Problem::of(
+                ErrorCode::RouteNotFound,
                 "This port (`--metrics-listen`) has only /metrics, /livez, /readyz and /cluster.",
             )
         })
-        .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
+        .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
         .layer(Extension(Caller::Unrestricted))
 }

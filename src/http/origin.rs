@@ -27,7 +27,7 @@ use thiserror::Error;
 use tower_http::cors::{AllowCredentials, AllowHeaders, AllowOrigin, CorsLayer};
 use url::Url;
 
-use super::{Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Options, Problem, REPL_TIME};
+use super::{ErrorCode, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Options, Problem, REPL_TIME};
 use crate::domain::OriginPattern;
 
 /// How long browsers may cache a preflight. Chromium caps it at two hours.
@@ -169,8 +169,8 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
     if is_allowed {
         return Ok(());
     }
-    Err(Problem::new(
-        Code::OriginNotAllowed,
+    Err(Problem::of(
+        ErrorCode::OriginNotAllowed,
         "Allow the page's origin with --cors-origin, or send the token as `Authorization: Bearer …`.",
     ))
 }
@@ -201,8 +201,8 @@ pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Pro
     let is_served =
         |host: &str| is_loopback_host(host) || options.cors_origins.iter().any(|origin| origin.is_own_at(host));
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
-        return Err(Problem::new(
-            Code::HostNotAllowed,
+        return Err(Problem::of(
+            ErrorCode::HostNotAllowed,
             "This node listens only on loopback. Use localhost, 127.0.0.1, [::1] or the host in --advertise. A proxy \
              must also send one of these names in the `Host` header.",
         ));

@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use utoipa::IntoParams;
 
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 use crate::api::topics::TopicNameSchema;
 use crate::domain::TopicName;
 
@@ -33,7 +33,7 @@ pub(super) struct UserPath {
 pub(super) async fn parameter<T, E>(
     parts: &mut Parts,
     parse: fn(&str) -> Result<T, E>,
-    invalid: Code,
+    invalid: ErrorCode,
 ) -> Result<T, Problem>
 where
     Problem: From<E>,
@@ -41,7 +41,7 @@ where
     // The router has decoded it. This only fails if it isn't UTF-8.
     let parameters = RawPathParams::from_request_parts(parts, &())
         .await
-        .map_err(|_| Problem::new(invalid, "Percent-encode the path as UTF-8."))?;
+        .map_err(|_| Problem::of(invalid, "Percent-encode the path as UTF-8."))?;
     let (_, text) = parameters.iter().next().expect("only used in routes with a parameter");
     Ok(parse(text)?)
 }

@@ -11,9 +11,9 @@ use serde::ser::{SerializeMap, Serializer};
 use serde_json::Value;
 use tracing::error;
 
+use super::ErrorCode;
 use super::request_kind::RequestKind;
 use super::retry_later::RetryLater;
-use super::{Code, ProblemType};
 use crate::api::settings::{EndPermissionBody, RetentionBody};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
 use crate::domain::topic_settings::TopicSettings;
@@ -37,7 +37,7 @@ const TYPE_PREFIX: &str = "urn:repl:problem:";
 /// may see is logged when the problem is created.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Problem {
-    kind: Box<ProblemType>,
+    code: ErrorCode,
     detail: String,
     extras: Vec<(&'static str, Value)>,
     /// If this is set, the response is a [`RetryLater`] for this kind of stream.
@@ -48,18 +48,14 @@ pub struct Problem {
 
 impl Problem {
     /// `detail`: a sentence that says what to do.
-    pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self::of(code.into(), detail.into())
-    }
-
-    pub(super) fn of(kind: ProblemType, detail: String) -> Self {
-        Self { kind: Box::new(kind), detail, extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
+    pub(crate) fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
+        Self { code, detail: detail.into(), extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
     }
 
     pub(super) fn no_room_for_changes() -> Self {
         let detail = "Nothing was changed: the disks have no room for the next checkpoint. Free some space, or delete \
                       large topics one by one.";
-        Self::of(ProblemType::STORAGE_FULL, detail.to_owned())
+        Self::of(ErrorCode::StorageFull, detail)
     }
 
     /// Adds a member to the JSON object.
@@ -70,8 +66,8 @@ impl Problem {
     }
 
     /// The same problem under another code, where the Mercure protocol demands another status.
-    pub(super) fn with_code(self, code: Code) -> Self {
-        Self { kind: Box::new(code.into()), ..self }
+    pub(super) fn with_code(self, code: ErrorCode) -> Self {
+        Self { code, ..self }
     }
 
     /// Says how long a limit will go on refusing the request.
@@ -81,7 +77,7 @@ impl Problem {
 
     /// Names the setting of the limit that a body has exceeded. Other problems stay as they are.
     pub(super) fn limited_by(mut self, setting: &str) -> Self {
-        if self.code() == Code::TooLarge {
+        if self.code == ErrorCode::TooLarge {
             self.detail = format!("{} (`--{setting}`).", self.detail.trim_end_matches('.'));
         }
         self
@@ -102,19 +98,19 @@ impl Problem {
 
     /// An internal server error whose cause has been logged.
     pub fn failed() -> Self {
-        Self::new(
-            Code::Internal,
+        Self::of(
+            ErrorCode::Internal,
             "Internal server error; see the server log. Retry a write only with an Idempotency-Key.",
         )
     }
 
     pub(super) fn starting() -> Self {
-        Self::new(Code::NotReady, "The node is starting. Try again in a moment, or use another node.")
+        Self::of(ErrorCode::NotReady, "The node is starting. Try again in a moment, or use another node.")
     }
 
     /// For a stream that this node can't serve now: see [`super::retry_later`].
     pub(super) fn retry_later(kind: RequestKind) -> Self {
-        Self { retry_as: Some(kind), ..Self::new(Code::NotReady, "Try again in a moment.") }
+        Self { retry_as: Some(kind), ..Self::of(ErrorCode::NotReady, "Try again in a moment.") }
     }
 
     /// As [`Self::retry_later`], in place of this problem and with its wait.
@@ -124,30 +120,30 @@ impl Problem {
 
     pub(super) fn revocation_not_found() -> Self {
         Self::of(
-            ProblemType::REVOCATION_NOT_FOUND,
-            "This token or subject is not revoked. `GET /revocations` lists the active revocations.".to_owned(),
+            ErrorCode::RevocationNotFound,
+            "This token or subject is not revoked. `GET /revocations` lists the active revocations.",
         )
     }
 
     pub(super) fn policy_declared() -> Self {
         let detail = "This policy is declared in the node's configuration (`--policies`). Change or remove it there.";
-        Self::of(ProblemType::POLICY_DECLARED, detail.to_owned())
+        Self::of(ErrorCode::PolicyDeclared, detail)
     }
 
     pub(super) fn tls_required() -> Self {
-        Self::new(Code::TlsRequired, "Use a URL that begins with https.")
+        Self::of(ErrorCode::TlsRequired, "Use a URL that begins with https.")
     }
 
     pub(super) fn head_too_large(is_url_too_long: bool) -> Self {
         if is_url_too_long {
-            Self::new(
-                Code::UrlTooLong,
+            Self::of(
+                ErrorCode::UrlTooLong,
                 "A request's URL and headers are limited to 64 KiB. To follow more topics than fit, use a pattern \
                  (`match=room:*`), or several streams.",
             )
         } else {
-            Self::new(
-                Code::HeadTooLarge,
+            Self::of(
+                ErrorCode::HeadTooLarge,
                 "A request's URL and headers are limited to 64 KiB, and to 100 headers. Send fewer or smaller headers. \
                  If cookies are the cause, serve the broker from its own hostname.",
             )
@@ -155,15 +151,15 @@ impl Problem {
     }
 
     pub fn topic_not_found() -> Self {
-        Self::new(
-            Code::TopicNotFound,
+        Self::of(
+            ErrorCode::TopicNotFound,
             "This topic doesn't exist, or your token grants no access to it. Create it with `POST /topics`, or run \
              nodes with `--auto-create`.",
         )
     }
 
     pub(super) fn topic_gone() -> Self {
-        Self::new(Code::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
+        Self::of(ErrorCode::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
             .with("ended", true)
     }
 
@@ -183,25 +179,28 @@ impl Problem {
         if let Some(log) = presence_log {
             settings.insert("presenceLog".to_owned(), log.as_str().into());
         }
-        Self::new(Code::TopicExists, "Use the topic as it is, or change its settings with `PATCH /topics/{topic}`.")
+        Self::of(ErrorCode::TopicExists, "Use the topic as it is, or change its settings with `PATCH /topics/{topic}`.")
             .with("existing", settings)
     }
 
     /// There is no such topic policy.
     pub fn policy_not_found() -> Self {
-        Self::new(Code::PolicyNotFound, "There is no policy for exactly this pattern. `/policies` lists all of them.")
+        Self::of(
+            ErrorCode::PolicyNotFound,
+            "There is no policy for exactly this pattern. `/policies` lists all of them.",
+        )
     }
 
     pub fn presence_off() -> Self {
-        Self::new(
-            Code::PresenceOff,
+        Self::of(
+            ErrorCode::PresenceOff,
             "Presence is turned off for this topic. Turn it on with `PATCH /topics/{topic}` and `{\"presence\":true}`.",
         )
     }
 
     /// The whole response as bytes, for a connection that isn't served by hyper.
     pub(super) fn to_http_1(&self) -> Vec<u8> {
-        let (status, body) = (self.kind.status, self.body());
+        let (status, body) = (self.code.status(), self.body());
         let head = format!(
             "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM_JSON}\r\ncontent-length: {}\r\ncache-control: no-store\r\n\
              connection: close\r\n\r\n",
@@ -230,19 +229,18 @@ impl Problem {
         TopicName::parse(self.member("topic")?).ok()
     }
 
-    #[must_use]
-    pub fn code(&self) -> Code {
-        self.kind.nearest
+    pub(crate) fn error_code(&self) -> ErrorCode {
+        self.code
     }
 }
 
 impl Serialize for Problem {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("type", &format_args!("{TYPE_PREFIX}{}", self.kind.code))?;
-        map.serialize_entry("title", self.kind.title)?;
-        map.serialize_entry("status", &self.kind.status.as_u16())?;
-        map.serialize_entry("code", self.kind.code)?;
+        map.serialize_entry("type", &format_args!("{TYPE_PREFIX}{}", self.code.as_str()))?;
+        map.serialize_entry("title", self.code.title())?;
+        map.serialize_entry("status", &self.code.status().as_u16())?;
+        map.serialize_entry("code", self.code.as_str())?;
         map.serialize_entry("detail", &self.detail)?;
         for (name, value) in &self.extras {
             map.serialize_entry(name, value)?;
@@ -256,27 +254,28 @@ impl IntoResponse for Problem {
         if let Some(kind) = self.retry_as {
             return RetryLater::new(kind).after(self.wait).into_response();
         }
-        let (kind, wait) = (*self.kind, self.wait);
+        let code = self.code;
+        let wait = self.wait;
         // The trace id lets operators find the request in the log.
         let problem = match trace::current() {
             Some(context) => self.with("traceId", context.trace.to_string()),
             None => self,
         };
         let mut response = Response::new(Body::from(problem.body()));
-        *response.status_mut() = kind.status;
+        *response.status_mut() = code.status();
+        // Programs that embed the API may read the released code.
+        response.extensions_mut().insert(problem.code());
         // For the log, the metrics, and the hub.
         response.extensions_mut().insert(problem);
-        response.extensions_mut().insert(kind);
-        response.extensions_mut().insert(kind.nearest);
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        if let Some(seconds) = kind.nearest.retry_after_seconds() {
+        if let Some(seconds) = code.retry_after_seconds() {
             headers.insert(
                 RETRY_AFTER,
                 HeaderValue::from(seconds.max(wait.as_secs() + u64::from(wait.subsec_nanos() > 0))),
             );
         }
-        if let Some(challenge) = kind.nearest.challenge() {
+        if let Some(challenge) = code.challenge() {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         }
         response
@@ -287,21 +286,21 @@ impl From<WriteError> for Problem {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Refused(refusal) => refusal.into(),
-            WriteError::NoLeader => Self::new(
-                Code::NoLeader,
+            WriteError::NoLeader => Self::of(
+                ErrorCode::NoLeader,
                 "Nothing was written. Retry: a leader is elected within seconds if a majority of the voters is up and \
                  connected; see /cluster.",
             ),
             WriteError::Stopping => {
-                Self::new(Code::Stopping, "Nothing was written. Retry on another node, or when this one is back.")
+                Self::of(ErrorCode::Stopping, "Nothing was written. Retry on another node, or when this one is back.")
             }
-            WriteError::NotUpgraded { nodes } => Self::new(
-                Code::NotUpgraded,
+            WriteError::NotUpgraded { nodes } => Self::of(
+                ErrorCode::NotUpgraded,
                 "Nothing was written. Upgrade the nodes that `nodes` lists, or start them, and try again.",
             )
             .with("nodes", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>()),
-            WriteError::Unknown { waited } => Self::new(
-                Code::OutcomeUnknown,
+            WriteError::Unknown { waited } => Self::of(
+                ErrorCode::OutcomeUnknown,
                 format!(
                     "The cluster did not confirm the write within {} ms. It may still be applied. Retrying is safe for \
                      creating a topic and for publishing with the same Idempotency-Key. Check the topic before you \
@@ -318,13 +317,13 @@ impl From<AdminCommandError> for Problem {
     fn from(error: AdminCommandError) -> Self {
         match error {
             AdminCommandError::Refused(refused) => refused.into(),
-            AdminCommandError::NoLeader => Self::new(
-                Code::NoLeader,
+            AdminCommandError::NoLeader => Self::of(
+                ErrorCode::NoLeader,
                 "The change was probably not made. Try again: a leader is elected within seconds if a majority of the voters \
                  is up and connected.",
             ),
-            AdminCommandError::Unreachable { node } => Self::new(
-                Code::NodeUnreachable,
+            AdminCommandError::Unreachable { node } => Self::of(
+                ErrorCode::NodeUnreachable,
                 format!(
                     "Node {node} did not respond. Check that it is running, and try again. If it is gone for good, remove it."
                 ),
@@ -338,13 +337,13 @@ impl From<AdminCommandRefused> for Problem {
         match refused {
             AdminCommandRefused::NotLeader => AdminCommandError::NoLeader.into(),
             AdminCommandRefused::UnknownNode { node } => {
-                Self::new(Code::NodeNotFound, format!("No node has the id {node}. See /cluster for the nodes."))
+                Self::of(ErrorCode::NodeNotFound, format!("No node has the id {node}. See /cluster for the nodes."))
             }
             AdminCommandRefused::LastVoter { node } => {
-                Self::new(Code::LastVoter, format!("Node {node} is the only voter. Add another node first."))
+                Self::of(ErrorCode::LastVoter, format!("Node {node} is the only voter. Add another node first."))
             }
-            AdminCommandRefused::QuorumAtRisk { node, voters, answering: reachable } => Self::new(
-                Code::QuorumAtRisk,
+            AdminCommandRefused::QuorumAtRisk { node, voters, answering: reachable } => Self::of(
+                ErrorCode::QuorumAtRisk,
                 format!(
                     "Without node {node} there would be {voters} voters, only {reachable} of them reachable: nothing \
                      could be written. Restart the unreachable voters, or remove them first if they are permanently \
@@ -353,23 +352,23 @@ impl From<AdminCommandRefused> for Problem {
             )
             .with("voters", voters)
             .with("answering", reachable),
-            AdminCommandRefused::VotersFull => Self::new(
-                Code::VotersFull,
+            AdminCommandRefused::VotersFull => Self::of(
+                ErrorCode::VotersFull,
                 format!("There are {VOTERS_MAX} voters already, and more would make writes slower. Remove one first."),
             ),
-            AdminCommandRefused::NotCaughtUp { node } => Self::new(
-                Code::NotCaughtUp,
+            AdminCommandRefused::NotCaughtUp { node } => Self::of(
+                ErrorCode::NotCaughtUp,
                 format!("Node {node} is unreachable, or lags behind the leader. Wait until its lag in /cluster is 0."),
             ),
             AdminCommandRefused::NotVoter { node } => {
-                Self::new(Code::NotVoter, format!("Node {node} is a learner. Promote it first, or choose a voter."))
+                Self::of(ErrorCode::NotVoter, format!("Node {node} is a learner. Promote it first, or choose a voter."))
             }
-            AdminCommandRefused::NoSuccessor => Self::new(
-                Code::NotCaughtUp,
+            AdminCommandRefused::NoSuccessor => Self::of(
+                ErrorCode::NotCaughtUp,
                 "No other voter is reachable, so none could become leader. Start one, or add a node.",
             ),
             AdminCommandRefused::Busy => {
-                Self::new(Code::Busy, "The membership is already being changed. Check /cluster, and try again.")
+                Self::of(ErrorCode::Busy, "The membership is already being changed. Check /cluster, and try again.")
             }
         }
     }
@@ -380,44 +379,43 @@ impl From<Refusal> for Problem {
         match refusal {
             Refusal::TopicNotFound => Self::topic_not_found(),
             Refusal::TopicExists { existing } => Self::topic_exists(existing),
-            Refusal::TicketsFull => Self::new(
-                Code::TicketsFull,
+            Refusal::TicketsFull => Self::of(
+                ErrorCode::TicketsFull,
                 "The cluster has reached its limit of tickets (`--max-tickets`). Retry after some have expired.",
             ),
-            Refusal::RevocationsFull => Self::new(
-                Code::RevocationsFull,
+            Refusal::RevocationsFull => Self::of(
+                ErrorCode::RevocationsFull,
                 "The cluster has reached its limit of revocations (`--max-revocations`). Each revocation is kept for \
                  `--token-life-max` plus one minute, so lower that setting to the lifetime of your tokens. If you must \
                  revoke a token now, lift an old revocation.",
             ),
-            Refusal::TopicsFull => Self::new(
-                Code::TopicsFull,
+            Refusal::TopicsFull => Self::of(
+                ErrorCode::TopicsFull,
                 "The cluster has reached its limit of topics (`--max-topics`). Delete topics that are no longer needed.",
             ),
-            Refusal::SubjectTicketsFull => Self::new(
-                Code::SubjectTicketsFull,
+            Refusal::SubjectTicketsFull => Self::of(
+                ErrorCode::SubjectTicketsFull,
                 "This subject has reached its limit of tickets (`--max-tickets-per-subject`). Reuse existing tickets: \
                  each can open any number of streams until it expires.",
             ),
-            Refusal::TopicEnded => Self::new(
-                Code::TopicEnded,
+            Refusal::TopicEnded => Self::of(
+                ErrorCode::TopicEnded,
                 "Nothing was stored: a final message closed the topic. Publish to another topic, or delete this one first.",
             ),
             Refusal::WriterSeqReused { .. } => Self::of(
-                ProblemType::WRITER_SEQ_REUSED,
-                "Nothing was stored: the topic already has a message with this `writerSeq`, or a higher one."
-                    .to_owned(),
+                ErrorCode::WriterSeqReused,
+                "Nothing was stored: the topic already has a message with this `writerSeq`, or a higher one.",
             ),
             Refusal::PolicyNotFound => Self::policy_not_found(),
-            Refusal::PoliciesFull => Self::new(
-                Code::PoliciesFull,
+            Refusal::PoliciesFull => Self::of(
+                ErrorCode::PoliciesFull,
                 format!("There are {POLICIES_MAX} policies already. Use patterns that match more topics."),
             ),
             // `POST /messages` names the line and the cause.
-            Refusal::Item(_) => Self::new(Code::InvalidBody, "Nothing was stored: a line was refused."),
-            Refusal::Revoked => Self::new(Code::InvalidToken, "The token was revoked."),
-            Refusal::KeyReused { .. } => Self::new(
-                Code::KeyReused,
+            Refusal::Item(_) => Self::of(ErrorCode::InvalidBody, "Nothing was stored: a line was refused."),
+            Refusal::Revoked => Self::of(ErrorCode::InvalidToken, "The token was revoked."),
+            Refusal::KeyReused { .. } => Self::of(
+                ErrorCode::KeyReused,
                 "Use a new key for a new message. A retry has to send exactly the same message.",
             ),
         }
@@ -428,7 +426,7 @@ impl From<NoRoom> for Problem {
     fn from(no_room: NoRoom) -> Self {
         let problem = |cause: &str, remedy: &str| {
             let detail = format!("Nothing was written: {cause}. Delete topics, lower their retention, or {remedy}.");
-            Self::of(ProblemType::STORAGE_FULL, detail)
+            Self::of(ErrorCode::StorageFull, detail)
         };
         match no_room {
             NoRoom::Disks(nodes) => problem("the disks of the cluster are nearly full", "enlarge the disks")
@@ -436,7 +434,7 @@ impl From<NoRoom> for Problem {
             NoRoom::VotersDown(nodes) => {
                 let detail = "Nothing was written: too few voters with free disk space are up. Retry: publishes resume when the \
                               missing voters are back; see /cluster.";
-                Self::new(Code::NoLeader, detail)
+                Self::of(ErrorCode::NoLeader, detail)
                     .with("missing", nodes.into_iter().map(NodeId::get).collect::<Vec<_>>())
             }
             NoRoom::Total(bytes) => {
@@ -461,9 +459,9 @@ impl From<HistoryError> for Problem {
 impl From<TokenError> for Problem {
     fn from(error: TokenError) -> Self {
         // `NewKey`: the token's verification key is still being fetched.
-        let code = if error == TokenError::NewKey { Code::NotReady } else { Code::InvalidToken };
+        let code = if error == TokenError::NewKey { ErrorCode::NotReady } else { ErrorCode::InvalidToken };
         let is_too_long = matches!(error, TokenError::Claim(ClaimError::TooLong { .. }));
-        Self::new(code, sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })))
+        Self::of(code, sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })))
     }
 }
 
@@ -471,7 +469,7 @@ impl From<HubTokenError> for Problem {
     fn from(error: HubTokenError) -> Self {
         match error {
             HubTokenError::Token(error) => error.into(),
-            _ => Self::new(Code::InvalidToken, sentence(&error)),
+            _ => Self::of(ErrorCode::InvalidToken, sentence(&error)),
         }
     }
 }
@@ -480,14 +478,14 @@ impl From<RefusedToken> for Problem {
     fn from(refused: RefusedToken) -> Self {
         match refused {
             RefusedToken::Token(error) => error.into(),
-            RefusedToken::Claims(_) => Self::new(Code::InvalidToken, sentence(&refused)),
+            RefusedToken::Claims(_) => Self::of(ErrorCode::InvalidToken, sentence(&refused)),
         }
     }
 }
 
 impl From<NotReady> for Problem {
     fn from(reason: NotReady) -> Self {
-        let problem = Self::new(Code::NotReady, format!("Use another node for now: {reason}."));
+        let problem = Self::of(ErrorCode::NotReady, format!("Use another node for now: {reason}."));
         match reason {
             NotReady::NoMajority { voters, missing } => {
                 let missing: Vec<u64> = missing.into_iter().map(NodeId::get).collect();
@@ -508,10 +506,10 @@ impl From<ProbeFailure> for Problem {
         match failure {
             ProbeFailure::NotReady(reason) => reason.into(),
             ProbeFailure::DiskStalled | ProbeFailure::TwoClusters => {
-                Self::new(Code::NotReady, format!("Use another node for now: {failure}."))
+                Self::of(ErrorCode::NotReady, format!("Use another node for now: {failure}."))
             }
             ProbeFailure::NoVote | ProbeFailure::RolloutHeld { .. } => {
-                Self::new(Code::NotReady, format!("Don't stop another node yet: {failure}."))
+                Self::of(ErrorCode::NotReady, format!("Don't stop another node yet: {failure}."))
             }
         }
     }
@@ -521,7 +519,7 @@ macro_rules! codes {
     ($($error:ty => $code:ident,)*) => {
         $(impl From<$error> for Problem {
             fn from(error: $error) -> Self {
-                Self::new(Code::$code, sentence(&error))
+                Self::of(ErrorCode::$code, sentence(&error))
             }
         })*
     };
@@ -542,8 +540,10 @@ impl From<PatternError> for Problem {
     fn from(error: PatternError) -> Self {
         match &error {
             // A misplaced wildcard.
-            PatternError::RestNotLast | PatternError::PartOfLevel => Self::new(Code::InvalidPattern, sentence(&error)),
-            PatternError::Name(source) => Self::new(Code::InvalidPattern, sentence(source)),
+            PatternError::RestNotLast | PatternError::PartOfLevel => {
+                Self::of(ErrorCode::InvalidPattern, sentence(&error))
+            }
+            PatternError::Name(source) => Self::of(ErrorCode::InvalidPattern, sentence(source)),
         }
     }
 }
@@ -551,16 +551,16 @@ impl From<PatternError> for Problem {
 impl From<JsonError> for Problem {
     fn from(error: JsonError) -> Self {
         match error {
-            JsonError::Syntax(_) => Self::new(Code::MalformedJson, sentence(&error)),
-            JsonError::TooDeep => Self::new(Code::InvalidBody, sentence(&error)),
+            JsonError::Syntax(_) => Self::of(ErrorCode::MalformedJson, sentence(&error)),
+            JsonError::TooDeep => Self::of(ErrorCode::InvalidBody, sentence(&error)),
         }
     }
 }
 
 impl From<serde_json::Error> for Problem {
     fn from(error: serde_json::Error) -> Self {
-        let code = if error.is_data() { Code::InvalidBody } else { Code::MalformedJson };
-        Self::new(code, sentence(&json_error(&error)))
+        let code = if error.is_data() { ErrorCode::InvalidBody } else { ErrorCode::MalformedJson };
+        Self::of(code, sentence(&json_error(&error)))
     }
 }
 

@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 
 /// How much of a parameter's name an error quotes. The client chooses the name, and may leave the response unread in the node.
 const QUOTED_NAME_BYTES_MAX: usize = 255;
@@ -108,7 +108,7 @@ pub(super) fn invalid(name: &str, expected: &str) -> Problem {
 /// Like [`invalid`], for advice that has its own final punctuation.
 pub(super) fn invalid_with_advice(name: &str, advice: &str) -> Problem {
     let (name, _) = name.split_at(name.floor_char_boundary(QUOTED_NAME_BYTES_MAX));
-    Problem::new(Code::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)
+    Problem::of(ErrorCode::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)
 }
 
 /// Truncates a page to `limit` items, after one more was requested. Returns the last item if there is a next page.
@@ -156,7 +156,7 @@ mod tests {
             count.and_then(|()| parameters.finish()).expect_err(query)
         };
         for query in ["limit=1&limit=2", "limit=0", "limit=11", "limit=-1", "limit=x", "limit="] {
-            assert_eq!(problem(query).code(), Code::InvalidQuery, "{query}");
+            assert_eq!(problem(query).error_code(), ErrorCode::InvalidQuery, "{query}");
         }
         assert_eq!(problem("limit=1&limt=2"), invalid("limt", "this route doesn't have it"));
     }

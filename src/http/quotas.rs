@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::access::Caller;
 use super::limits::{Limit, RateLimitKey};
 use super::requester::Requester;
-use super::{App, Code, Problem, ProblemType};
+use super::{App, ErrorCode, Problem};
 use crate::domain::{Timestamp, TopicName};
 use crate::node::{Addition, CreationLock, Stored};
 use crate::state::TopicMessages;
@@ -70,7 +70,7 @@ impl Charge<'_> {
     /// Gives the charge back if the write has certainly failed, so that retries during an election cost nothing.
     pub(super) fn settle<T>(self, outcome: Result<T, Problem>) -> Result<T, Problem> {
         let Self { app, user, addition } = self;
-        if outcome.as_ref().err().is_none_or(|problem| problem.code() == Code::OutcomeUnknown) {
+        if outcome.as_ref().err().is_none_or(|problem| problem.error_code() == ErrorCode::OutcomeUnknown) {
             app.node.growth().record(user.map(|user| user.to_string()).as_deref(), &addition);
         } else if let Some(user) = user {
             app.options.publish_rates.quota.give_back(&user, addition.bytes());
@@ -86,7 +86,7 @@ impl Problem {
         let problem = |advice: &str| {
             let detail =
                 format!("Nothing was stored: this exceeds the quota for one user (`--{}`). {advice}", limit.setting());
-            Self::of(ProblemType::QUOTA_EXCEEDED, detail).with("setting", limit.setting())
+            Self::of(ErrorCode::QuotaExceeded, detail).with("setting", limit.setting())
         };
         let Some(wait) = wait else { return problem("It is more than a whole day allows, so send less.") };
         let at = now.plus(wait + Duration::from_millis(1)).to_string();

@@ -13,7 +13,7 @@ use tracing::debug;
 
 use super::request_kind::{RequestKind, StreamRoute, Target};
 use super::retry_later::RetryLater;
-use super::{App, Code, Limit, Problem, ProblemType};
+use super::{App, ErrorCode, Limit, Problem};
 use crate::diagnosis::{Event, Name, Names, Refusal, RefusalReason, Source};
 use crate::domain::{Pattern, Timestamp, TopicName, UserId};
 
@@ -41,7 +41,7 @@ impl Attribution {
 pub(super) fn lacks_permission(parts: &Parts, response: &Response) -> bool {
     let Some(problem) = response.extensions().get::<Problem>() else { return false };
     let is_hidden = |Attribution(slot): &Attribution| matches!(slot.lock().1, Some(RefusalReason::Forbidden(_)));
-    problem.code() == Code::Forbidden || parts.extensions.get().is_some_and(is_hidden)
+    problem.error_code() == ErrorCode::Forbidden || parts.extensions.get().is_some_and(is_hidden)
 }
 
 /// A response extension: the topic of each line of a refused publish to many topics. `None` if a line names no valid one.
@@ -75,7 +75,7 @@ impl App {
             topic = (!asked.is_empty()).then(|| asked.to_string()),
             method,
             route,
-            code = response.extensions().get::<ProblemType>().map(|kind| kind.code),
+            code = response.extensions().get::<Problem>().map(|problem| problem.error_code().as_str()),
             reason = (is_for_reading || !matches!(reason, RefusalReason::Other(_))).then(|| reason.to_string()),
             "sent an error response"
         );
@@ -93,17 +93,19 @@ impl App {
             "/messages" => extensions.get().map_or_else(|| vec![None], |RefusedLines(topics)| topics.clone()),
             _ => return,
         };
-        let Some((kind, problem)) = extensions.get::<ProblemType>().zip(extensions.get::<Problem>()) else { return };
-        let is_denied = matches!(kind.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
+        let Some(problem) = extensions.get::<Problem>() else { return };
+        let code = problem.error_code();
+        let is_denied =
+            matches!(code.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
         let reason = unstated.filter(|_| is_denied).map_or_else(
             || {
                 let line = problem.topic().map(|topic| format!(" in a line for {topic}"));
-                format!("of the error \"{}: {}\"{}", kind.code, kind.title, line.unwrap_or_default())
+                format!("of the error \"{}: {}\"{}", code.as_str(), code.title(), line.unwrap_or_default())
             },
             ToString::to_string,
         );
-        let is_unverified = kind.status == StatusCode::UNAUTHORIZED && unstated.is_none();
-        let is_doubtful = is_unverified || matches!(problem.code(), Code::OutcomeUnknown | Code::Internal);
+        let is_unverified = code.status() == StatusCode::UNAUTHORIZED && unstated.is_none();
+        let is_doubtful = is_unverified || matches!(code, ErrorCode::OutcomeUnknown | ErrorCode::Internal);
         self.node.remember_refused_publish(
             topics,
             if is_doubtful { Source::Doubtful } else { Source::Request },
@@ -114,10 +116,10 @@ impl App {
 
 fn reason(problem: &Problem) -> RefusalReason {
     let lacking = ["topic", "match"].into_iter().find_map(|member| name(member, problem.member(member)?));
-    match (problem.code(), lacking) {
-        (Code::Forbidden, Some(name)) => RefusalReason::Forbidden(name),
-        (Code::CreationRate, _) => limited(Limit::CreationRate),
-        (Code::SubjectTicketsFull, _) => limited(Limit::TicketsPerSubject),
+    match (problem.error_code(), lacking) {
+        (ErrorCode::Forbidden, Some(name)) => RefusalReason::Forbidden(name),
+        (ErrorCode::CreationRate, _) => limited(Limit::CreationRate),
+        (ErrorCode::SubjectTicketsFull, _) => limited(Limit::TicketsPerSubject),
         _ => RefusalReason::Other(one_line(problem.detail()).take(DETAIL_CHARS_MAX).collect()),
     }
 }

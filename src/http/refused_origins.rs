@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 
 /// Each origin is logged once in this time, and only so many of them: anybody can make them up.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -26,7 +26,10 @@ impl RefusedOrigins {
     /// Does nothing if the page may read the response, and its cookie has not been refused.
     pub(super) fn note(&self, page: &HeaderValue, response: &Response) {
         let is_refused = !response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
-            || response.extensions().get::<Problem>().is_some_and(|problem| problem.code() == Code::OriginNotAllowed);
+            || response
+                .extensions()
+                .get::<Problem>()
+                .is_some_and(|problem| problem.error_code() == ErrorCode::OriginNotAllowed);
         if is_refused
             && let Ok(origin) = page.to_str()
             && origin.len() <= ORIGIN_BYTES_MAX

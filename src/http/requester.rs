@@ -10,7 +10,7 @@ use super::access::Caller;
 use super::limits::{Limit, RateLimitKey, Remote};
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
-use super::{App, Code, Problem, session};
+use super::{App, ErrorCode, Problem, session};
 use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
@@ -117,8 +117,8 @@ impl App {
             return Ok(());
         }
         self.metrics.refused(Limit::PublishRate, requester);
-        Err(Problem::new(
-            Code::PublishRate,
+        Err(Problem::of(
+            ErrorCode::PublishRate,
             "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. Publish more slowly: \
              this exceeds the limit for one user (`--max-publish-rate`), which counts each message of earlier batches, too. A \
              backend needs a token with `repl.service`.",
@@ -136,7 +136,7 @@ impl App {
     ) {
         let unused = match outcome {
             Ok(stored) => stored.iter().filter(|stored| stored.repeated).count(),
-            Err(problem) if matches!(problem.code(), Code::OutcomeUnknown | Code::Internal) => 0,
+            Err(problem) if matches!(problem.error_code(), ErrorCode::OutcomeUnknown | ErrorCode::Internal) => 0,
             Err(_) => messages,
         };
         if unused > 0 {
@@ -155,8 +155,8 @@ impl App {
             return Ok(());
         }
         self.metrics.refused(Limit::CreationRate, requester);
-        Err(Problem::new(
-            Code::CreationRate,
+        Err(Problem::of(
+            ErrorCode::CreationRate,
             "Nothing was created. Create topics and tickets more slowly: the request exceeds the limit for one user \
              (`--max-creation-rate`). To exempt a backend, give it a token with `repl.service`.",
         )

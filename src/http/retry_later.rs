@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::limits::Limit;
 use super::request_kind::RequestKind;
-use super::{Code, Problem};
+use super::{ErrorCode, Problem};
 use crate::broker::frame;
 
 /// The SSE `retry` delay. Random, so that the clients of a node that stopped don't reconnect at
@@ -75,7 +75,7 @@ impl RetryLater {
         let cause = self.limit.map(|limit| format!(" (`--{}`)", limit.setting())).unwrap_or_default();
         let detail =
             format!("This node can't serve the stream now{cause}. Try again in a moment, or use another node.");
-        Problem::new(Code::NotReady, detail).retry_after(self.wait)
+        Problem::of(ErrorCode::NotReady, detail).retry_after(self.wait)
     }
 }
 

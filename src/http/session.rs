@@ -28,7 +28,7 @@ use super::replayable_body::ReplayableBody;
 use super::request_kind::RequestKind;
 use super::routes::polling;
 use super::server::ConnectionAdmission;
-use super::{App, Code, Problem, origin};
+use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
 use crate::node::stream::MissingCheck;
@@ -156,13 +156,13 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         }
 
         let detail = "The application can't check your session now. Try again in a moment.";
-        Problem::new(Code::NotReady, detail).with("session", true).retry_after(wait)
+        Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
     })
 }
 
 /// Why a caller is a guest for now, if a later request with the same cookies may identify them.
 pub(super) fn missing_check(caller: &Caller, parts: &Parts) -> Option<MissingCheck> {
-    if !matches!(caller, Caller::Unidentified(_, problem) if problem.code() == Code::NotReady) {
+    if !matches!(caller, Caller::Unidentified(_, problem) if problem.error_code() == ErrorCode::NotReady) {
         return None;
     }
     let skipped_for = parts.extensions.get::<Arc<SessionContext>>().and_then(|context| context.skipped_for.get());

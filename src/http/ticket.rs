@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 
 use super::refusal::Attribution;
 use super::request_kind::RequestKind;
-use super::{App, Code, Problem};
+use super::{App, ErrorCode, Problem};
 use crate::auth::{Credential, Principal, Rights, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
 use crate::domain::{TicketId, Timestamp, TokenIdentity, TokenKey};
@@ -32,7 +32,7 @@ pub(super) async fn credential(
 ) -> Result<Arc<Credential>, Problem> {
     let refuse = |detail| {
         app.metrics.token_refused("ticket");
-        Problem::new(Code::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
+        Problem::of(ErrorCode::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
     };
     let retry_later = || Problem::retry_later(RequestKind::of(parts));
     let id = TicketId::of(text);

@@ -23,7 +23,7 @@ use self::files::FILES;
 use super::access::{Admin, Caller};
 use super::asset::{Asset, asset};
 use super::body::Json;
-use super::{App, Code, Origin, Problem};
+use super::{App, ErrorCode, Origin, Problem};
 use crate::api::feed::History;
 use crate::domain::Timestamp;
 
@@ -88,7 +88,7 @@ async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
     let (_, kind, text) = FILES
         .iter()
         .find(|(file, ..)| *file == name)
-        .ok_or_else(|| Problem::new(Code::RouteNotFound, "The console has no such file."))?;
+        .ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "The console has no such file."))?;
     Ok((HEADERS, [(CONTENT_TYPE, *kind)], text.read()?).into_response())
 }
 

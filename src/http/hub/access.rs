@@ -16,7 +16,7 @@ use crate::domain::Timestamp;
 use crate::http::access::check_revocation;
 use crate::http::refusal::Attribution;
 use crate::http::request_kind::RequestKind;
-use crate::http::{App, Code, Problem, credentials, origin};
+use crate::http::{App, ErrorCode, Problem, credentials, origin};
 use crate::mercure::{HubUrl, PATH};
 
 /// How long a stream with an expired cookie is told to retry, since another page or request may renew it. Then it gets 401, which
@@ -34,7 +34,7 @@ impl FromRequestParts<Arc<App>> for HubContext {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let off = || Problem::new(Code::RouteNotFound, "The Mercure hub is off. Set --mercure-publisher-key-file.");
+        let off = || Problem::of(ErrorCode::RouteNotFound, "The Mercure hub is off. Set --mercure-publisher-key-file.");
         let hub = app.options.hub.clone().ok_or_else(off)?;
         let host = origin::host(&parts.uri, &parts.headers).unwrap_or("localhost");
         let urls = &hub.policy.urls;
@@ -43,7 +43,7 @@ impl FromRequestParts<Arc<App>> for HubContext {
             let is_secure = hub.serves_tls || forwarded.is_some_and(|scheme| scheme.as_bytes().starts_with(b"https"));
             HubUrl::parse(&format!("{}://{host}{PATH}", if is_secure { "https" } else { "http" }))
         });
-        Ok(Self { hub, url: url.ok_or_else(|| Problem::new(Code::HostNotAllowed, "Send one valid `Host`."))? })
+        Ok(Self { hub, url: url.ok_or_else(|| Problem::of(ErrorCode::HostNotAllowed, "Send one valid `Host`."))? })
     }
 }
 
@@ -84,7 +84,7 @@ impl HubContext {
         if let Some((_, token)) = query.find(|(name, _)| name == "authorization") {
             if !self.hub.policy.legacy_tokens {
                 let detail = "Send the token in a header or a cookie. In the URL it needs --mercure-legacy-tokens.";
-                return Err(Problem::new(Code::InvalidToken, detail));
+                return Err(Problem::of(ErrorCode::InvalidToken, detail));
             }
             return accept(verify(&token), false);
         }
@@ -100,7 +100,7 @@ impl HubContext {
             Err(_) => (0, None),
         });
         let Some(verified) = best else { return Ok(None) };
-        origin::check_cookie(&app.options, parts).map_err(|problem| problem.with_code(Code::InvalidRequest))?;
+        origin::check_cookie(&app.options, parts).map_err(|problem| problem.with_code(ErrorCode::InvalidRequest))?;
         accept(verified, true)
     }
 
@@ -112,16 +112,21 @@ impl HubContext {
         parts: &Parts,
     ) -> Result<Arc<Grants>, Problem> {
         self.grants(app, verifier, parts)?.ok_or_else(|| {
-            let code =
-                if parts.headers.contains_key(AUTHORIZATION) { Code::InvalidRequest } else { Code::Unauthenticated };
-            Problem::new(code, "Send a token of the hub, as `Authorization: Bearer …` or in its cookie.")
+            let code = if parts.headers.contains_key(AUTHORIZATION) {
+                ErrorCode::InvalidRequest
+            } else {
+                ErrorCode::Unauthenticated
+            };
+            Problem::of(code, "Send a token of the hub, as `Authorization: Bearer …` or in its cookie.")
         })
     }
 
     /// The response to a request. If it is refused for its token, the challenge leads to the hub's metadata (RFC 9728).
     pub(super) fn respond(&self, outcome: Result<Response, Problem>) -> Response {
         let mut response = outcome.into_response();
-        if let Some(challenge) = response.extensions().get::<Code>().and_then(|code| code.challenge()) {
+        if let Some(challenge) =
+            response.extensions().get::<Problem>().and_then(|problem| problem.error_code().challenge())
+        {
             let challenge = format!("{challenge}, resource_metadata=\"{}{METADATA_PATH}\"", self.url.origin());
             response
                 .headers_mut()

@@ -22,7 +22,7 @@ use serde::Serialize;
 
 use self::access::HubContext;
 use super::body::Json;
-use super::{App, Code, Problem};
+use super::{App, ErrorCode, Problem};
 use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, TokenVerifier};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::mercure::PATH;
@@ -72,7 +72,7 @@ pub(super) fn adapt_cors(method: &str, is_preflight: bool, response: &mut Respon
     match (method, is_preflight) {
         ("OPTIONS", true) => *response.status_mut() = StatusCode::NO_CONTENT,
         ("OPTIONS", false) => {
-            let problem = Problem::new(Code::MethodNotAllowed, "See the Allow header.");
+            let problem = Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header.");
             *response = ([(ALLOW, "GET,HEAD,POST")], problem).into_response();
         }
         _ => {}

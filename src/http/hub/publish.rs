@@ -11,7 +11,7 @@ use super::access::HubContext;
 use crate::domain::{Cursor, IdempotencyKey, TopicName};
 use crate::http::requester::Requester;
 use crate::http::routes::publish::idempotency_key;
-use crate::http::{App, Code, Problem, body};
+use crate::http::{App, ErrorCode, Problem, body};
 use crate::mercure::Update;
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -35,12 +35,12 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
         connection.recognize_backend(grants.is_service);
     }
     if body::media_type(&parts.headers)? != FORM {
-        return Err(body::unsupported(FORM).with_code(Code::InvalidBody));
+        return Err(body::unsupported(FORM).with_code(ErrorCode::InvalidBody));
     }
     let update = Update::parse(&body::read(body, BODY_BYTES_MAX, || authenticate().map(drop)).await?)?;
     if let Some(topic) = update.envelope.topics().find(|topic| !grants.may_publish(topic)) {
         let detail = "Publishing to this topic isn't allowed with this token. Get one that allows it.";
-        return Err(Problem::new(Code::Forbidden, detail).with("topic", topic.as_str()));
+        return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", topic.as_str()));
     }
     app.check_publish_rate(&requester, 1)?;
     // Mercure's publishers don't retry. With an idempotency key, the node can do so if the leader fails.
@@ -52,7 +52,7 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
         app.node.derive_keys(&TopicName::hub(), slice::from_mut(&mut message), scope.as_ref());
     }
     if message.size_bytes() > STORED_BYTES_MAX {
-        return Err(Problem::new(Code::TooLarge, "Send fewer control characters: each is stored as six bytes."));
+        return Err(Problem::of(ErrorCode::TooLarge, "Send fewer control characters: each is stored as six bytes."));
     }
     app.node.capacity().check_room(&[(&TopicName::hub(), slice::from_ref(&message))])?;
     let stored = app.node.publish_update(message, context.hub.storage_settings, app.write_deadline()).await?;

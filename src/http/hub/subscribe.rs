@@ -18,7 +18,7 @@ use crate::domain::{MemberData, Timestamp, UserId};
 use crate::http::request_kind::{RequestKind, StreamRoute};
 use crate::http::requester::Requester;
 use crate::http::routes::subscribe::stream_response;
-use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
+use crate::http::{App, ErrorCode, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
 use crate::node::stream::Subscriber;
 use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
@@ -172,5 +172,5 @@ async fn start(
 }
 
 fn invalid(detail: &str) -> Problem {
-    Problem::new(Code::InvalidQuery, detail)
+    Problem::of(ErrorCode::InvalidQuery, detail)
 }

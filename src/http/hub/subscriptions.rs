@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use super::access::HubContext;
 use crate::http::body::JSON;
 use crate::http::requester::Requester;
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::mercure::{ActiveSubscription, PATH, ProtocolVersion, SubscriptionsPath, Topic, event_id};
 use crate::task;
 
@@ -22,14 +22,17 @@ pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts:
 async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
     // Subscriptions are kept as presence members of the hub's internal topic.
     if !context.hub.storage_settings.presence {
-        return Err(Problem::new(Code::RouteNotFound, "Subscriptions are listed only with --mercure-subscriptions."));
+        return Err(Problem::of(
+            ErrorCode::RouteNotFound,
+            "Subscriptions are listed only with --mercure-subscriptions.",
+        ));
     }
     let grants = context.required_grants(app, &context.hub.subscribers, parts)?;
     let path = SubscriptionsPath::parse(parts.uri.path());
     let id = path.id();
     if !grants.readable().any(|selector| selector.matches(&Topic::new(&id))) {
         let detail = "Reading this topic isn't allowed with this token. Get one that allows it.";
-        return Err(Problem::new(Code::Forbidden, detail).with("topic", id));
+        return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", id));
     }
     let payer = Requester::of_hub(parts, Some(&grants)).payer();
     let (members, cursor) = app.node.hub_subscriptions(&path, payer, app.write_deadline()).await?;
@@ -45,7 +48,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
         path.to_document(all, &last_event_id, version)
     });
     let document = document.await.map_err(|error| Problem::internal(&error))?;
-    let document = document.ok_or_else(|| Problem::new(Code::RouteNotFound, "There is no such subscription."))?;
+    let document = document.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "There is no such subscription."))?;
     let media_type = if version == ProtocolVersion::V0 { "application/ld+json" } else { JSON };
     Ok(([(CONTENT_TYPE, media_type.to_owned()), (ETAG, etag), (LINK, link)], document).into_response())
 }

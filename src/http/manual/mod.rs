@@ -25,7 +25,7 @@ use self::contents::{HOME, Page, pages, picture_named};
 use self::page::{ROOT_URL_FROM_INDEX_PAGE, ROOT_URL_FROM_SUBPAGE};
 use super::asset::{Asset, asset};
 use super::console::HEADERS;
-use super::{App, Code, Problem, ProblemType};
+use super::{App, ErrorCode, Problem};
 
 /// The name in its URL, the media type, and the text.
 const ASSETS: [(&str, &str, Asset); 4] = [
@@ -77,7 +77,7 @@ fn show(name: &str) -> Result<Response, Problem> {
     if let Some((page, html)) = PAGES.get(name) {
         return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(document);
     }
-    let target = moved::page(name)?.ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs for all pages."))?;
+    let target = moved::page(name)?.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
     Ok(Redirect::to(&target).into_response())
 }
 
@@ -91,7 +91,7 @@ fn document(html: Bytes) -> Response {
 
 /// Redirects to the explanation of an error code.
 async fn problem(Path(code): Path<String>) -> Result<Redirect, Problem> {
-    let code = ProblemType::all().map(|known| known.code).find(|known| *known == code);
-    let code = code.ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs/problems for all codes."))?;
+    let code = ErrorCode::ALL.iter().map(|known| known.as_str()).find(|known| *known == code);
+    let code = code.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs/problems for all codes."))?;
     Ok(Redirect::to(&format!("../docs/problems#{code}")))
 }

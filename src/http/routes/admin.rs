@@ -28,7 +28,7 @@ use crate::domain::{NodeId, Position};
 use crate::http::access::Caller;
 use crate::http::body::Json;
 use crate::http::query::{FromParameters, Parameters, QueryString};
-use crate::http::{Api, App, Code, Problem};
+use crate::http::{Api, App, ErrorCode, Problem};
 use crate::node::{AdminCommand, Difference, JoinLog, Verification};
 use crate::state::Digest;
 use crate::text::with_causes;
@@ -47,7 +47,7 @@ pub async fn serve_admin(listener: UnixListener, api: Api, stop: CancellationTok
 /// Answers every command with the reasons why the node is still waiting for its cluster. Never completes.
 pub(crate) async fn serve_admin_while_joining(listener: UnixListener, log: JoinLog) {
     let explain = async move || {
-        let problem = Problem::new(Code::NotReady, "The node is waiting for its cluster.");
+        let problem = Problem::of(ErrorCode::NotReady, "The node is waiting for its cluster.");
         ([(CONNECTION, "close")], problem.with("joinProblems", log.lines()))
     };
     // Serving retries after errors, and doesn't return them.
@@ -71,8 +71,8 @@ fn routes(app: Arc<App>) -> Router {
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
         .route("/metrics", get(metrics_page::page))
-        .fallback(async || Problem::new(Code::RouteNotFound, "See `repl cluster --help` for the commands."))
-        .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
+        .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See `repl cluster --help` for the commands."))
+        .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
         // Access to the file is the authorization.
         .layer(Extension(Caller::Unrestricted))
         .with_state(app)
@@ -117,8 +117,8 @@ async fn upgrade_format(State(app): State<Arc<App>>) -> Result<Json<FormatBody>,
 async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
     // Only operators can open this socket, so they are told the cause.
     let backup = app.node.backup().await.map_err(|error| {
-        Problem::new(
-            Code::Internal,
+        Problem::of(
+            ErrorCode::Internal,
             format!("This node can't make a backup now: {}. Try another one.", with_causes(&error)),
         )
     })?;
@@ -153,7 +153,7 @@ async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathReject
     let node = id(node)?;
     if app.node.is_ephemeral(node) {
         let detail = format!("Node {node} is ephemeral, and never votes. Add a node without --ephemeral.");
-        return Err(Problem::new(Code::NotVoter, detail));
+        return Err(Problem::of(ErrorCode::NotVoter, detail));
     }
     command(&app, AdminCommand::Promote { node }).await
 }
@@ -171,7 +171,8 @@ async fn rebalance(State(app): State<Arc<App>>) -> Result<(StatusCode, Json<Reba
 }
 
 fn id(node: Result<Path<u64>, PathRejection>) -> Result<NodeId, Problem> {
-    let Path(id) = node.map_err(|_| Problem::new(Code::NodeNotFound, "The id of a node is a number; see /cluster."))?;
+    let Path(id) =
+        node.map_err(|_| Problem::of(ErrorCode::NodeNotFound, "The id of a node is a number; see /cluster."))?;
     Ok(NodeId::new(id))
 }
 

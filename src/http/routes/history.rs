@@ -19,7 +19,7 @@ use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::path::TopicPath;
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::node::{HistoryPage, HistoryQuery};
 
 const PAGE_MESSAGES_MAX: usize = 1_000;
@@ -143,8 +143,8 @@ impl App {
     /// The position of a cursor, which must be from the current epoch.
     fn position(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
         match cursor {
-            Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(
-                Code::ForeignCursor,
+            Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::of(
+                ErrorCode::ForeignCursor,
                 "The cursor is not part of this cluster's current history. Read without a cursor.",
             )),
             cursor => Ok(cursor.map(|cursor| cursor.position)),

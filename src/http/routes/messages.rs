@@ -24,7 +24,7 @@ use crate::http::body::{self, Json};
 use crate::http::limits::Limit;
 use crate::http::refusal::RefusedLines;
 use crate::http::requester::Requester;
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::node::{LinesError, Stored};
 use crate::state::log::Refusal;
 use crate::state::{BatchItem, ItemRefusal};
@@ -158,7 +158,7 @@ async fn store(
     {
         app.metrics.refused(Limit::CreationRate, requester);
         let detail = format!("Nothing was stored. Create at most {max} topics in one request (`--max-creation-rate`).");
-        return Err(about(Problem::new(Code::TooLarge, detail), *index, topic));
+        return Err(about(Problem::of(ErrorCode::TooLarge, detail), *index, topic));
     }
     for (taken, (index, topic)) in creations.iter().enumerate() {
         app.check_creation_rate(requester).map_err(|problem| {
@@ -210,7 +210,7 @@ impl App {
         let (topic, mut message) = line(text, self.options.message_bytes_max)?;
         requester.caller.check(Some(Action::Publish), &topic)?;
         if ends.topics.contains(&topic) {
-            return Err(Problem::new(Code::InvalidBody, "An earlier line has `end`, which closes this topic."));
+            return Err(Problem::of(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
         }
         if message.end {
             Box::pin(self.check_end(&requester.caller, &topic, &mut ends.has_caught_up)).await?;

@@ -21,10 +21,10 @@ use super::{
     cluster, cursor, health, history, matching_topics, messages, metrics_page, policies, presence, publish,
     revocations, streams, subscribe, tickets, topics, users,
 };
+use crate::http::ErrorCode;
 use crate::http::body::JSON;
 use crate::http::credentials::{COOKIE_NAME, TICKET};
 use crate::http::problem::PROBLEM_JSON;
-use crate::http::{Code, ProblemType};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(
@@ -71,67 +71,82 @@ use crate::http::{Code, ProblemType};
 struct BaseDocument;
 
 /// Error codes of every operation.
-const COMMON: &[Code] = &[Code::HostNotAllowed, Code::Internal];
-/// Error codes of every operation with authentication [`schemes`]. All but streams also have [`Code::NotReady`]: a
+const COMMON: &[ErrorCode] = &[ErrorCode::HostNotAllowed, ErrorCode::Internal];
+/// Error codes of every operation with authentication [`schemes`]. All but streams also have [`ErrorCode::NotReady`]: a
 /// token's verification key may have to be fetched first.
-const ACCESS: &[Code] = &[Code::Unauthenticated, Code::InvalidToken, Code::Forbidden, Code::OriginNotAllowed];
-const BODY: &[Code] = &[
-    Code::MalformedJson,
-    Code::InvalidBody,
-    Code::IncompleteBody,
-    Code::BodyTimeout,
-    Code::TooLarge,
-    Code::UnsupportedMediaType,
+const ACCESS: &[ErrorCode] =
+    &[ErrorCode::Unauthenticated, ErrorCode::InvalidToken, ErrorCode::Forbidden, ErrorCode::OriginNotAllowed];
+const BODY: &[ErrorCode] = &[
+    ErrorCode::MalformedJson,
+    ErrorCode::InvalidBody,
+    ErrorCode::IncompleteBody,
+    ErrorCode::BodyTimeout,
+    ErrorCode::TooLarge,
+    ErrorCode::UnsupportedMediaType,
 ];
-const WRITE: &[Code] = &[Code::NoLeader, Code::Stopping, Code::OutcomeUnknown];
+const WRITE: &[ErrorCode] = &[ErrorCode::NoLeader, ErrorCode::Stopping, ErrorCode::OutcomeUnknown];
 
-const CREATION: &[Code] = &[Code::CreationRate, Code::TopicsFull];
-const TOPIC: &[Code] = &[Code::InvalidTopicName, Code::TopicNotFound];
-const MATCH: &[Code] = &[Code::InvalidQuery, Code::InvalidPattern];
-const POLICY: &[Code] = &[Code::InvalidPattern, Code::PolicyNotFound];
+const CREATION: &[ErrorCode] = &[ErrorCode::CreationRate, ErrorCode::TopicsFull];
+const TOPIC: &[ErrorCode] = &[ErrorCode::InvalidTopicName, ErrorCode::TopicNotFound];
+const MATCH: &[ErrorCode] = &[ErrorCode::InvalidQuery, ErrorCode::InvalidPattern];
+const POLICY: &[ErrorCode] = &[ErrorCode::InvalidPattern, ErrorCode::PolicyNotFound];
 
 /// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. `None`: there is no such operation.
-fn problems(operation: &str) -> Option<Vec<Code>> {
+fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
     Some(match operation {
-        "listTopics" => vec![Code::InvalidQuery, Code::InvalidTopicName],
-        "listNodes" | "listStreams" => vec![Code::InvalidQuery],
-        "listClusterStreams" | "getUser" => vec![Code::InvalidQuery, Code::InvalidUser, Code::InvalidTopicName],
+        "listTopics" => vec![ErrorCode::InvalidQuery, ErrorCode::InvalidTopicName],
+        "listNodes" | "listStreams" => vec![ErrorCode::InvalidQuery],
+        "listClusterStreams" | "getUser" => {
+            vec![ErrorCode::InvalidQuery, ErrorCode::InvalidUser, ErrorCode::InvalidTopicName]
+        }
         "createTopic" => {
             // `NotUpgraded`: some nodes still run an older version.
-            [BODY, WRITE, CREATION, &[Code::InvalidTopicName, Code::TopicExists, Code::NotUpgraded]].concat()
+            let own =
+                [ErrorCode::InvalidTopicName, ErrorCode::TopicExists, ErrorCode::NotUpgraded, ErrorCode::QuotaExceeded];
+            [BODY, WRITE, CREATION, &own].concat()
         }
         // A topic's occupancy is its subscriber count.
         "getTopic" | "getOccupancy" => TOPIC.to_vec(),
-        "changeTopic" => [TOPIC, BODY, WRITE, CREATION, &[Code::NotUpgraded]].concat(),
+        "changeTopic" => [TOPIC, BODY, WRITE, CREATION, &[ErrorCode::NotUpgraded]].concat(),
         "deleteTopic" => [TOPIC, WRITE].concat(),
-        "changeTopics" => [MATCH, BODY, WRITE, CREATION, &[Code::NotUpgraded]].concat(),
-        "deleteTopics" => [MATCH, WRITE].concat(),
+        "changeTopics" => [MATCH, BODY, WRITE, CREATION, &[ErrorCode::NotUpgraded, ErrorCode::StorageFull]].concat(),
+        "deleteTopics" => [MATCH, WRITE, &[ErrorCode::StorageFull]].concat(),
         "getPolicy" => POLICY.to_vec(),
-        "setPolicy" => [BODY, WRITE, CREATION, &[Code::InvalidPattern, Code::PoliciesFull, Code::NotUpgraded]].concat(),
-        "deletePolicy" => [POLICY, WRITE].concat(),
+        "setPolicy" => {
+            let own =
+                [ErrorCode::InvalidPattern, ErrorCode::PoliciesFull, ErrorCode::NotUpgraded, ErrorCode::PolicyDeclared];
+            [BODY, WRITE, CREATION, &own].concat()
+        }
+        "deletePolicy" => [POLICY, WRITE, &[ErrorCode::PolicyDeclared]].concat(),
         "publish" | "publishAll" => {
-            let idempotency = [Code::InvalidKey, Code::KeyReused, Code::KeyForgotten];
+            let idempotency = [ErrorCode::InvalidKey, ErrorCode::KeyReused, ErrorCode::KeyForgotten];
             // A topic has ended once its final message is published.
-            let own = [Code::InvalidQuery, Code::PublishRate, Code::TopicEnded, Code::NotUpgraded];
-            [TOPIC, BODY, WRITE, CREATION, &idempotency, &own].concat()
+            let own = [ErrorCode::InvalidQuery, ErrorCode::PublishRate, ErrorCode::TopicEnded, ErrorCode::NotUpgraded];
+            let writer_seq: &[ErrorCode] = if operation == "publish" { &[ErrorCode::WriterSeqReused] } else { &[] };
+            let capacity = [ErrorCode::StorageFull, ErrorCode::QuotaExceeded];
+            [TOPIC, BODY, WRITE, CREATION, &idempotency, &own, writer_seq, &capacity].concat()
         }
         // A foreign cursor is from another cluster, or from before a disaster recovery.
-        "readMessages" => [TOPIC, &[Code::InvalidQuery, Code::InvalidCursor, Code::ForeignCursor]].concat(),
-        "listMembers" => [TOPIC, &[Code::InvalidQuery, Code::InvalidUser, Code::PresenceOff]].concat(),
-        "getUserPresence" => vec![Code::InvalidUser],
-        "streamTopic" => [TOPIC, &[Code::InvalidQuery, Code::InvalidCursor, Code::InvalidUser]].concat(),
+        "readMessages" => {
+            [TOPIC, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::ForeignCursor]].concat()
+        }
+        "listMembers" => [TOPIC, &[ErrorCode::InvalidQuery, ErrorCode::InvalidUser, ErrorCode::PresenceOff]].concat(),
+        "getUserPresence" => vec![ErrorCode::InvalidUser],
+        "streamTopic" => [TOPIC, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::InvalidUser]].concat(),
         "stream" => {
-            let names = [Code::InvalidTopicName, Code::InvalidPattern, Code::InvalidUser];
-            [&names[..], &[Code::InvalidQuery, Code::InvalidCursor]].concat()
+            let names = [ErrorCode::InvalidTopicName, ErrorCode::InvalidPattern, ErrorCode::InvalidUser];
+            [&names[..], &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor]].concat()
         }
         "createTicket" => {
-            let full = [Code::TicketsFull, Code::SubjectTicketsFull, Code::CreationRate];
-            let own = [Code::InvalidTopicName, Code::InvalidPattern];
+            let full = [ErrorCode::TicketsFull, ErrorCode::SubjectTicketsFull, ErrorCode::CreationRate];
+            let own = [ErrorCode::InvalidTopicName, ErrorCode::InvalidPattern];
             [BODY, WRITE, &own, &full].concat()
         }
-        "revoke" => [BODY, WRITE, &[Code::RevocationsFull]].concat(),
-        "liftRevocation" => [WRITE, &[Code::InvalidQuery, Code::NotUpgraded]].concat(),
-        "ready" => vec![Code::NotReady],
+        "revoke" => [BODY, WRITE, &[ErrorCode::RevocationsFull]].concat(),
+        "liftRevocation" => {
+            [WRITE, &[ErrorCode::InvalidQuery, ErrorCode::NotUpgraded, ErrorCode::RevocationNotFound]].concat()
+        }
+        "ready" => vec![ErrorCode::NotReady],
         "listPolicies" | "listRevocations" | "getCursor" | "getCluster" | "live" | "readMetrics"
         | "readDescription" => vec![],
         _ => return None,
@@ -168,19 +183,9 @@ pub(crate) fn describe() -> OpenApi {
         let access = match schemes {
             [] => vec![],
             [.., "ticket"] => ACCESS.to_vec(),
-            _ => [ACCESS, &[Code::NotReady]].concat(),
+            _ => [ACCESS, &[ErrorCode::NotReady]].concat(),
         };
-        let newer = match id {
-            "publish" => vec![ProblemType::STORAGE_FULL, ProblemType::WRITER_SEQ_REUSED, ProblemType::QUOTA_EXCEEDED],
-            "publishAll" => vec![ProblemType::STORAGE_FULL, ProblemType::QUOTA_EXCEEDED],
-            "createTopic" => vec![ProblemType::QUOTA_EXCEEDED],
-            "changeTopics" | "deleteTopics" => vec![ProblemType::STORAGE_FULL],
-            "liftRevocation" => vec![ProblemType::REVOCATION_NOT_FOUND],
-            "setPolicy" | "deletePolicy" => vec![ProblemType::POLICY_DECLARED],
-            _ => vec![],
-        };
-        let types: Vec<_> = [COMMON, &access, &own].concat().into_iter().map(ProblemType::from).chain(newer).collect();
-        describe_problems(operation, &types);
+        describe_problems(operation, &[COMMON, &access, &own].concat());
         if !schemes.is_empty() {
             let required = schemes.iter().map(|scheme| SecurityRequirement::new::<_, [&str; 0], _>(*scheme, []));
             // The default requires nothing: the operator may allow operations without a token.
@@ -208,15 +213,15 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
 }
 
 /// Adds a response for each status, which lists its codes.
-fn describe_problems(operation: &mut Operation, types: &[ProblemType]) {
-    for kind in types {
-        let status = kind.status.as_str().to_owned();
-        let same_status = types.iter().filter(|other| other.status == kind.status);
-        let lines: Vec<_> = same_status.map(|kind| format!("- `{}`: {}", kind.code, kind.title)).collect();
+fn describe_problems(operation: &mut Operation, codes: &[ErrorCode]) {
+    for code in codes {
+        let status = code.status().as_str().to_owned();
+        let same_status = codes.iter().filter(|other| other.status() == code.status());
+        let lines: Vec<_> = same_status.map(|code| format!("- `{}`: {}", code.as_str(), code.title())).collect();
         let mut response = ResponseBuilder::new()
             .description(lines.join("\n"))
             .content(PROBLEM_JSON, ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build());
-        if kind.nearest.retry_after_seconds().is_some() {
+        if code.retry_after_seconds().is_some() {
             let header =
                 HeaderBuilder::new().schema(Some(Object::with_type(Type::Integer))).description(Some("In seconds"));
             response = response.header("Retry-After", header.build());
@@ -234,7 +239,7 @@ fn problem_schema() -> Object {
         .property("type", text())
         .property("title", text())
         .property("status", number())
-        .property("code", text().enum_values(Some(ProblemType::all().map(|kind| kind.code))))
+        .property("code", text().enum_values(Some(ErrorCode::ALL.iter().map(|code| code.as_str()))))
         .property("detail", text().description(Some("A human-readable explanation")))
         .property("traceId", text().description(Some("The request's id in the node's log")))
         .property("line", number().description(Some("The rejected line of the batch, counted from 1")))

@@ -19,7 +19,7 @@ use crate::domain::{Pattern, Selection};
 use crate::http::access::Admin;
 use crate::http::body::Json;
 use crate::http::requester::Requester;
-use crate::http::{App, Code, Problem, path};
+use crate::http::{App, ErrorCode, Problem, path};
 use crate::state::PolicyRow;
 
 /// The path of a policy's routes.
@@ -35,7 +35,7 @@ impl FromRequestParts<Arc<App>> for PolicyPath {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &Arc<App>) -> Result<Self, Problem> {
-        Ok(Self { pattern: path::parameter(parts, Pattern::parse, Code::InvalidPattern).await? })
+        Ok(Self { pattern: path::parameter(parts, Pattern::parse, ErrorCode::InvalidPattern).await? })
     }
 }
 

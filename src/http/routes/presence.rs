@@ -16,7 +16,7 @@ use crate::http::access::{self, Caller, Topic, User};
 use crate::http::body::Json;
 use crate::http::path::{TopicPath, UserPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::node::{PresenceTargets, SubscriberCount};
 use crate::state::PresentUser;
 
@@ -69,7 +69,7 @@ pub(crate) async fn topic_presence(
     let roster = app.node.roster(&topic, query.after.as_ref(), query.limit + 1);
     let mut roster = roster.ok_or_else(|| match topic.as_str() {
         _ if app.node.knows_topic(&topic) => Problem::presence_off(),
-        name if has_wildcard(name) => not_by_pattern(Code::TopicNotFound, name),
+        name if has_wildcard(name) => not_by_pattern(ErrorCode::TopicNotFound, name),
         // Not 200: programs tell by the status that a topic is deleted.
         _ if app.node.gives_presence(&topic) => Problem::topic_not_found().with("count", 0),
         _ => Problem::topic_not_found(),
@@ -113,7 +113,7 @@ pub(crate) async fn user_presence(
 ) -> Result<Json<UserBody>, Problem> {
     let presence = of_user(&app, &caller, user);
     if !presence.online && has_wildcard(&presence.id) {
-        return Err(not_by_pattern(Code::InvalidUser, &presence.id));
+        return Err(not_by_pattern(ErrorCode::InvalidUser, &presence.id));
     }
     Ok(Json(presence))
 }
@@ -138,12 +138,12 @@ pub(super) fn has_wildcard(name: &str) -> bool {
     name.split(':').any(|level| matches!(level, "*" | "**"))
 }
 
-fn not_by_pattern(code: Code, name: &str) -> Problem {
+fn not_by_pattern(code: ErrorCode, name: &str) -> Problem {
     let detail = format!(
         "`{name}` is no name here, and presence can't be followed by a pattern. For all who come and go, set `presenceLog` on \
          the topics or their policy, and subscribe to that topic: see /docs/presence#a-log-of-joins-and-leaves."
     );
-    Problem::new(code, detail)
+    Problem::of(code, detail)
 }
 
 impl App {
@@ -152,12 +152,12 @@ impl App {
         for topic in targets.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
             if caller.check(Some(Action::Subscribe), topic).is_err() || self.node.has_topic(topic).await == Some(false)
             {
-                return Err(not_by_pattern(Code::InvalidQuery, topic.as_str()).with("parameter", "presence"));
+                return Err(not_by_pattern(ErrorCode::InvalidQuery, topic.as_str()).with("parameter", "presence"));
             }
         }
         for user in targets.users.iter().filter(|user| has_wildcard(user.as_str())) {
             if caller.check_user(user).is_err() || self.node.user_status(user).is_none() {
-                return Err(not_by_pattern(Code::InvalidQuery, user.as_str()).with("parameter", "user"));
+                return Err(not_by_pattern(ErrorCode::InvalidQuery, user.as_str()).with("parameter", "user"));
             }
         }
         Ok(())

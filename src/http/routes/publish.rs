@@ -29,7 +29,7 @@ use crate::http::body::{self, JSON, Json};
 use crate::http::path::{HadUnescapedSlashes, TopicPath};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::node::Stored;
 use crate::node::write::WriteError;
 use crate::state::TopicMessages;
@@ -249,7 +249,7 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyK
     match (key, values.next()) {
         (None, _) => Ok(None),
         (Some(Ok(key)), None) => Ok(Some(IdempotencyKey::parse(&unquoted(key))?)),
-        (Some(_), _) => Err(Problem::new(Code::InvalidKey, "Send one Idempotency-Key header, in UTF-8.")),
+        (Some(_), _) => Err(Problem::of(ErrorCode::InvalidKey, "Send one Idempotency-Key header, in UTF-8.")),
     }
 }
 
@@ -268,7 +268,7 @@ fn unquoted(key: &str) -> Cow<'_, str> {
 pub(super) async fn read_batch(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Problem> {
     if idempotency_key(&parts.headers)?.is_some() {
         let detail = "Give each line of the batch a `key` instead of sending an Idempotency-Key header.";
-        return Err(Problem::new(Code::InvalidKey, detail));
+        return Err(Problem::of(ErrorCode::InvalidKey, detail));
     }
     body::read(body, BATCH_BYTES_MAX, || access::check_again(app, parts)).await
 }
@@ -278,11 +278,11 @@ pub(super) fn numbered_lines(text: &[u8]) -> Result<Vec<(usize, &[u8])>, Problem
     let lines = (1..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.trim_ascii().is_empty());
     let lines: Vec<_> = lines.take(BATCH_LINES_MAX + 1).collect();
     if lines.len() > BATCH_LINES_MAX {
-        let problem = Problem::new(Code::TooLarge, format!("Send at most {BATCH_LINES_MAX} lines."));
+        let problem = Problem::of(ErrorCode::TooLarge, format!("Send at most {BATCH_LINES_MAX} lines."));
         return Err(problem.with("maxLines", BATCH_LINES_MAX));
     }
     if lines.is_empty() {
-        return Err(Problem::new(Code::InvalidBody, "Send one message per line, and at least one.").at_line(1));
+        return Err(Problem::of(ErrorCode::InvalidBody, "Send one message per line, and at least one.").at_line(1));
     }
     Ok(lines)
 }
@@ -302,7 +302,7 @@ pub(crate) fn batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize,
     };
     let messages: Vec<_> = numbered_lines(text)?.into_iter().map(parse).collect::<Result<_, Problem>>()?;
     if let Some((number, _)) = messages.iter().take(messages.len() - 1).find(|(_, message)| message.end) {
-        return Err(Problem::new(Code::InvalidBody, "Only the last line can have `end`, which closes the topic.")
+        return Err(Problem::of(ErrorCode::InvalidBody, "Only the last line can have `end`, which closes the topic.")
             .at_line(*number));
     }
     Ok(messages)
@@ -318,7 +318,10 @@ impl MessageBody<'_> {
             (key, None) => key,
             (None, Some(key)) => Some(IdempotencyKey::parse(&key)?),
             (Some(_), Some(_)) => {
-                return Err(Problem::new(Code::InvalidKey, "Send the key as `key` or as Idempotency-Key, not both."));
+                return Err(Problem::of(
+                    ErrorCode::InvalidKey,
+                    "Send the key as `key` or as Idempotency-Key, not both.",
+                ));
             }
         };
         // PHP encodes an empty map as `[]`.
@@ -342,7 +345,7 @@ pub(super) fn exceeds_retention_bytes(bytes_max: u64) -> Problem {
         "The topic keeps at most {bytes_max} bytes, and this message alone has more. Send a smaller one, or raise `maxBytes` \
          with `PATCH /topics/{{topic}}`."
     );
-    Problem::new(Code::TooLarge, detail).with("maxBytes", bytes_max)
+    Problem::of(ErrorCode::TooLarge, detail).with("maxBytes", bytes_max)
 }
 
 impl App {
@@ -411,7 +414,7 @@ impl App {
             "There is no topic `{topic}`. Did you mean `{parent}`? Messages are posted to `/topics/{{topic}}` itself. If the name \
              is right, write its slashes as `%2F`, or create the topic with `POST /topics`."
         );
-        Err(Problem::new(Code::TopicNotFound, detail))
+        Err(Problem::of(ErrorCode::TopicNotFound, detail))
     }
 
     /// The write deadline. A retry must also complete before its idempotency keys leave the deduplication window.
@@ -426,8 +429,8 @@ impl App {
         // Afterwards, since that may have waited for an election.
         let age = age.saturating_add(arrived.elapsed());
         let left = dedup_window.checked_sub(age).ok_or_else(|| {
-            Problem::new(
-                Code::KeyForgotten,
+            Problem::of(
+                ErrorCode::KeyForgotten,
                 format!(
                     "The message was first sent {} ms ago. Either the topic remembers idempotency keys for only {} ms \
                      (`--key-max-age`, `--key-max-count`, `--key-max-total`), or the topic was deleted in the \

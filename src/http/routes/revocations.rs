@@ -15,7 +15,7 @@ use crate::domain::{RevocationTarget, TicketId, Timestamp, TokenIdentity};
 use crate::http::access::{Admin, Caller};
 use crate::http::body::Json;
 use crate::http::query::{FromParameters, Parameters, QueryString};
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::state::Revocation;
 
 /// How long a revocation outlives the tokens: the nodes' clocks may differ.
@@ -56,7 +56,7 @@ pub(crate) async fn create(
         // It would revoke nothing, and show a valid token in the list.
         NewRevocation { token: Some(token), .. } if token.starts_with("eyJ") && token.split('.').count() == 3 => {
             let detail = "`token` takes a token's id (`jti`), not the token itself. `repl token verify` shows the id.";
-            return Err(Problem::new(Code::InvalidBody, detail));
+            return Err(Problem::of(ErrorCode::InvalidBody, detail));
         }
         NewRevocation { token: Some(token), subject: None, ticket: None } => RevocationTarget::Token(name(token)?),
         NewRevocation { token: None, subject: Some(subject), ticket: None } => {
@@ -65,7 +65,7 @@ pub(crate) async fn create(
         NewRevocation { token: None, subject: None, ticket: Some(ticket) } => {
             RevocationTarget::Ticket(TicketId::of(&ticket))
         }
-        _ => return Err(Problem::new(Code::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
+        _ => return Err(Problem::of(ErrorCode::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
     let max_lifetime =
         app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());
@@ -116,7 +116,7 @@ pub(crate) async fn lift(
     let target = match query {
         LiftQuery { token: Some(token), subject: None } => RevocationTarget::Token(token),
         LiftQuery { token: None, subject: Some(subject) } => RevocationTarget::Subject(subject),
-        _ => return Err(Problem::new(Code::InvalidQuery, "Give exactly one of `token` and `subject`.")),
+        _ => return Err(Problem::of(ErrorCode::InvalidQuery, "Give exactly one of `token` and `subject`.")),
     };
     let existed = app.node.lift(target, app.write_deadline()).await?;
     existed.then_some(StatusCode::NO_CONTENT).ok_or_else(Problem::revocation_not_found)
@@ -125,7 +125,7 @@ pub(crate) async fn lift(
 fn name(text: String) -> Result<String, Problem> {
     if text.is_empty() || text.len() > TokenIdentity::NAME_BYTES_MAX {
         let detail = format!("`token` and `subject` must be 1 to {} bytes long.", TokenIdentity::NAME_BYTES_MAX);
-        return Err(Problem::new(Code::InvalidBody, detail));
+        return Err(Problem::of(ErrorCode::InvalidBody, detail));
     }
     Ok(text)
 }

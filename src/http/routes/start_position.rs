@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use jiff::{Span, SpanRelativeTo};
 
 use crate::domain::{Cursor, Timestamp};
-use crate::http::{Code, LAST_EVENT_ID, Problem};
+use crate::http::{ErrorCode, LAST_EVENT_ID, Problem};
 use crate::node::Start;
 
 /// The cursor of the `Last-Event-ID` header.
@@ -71,8 +71,8 @@ pub(crate) fn parse(text: &str) -> Result<After, Problem> {
     let ago = text.parse::<Span>().and_then(|ago| ago.to_duration(SpanRelativeTo::days_are_24_hours()));
     let ago = ago.ok().and_then(|ago| ago.try_into().ok());
     ago.map(After::Ago).ok_or_else(|| {
-        Problem::new(
-            Code::InvalidCursor,
+        Problem::of(
+            ErrorCode::InvalidCursor,
             "Send a cursor (an `id` exactly as it was received), `earliest`, `now`, how long ago (`10m`), or an RFC 3339 time.",
         )
     })
@@ -104,7 +104,7 @@ mod tests {
             assert_eq!(parse(text), Ok(After::Ago(Duration::from_millis(ago_ms))), "{text}");
         }
         for text in ["", "00000000-", "latest", "-10m", "10m ago", "10", "1mo", "1970-01-01", "00000000-07"] {
-            assert_eq!(parse(text).map_err(|problem| problem.code()), Err(Code::InvalidCursor), "{text:?}");
+            assert_eq!(parse(text).map_err(|problem| problem.error_code()), Err(ErrorCode::InvalidCursor), "{text:?}");
         }
     }
 

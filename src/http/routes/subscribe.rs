@@ -32,7 +32,7 @@ use crate::http::request_kind::{RequestKind, StreamRoute};
 use crate::http::requester::Requester;
 use crate::http::retry_later::{RetryLater, STREAM_HEADERS, preamble};
 use crate::http::server::ConnectionAdmission;
-use crate::http::{App, Code, Problem, REPL_TIME, credentials};
+use crate::http::{App, ErrorCode, Problem, REPL_TIME, credentials};
 use crate::node::stream::{KnownVersions, StreamRequest};
 use crate::node::{NotServing, PresenceTargets, Start, Stream};
 
@@ -135,7 +135,7 @@ impl FromParameters for SelectionQuery {
                 // Perhaps its name is misspelt.
                 unknown_parameters::ignore_unknown(parameters)?;
                 let detail = "Specify at least one `topic`, `match`, `presence` or `user`.";
-                return Err(Problem::new(Code::InvalidQuery, detail));
+                return Err(Problem::of(ErrorCode::InvalidQuery, detail));
             }
             selected if selected > SELECTED_MAX => {
                 let expected = format!("at most {SELECTED_MAX} of `topic`, `match`, `presence` and `user` together");
@@ -248,7 +248,7 @@ pub(crate) async fn many(
     for topic in selection.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
         if app.node.has_topic(topic).await == Some(false) {
             let detail = format!("No topic has the name `{topic}`. Did you mean `match`?");
-            return Err(Problem::new(Code::InvalidQuery, detail).with("parameter", "topic"));
+            return Err(Problem::of(ErrorCode::InvalidQuery, detail).with("parameter", "topic"));
         }
     }
     if selection.topics.len() + selection.patterns.len() > NARROWED_MAX {

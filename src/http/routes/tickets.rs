@@ -16,7 +16,7 @@ use crate::domain::{Pattern, Selection, TicketId, Timestamp, TopicName};
 use crate::http::access::Identified;
 use crate::http::body::Json;
 use crate::http::requester::Requester;
-use crate::http::{App, Code, Problem, ticket};
+use crate::http::{App, ErrorCode, Problem, ticket};
 use crate::state::Ticket;
 
 /// Limit on all topics and patterns of a ticket together, since every node stores each ticket.
@@ -69,7 +69,7 @@ pub(crate) async fn create(
     let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
     if !(1..=TTL_SECONDS_MAX).contains(&life_seconds) {
         let detail = format!("`lifeSeconds` has to be from 1 to {TTL_SECONDS_MAX}.");
-        return Err(Problem::new(Code::InvalidBody, detail));
+        return Err(Problem::of(ErrorCode::InvalidBody, detail));
     }
     let expires_at = token_expires_at.min(Timestamp::now().plus(Duration::from_secs(life_seconds)));
 
@@ -86,7 +86,7 @@ fn selection(new: &NewTicket) -> Result<Selection, Problem> {
     let selected = new.topics.len() + new.patterns.len();
     if !(1..=SELECTED_MAX).contains(&selected) {
         let detail = format!("Name 1 to {SELECTED_MAX} `topics` and patterns (`match`) in all.");
-        return Err(Problem::new(Code::InvalidBody, detail));
+        return Err(Problem::of(ErrorCode::InvalidBody, detail));
     }
     Ok(Selection {
         topics: new.topics.iter().map(|name| TopicName::parse(name)).collect::<Result<_, _>>()?,
@@ -98,7 +98,7 @@ fn selection(new: &NewTicket) -> Result<Selection, Problem> {
 fn patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
     let Selection { topics, patterns } = selection;
     if topics.iter().any(|topic| topic.as_str().contains('*')) {
-        return Err(Problem::new(Code::InvalidTopicName, "A ticket can't have topic names that contain `*`."));
+        return Err(Problem::of(ErrorCode::InvalidTopicName, "A ticket can't have topic names that contain `*`."));
     }
     let names = topics.iter().map(|topic| Pattern::parse(topic.as_str())).collect::<Result<Vec<_>, _>>()?;
     let all: Vec<Pattern> = names.into_iter().chain(patterns).collect();
@@ -108,7 +108,7 @@ fn patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
             "A ticket holds {NARROWED_MAX} topics and patterns, of {SELECTED_BYTES_MAX} bytes in all. Name fewer, or make `match` \
              more specific: it is combined with the token's patterns."
         );
-        return Err(Problem::new(Code::InvalidBody, detail));
+        return Err(Problem::of(ErrorCode::InvalidBody, detail));
     }
     Ok(all)
 }

@@ -88,7 +88,7 @@ fn is_jwt(value: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::Code;
+    use crate::http::ErrorCode;
 
     #[test]
     fn parameters_that_others_add_are_ignored() {
@@ -112,7 +112,7 @@ mod tests {
         ] {
             for name in names.split(' ') {
                 let expected = format!("Parameter `{name}`: did you mean `{meant}`?");
-                let expected = Problem::new(Code::InvalidQuery, expected).with("parameter", name);
+                let expected = Problem::of(ErrorCode::InvalidQuery, expected).with("parameter", name);
                 assert_eq!(check(name, b"1"), Err(expected));
             }
         }
@@ -129,8 +129,8 @@ mod tests {
     fn a_token_is_refused_under_any_name() {
         let jwt = "eyJhbGciOiJIUzI1NiJ9.e30.x";
         for (name, value) in [("token", "x"), ("Access_Token", "x"), ("authorization", ""), ("s", jwt)] {
-            let code = check(name, value.as_bytes()).map_err(|problem| problem.code());
-            assert_eq!(code, Err(Code::InvalidQuery), "{name}");
+            let code = check(name, value.as_bytes()).map_err(|problem| problem.error_code());
+            assert_eq!(code, Err(ErrorCode::InvalidQuery), "{name}");
         }
         assert!(check("auth", format!("Bearer {jwt}").as_bytes()).is_err());
     }

@@ -17,7 +17,7 @@ use crate::http::access::{Admin, Caller};
 use crate::http::body::Json;
 use crate::http::path::{self, UserPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
-use crate::http::{App, Code, Problem};
+use crate::http::{App, ErrorCode, Problem};
 use crate::node::UserReports;
 
 #[derive(Debug, IntoParams)]
@@ -57,7 +57,7 @@ pub(crate) async fn get(
     QueryString(query): QueryString<UserQuery>,
     mut parts: Parts,
 ) -> Result<Json<UserReport>, Problem> {
-    let user = path::parameter(&mut parts, UserId::parse, Code::InvalidUser).await?;
+    let user = path::parameter(&mut parts, UserId::parse, ErrorCode::InvalidUser).await?;
     streams::check_topic(&app, query.topic.as_ref())?;
     let question = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
     let UserReports { streams, reports } = app.node.user_reports(user.clone(), question.as_ref()).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::http::ProblemType;
+use crate::http::ErrorCode;
 
 /// The links of a page, except those to other servers. `root`: their common prefix, except for anchors.
 fn targets(html: &str, root: &str) -> Vec<String> {
@@ -95,7 +95,7 @@ async fn the_pictures_of_the_pages_are_served() {
 async fn every_code_redirects_to_its_explanation() {
     let api = Api::start().await;
     let problems = page(&api, "/docs/problems").await;
-    for code in ProblemType::all().map(|kind| kind.code) {
+    for code in ErrorCode::ALL.iter().map(|code| code.as_str()) {
         let response = api.get_raw(&format!("/problems/{code}"), None).await;
         assert_eq!(response.status(), StatusCode::SEE_OTHER);
         assert_eq!(response.headers()["location"], format!("../docs/problems#{code}"));

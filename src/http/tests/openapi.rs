@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::*;
 use crate::domain::Cursor;
-use crate::http::Code;
+use crate::http::ErrorCode;
 use crate::http::problem::PROBLEM_JSON;
 use crate::http::routes::{openapi, routes};
 
@@ -40,7 +40,7 @@ pub(super) fn check(method: &Method, path: &str, response: &TestResponse) {
         assert_eq!(response.headers.contains_key("retry-after"), waits, "{what}");
     }
     let code = if problem && method != Method::HEAD { response.code() } else { String::new() };
-    if code == Code::RouteNotFound.as_str() || code == Code::MethodNotAllowed.as_str() {
+    if code == ErrorCode::RouteNotFound.as_str() || code == ErrorCode::MethodNotAllowed.as_str() {
         assert!(operation(method, path).is_none(), "{what}");
         return;
     }

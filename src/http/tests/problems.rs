@@ -9,7 +9,7 @@ use axum::routing::get;
 
 use super::*;
 use crate::domain::{NodeId, Timestamp, TraceContext};
-use crate::http::{Limit, Problem, ProblemType, RateLimiter};
+use crate::http::{ErrorCode, Limit, Problem, RateLimiter};
 use crate::node::write::WriteError;
 use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ReadError};
 use crate::state::CodecError;
@@ -131,7 +131,7 @@ async fn every_code_has_its_golden_response() {
     ];
     responses.iter().for_each(check_golden);
     let codes: BTreeSet<_> = responses.iter().map(TestResponse::code).collect();
-    assert_eq!(codes, ProblemType::all().map(|kind| kind.code.to_owned()).collect());
+    assert_eq!(codes, ErrorCode::ALL.iter().map(|code| code.as_str().to_owned()).collect());
 }
 
 /// The response to the eleventh message of a burst, if the limit is one per second.

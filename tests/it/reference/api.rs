@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use self::code::{Code, ProblemType};
+use self::code::ErrorCode;
 use super::{page, wrapped};
 
-#[allow(dead_code, unreachable_pub, reason = "the library doesn't export its newer problem types")]
+#[allow(dead_code, reason = "the library doesn't export its catalogue of errors")]
 #[path = "../../../src/http/code.rs"]
 mod code;
 
@@ -27,13 +27,14 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
          client reconnects (see [the protocol](../protocol.md)). With `format=raw`, it returns a 503 instead.",
     );
     let operations = parse_operations(api);
-    for ProblemType { code: name, status, title, condition, advice, nearest } in ProblemType::all() {
-        let _ = write!(text, "\n## {name}\n\n{}: {title}.\n\n", status.as_u16());
-        text += &wrapped(&format!("- **When**: {}", condition.trim()), "  ");
-        text += &wrapped(&format!("- **What to do**: {}", advice.trim()), "  ");
-        if matches!(nearest, Code::PublishRate | Code::CreationRate) {
+    for code in ErrorCode::ALL {
+        let name = code.as_str();
+        let _ = write!(text, "\n## {name}\n\n{}: {}.\n\n", code.status().as_u16(), code.title());
+        text += &wrapped(&format!("- **When**: {}", code.condition().trim()), "  ");
+        text += &wrapped(&format!("- **What to do**: {}", code.advice().trim()), "  ");
+        if matches!(code, ErrorCode::PublishRate | ErrorCode::CreationRate) {
             text += "- **Retry**: when the limit allows this request (`Retry-After`).\n";
-        } else if let Some(seconds) = nearest.retry_after_seconds() {
+        } else if let Some(seconds) = code.retry_after_seconds() {
             text += &format!("- **Retry**: after {seconds} s (`Retry-After`).\n");
         }
         let returned_by: Vec<_> = operations.iter().filter(|operation| operation.codes.contains(&name)).collect();
@@ -74,7 +75,7 @@ fn parse_operations(api: &Value) -> Vec<Operation<'_>> {
     for (path, methods) in api["paths"].as_object().expect("paths") {
         for (method, spec) in methods.as_object().expect("methods") {
             let responses = spec["responses"].to_string();
-            let codes = ProblemType::all().map(|kind| kind.code);
+            let codes = ErrorCode::ALL.iter().map(|code| code.as_str());
             let codes = codes.filter(|code| responses.contains(&format!("`{code}`"))).collect();
             found.push(Operation { method: method.to_uppercase(), path, spec, codes });
         }

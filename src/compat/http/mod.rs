@@ -1,6 +1,9 @@
 //! Old names in [`crate::http`].
 
-use crate::http::{Api, Code, Problem, RateLimiter, StartupGate, StreamLimit};
+mod code;
+
+pub use self::code::Code;
+use crate::http::{Api, Problem, RateLimiter, StartupGate, StreamLimit};
 use crate::node::{WriteError, write};
 use crate::state::{Refusal, log};
 
@@ -28,14 +31,6 @@ impl Api {
     #[deprecated(note = "renamed to `handle`")]
     pub async fn answer(&self, request: axum::extract::Request) -> axum::response::Response {
         self.handle(request).await
-    }
-}
-
-impl Code {
-    #[deprecated(note = "renamed to `condition`")]
-    #[must_use]
-    pub const fn occasion(self) -> &'static str {
-        self.condition()
     }
 }
 
