@@ -11,6 +11,7 @@
 //! - [`Api`] handles requests; [`serve()`] accepts connections. Tests mostly need only the first.
 //! - Each request is classified once, by `request_kind`. Admission, authentication and `retry_later` all use that result.
 //! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
+//! - Every publish passes the limits in `publish_admission`.
 //! - The console and the manual are for people, and not part of the API.
 //! - Only [`serve_admin`] changes the cluster, on a listener of its own. Monitors may have one too.
 //!
@@ -32,6 +33,7 @@ mod monitoring;
 mod origin;
 mod path;
 mod problem;
+mod publish_admission;
 mod query;
 mod quotas;
 mod refusal;

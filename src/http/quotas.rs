@@ -59,24 +59,28 @@ impl App {
 
 impl Charge<'_> {
     /// As [`Self::settle`]. It also gives back the bytes of duplicates whose originals were not yet stored when they were charged.
-    pub(super) fn settle_publish(self, outcome: Result<Vec<Stored>, Problem>) -> Result<Vec<Stored>, Problem> {
-        if let (Some(user), Ok(stored)) = (&self.user, &outcome) {
+    pub(super) fn settle_publish(self, outcome: Result<&[Stored], &Problem>) {
+        if let (Some(user), Ok(stored)) = (&self.user, outcome) {
             let new_bytes = stored.iter().filter(|one| !one.repeated).map(|one| one.message.size_bytes()).sum();
             self.app.options.publish_rates.quota.give_back(user, self.addition.bytes().saturating_sub(new_bytes));
         }
-        self.settle(outcome)
+        self.record_or_refund(outcome.err());
     }
 
     /// Gives the charge back if the write has certainly failed, so that retries during an election cost nothing.
     pub(super) fn settle<T>(self, outcome: Result<T, Problem>) -> Result<T, Problem> {
+        self.record_or_refund(outcome.as_ref().err());
+        outcome
+    }
+
+    fn record_or_refund(self, problem: Option<&Problem>) {
         let Self { app, user, addition } = self;
-        if outcome.as_ref().err().is_none_or(|problem| problem.error_code() == ErrorCode::OutcomeUnknown) {
+        if problem.is_none_or(|problem| problem.error_code() == ErrorCode::OutcomeUnknown) {
             app.node.growth().record(user.map(|user| user.to_string()).as_deref(), &addition);
         } else if let Some(user) = user {
             app.options.publish_rates.quota.give_back(&user, addition.bytes());
             app.options.creation_rates.quota.give_back(&user, addition.topics());
         }
-        outcome
     }
 }
 

@@ -14,9 +14,9 @@ use super::{App, ErrorCode, Problem, session};
 use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
+use crate::node::Payer;
 use crate::node::stream::{MissingCheck, Subscriber};
 use crate::node::write::WriteError;
-use crate::node::{Payer, Stored};
 use crate::state::log::Refusal;
 
 /// A [`Caller`], the kind of its request, and where it connects from.
@@ -112,36 +112,14 @@ impl fmt::Display for Requester {
 }
 
 impl App {
-    pub(super) fn check_publish_rate(&self, requester: &Requester, messages: usize) -> Result<(), Problem> {
-        if self.options.publish_rates.take(|| requester.limit_key(), messages) {
-            return Ok(());
-        }
-        self.metrics.refused(Limit::PublishRate, requester);
-        Err(Problem::of(
-            ErrorCode::PublishRate,
-            "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. Publish more slowly: \
-             this exceeds the limit for one user (`--max-publish-rate`), which counts each message of earlier batches, too. A \
-             backend needs a token with `repl.service`.",
-        )
-        .retry_after(self.options.publish_rates.wait(requester.limit_key(), messages)))
+    pub(super) fn is_inbox(&self, topic: &TopicName) -> bool {
+        self.node.topic_defaults().inboxes && topic.is_inbox()
     }
 
-    /// Call it with the outcome of a batch that has passed [`Self::check_publish_rate`]. Messages that it certainly hasn't stored
-    /// leave no debt, which their retry would have to wait for.
-    pub(super) fn settle_publish_rate(
-        &self,
-        requester: &Requester,
-        messages: usize,
-        outcome: Result<&[Stored], &Problem>,
-    ) {
-        let unused = match outcome {
-            Ok(stored) => stored.iter().filter(|stored| stored.repeated).count(),
-            Err(problem) if matches!(problem.error_code(), ErrorCode::OutcomeUnknown | ErrorCode::Internal) => 0,
-            Err(_) => messages,
-        };
-        if unused > 0 {
-            self.options.publish_rates.forgive(requester.limit_key(), messages, unused);
-        }
+    /// Whether a publish to this topic, if it is missing, counts against the caller's rate of creations.
+    pub(super) fn is_rated_creation(&self, caller: &Caller, topic: &TopicName) -> bool {
+        self.is_inbox(topic) && caller.credential().is_some_and(|one| one.relies_on_inboxes(topic))
+            || self.node.creates_topic(topic)
     }
 
     /// Whether the topic may be created now. One that exists, as far as this node knows, doesn't count.

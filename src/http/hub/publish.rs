@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::access::HubContext;
 use crate::domain::{Cursor, IdempotencyKey, TopicName};
+use crate::http::publish_admission::PublishAdmission;
 use crate::http::requester::Requester;
 use crate::http::routes::publish::idempotency_key;
 use crate::http::{App, ErrorCode, Problem, body};
@@ -42,7 +43,8 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
         let detail = "Publishing to this topic isn't allowed with this token. Get one that allows it.";
         return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", topic.as_str()));
     }
-    app.check_publish_rate(&requester, 1)?;
+
+    let admission = PublishAdmission::begin(app, &requester, 1)?;
     // Mercure's publishers don't retry. With an idempotency key, the node can do so if the leader fails.
     let key = idempotency_key(&parts.headers)?;
     let (has_key, scope) = (key.is_some(), grants.key_scope());
@@ -54,10 +56,12 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
     if message.size_bytes() > STORED_BYTES_MAX {
         return Err(Problem::of(ErrorCode::TooLarge, "Send fewer control characters: each is stored as six bytes."));
     }
-    app.node.capacity().check_room(&[(&TopicName::hub(), slice::from_ref(&message))])?;
-    let stored = app.node.publish_update(message, context.hub.storage_settings, app.write_deadline()).await?;
-    let is_duplicate = stored.repeated;
-    app.metrics.messages_published(usize::from(!is_duplicate), usize::from(is_duplicate));
-    let cursor = Cursor { epoch: app.node.epoch(), position: stored.message.position };
+    admission.admit_bytes_without_quota(&[(&TopicName::hub(), slice::from_ref(&message))])?;
+
+    let stored = app.node.publish_update(message, context.hub.storage_settings, app.write_deadline()).await;
+    let stored = stored.map_err(Problem::from);
+    admission.settle(stored.as_ref().map(slice::from_ref));
+
+    let cursor = Cursor { epoch: app.node.epoch(), position: stored?.message.position };
     Ok(update.id(cursor).into_owned().into_response())
 }

@@ -22,6 +22,7 @@ use crate::domain::{NewMessage, TopicName};
 use crate::http::access::Caller;
 use crate::http::body::{self, Json};
 use crate::http::limits::Limit;
+use crate::http::publish_admission::{Creation, PublishAdmission};
 use crate::http::refusal::RefusedLines;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
@@ -93,7 +94,7 @@ pub(crate) async fn publish(
     }
     let text = publish::read_batch(&app, &head, body).await?;
     let lines = publish::numbered_lines(&text)?;
-    let mut stored = match store_within_rate(&app, &requester, &lines, age).await {
+    let mut stored = match admit_and_store(&app, &requester, &lines, age).await {
         Ok(stored) => stored,
         Err(problem) => return Ok(refuse(&requester.caller, &head, &lines, problem)),
     };
@@ -114,25 +115,27 @@ fn refuse(caller: &Caller, head: &Parts, lines: &[(usize, &[u8])], problem: Prob
     (Extension(RefusedLines(topics.collect())), problem).into_response()
 }
 
-async fn store_within_rate(
+async fn admit_and_store(
     app: &App,
     requester: &Requester,
     lines: &[(usize, &[u8])],
     age: Age,
 ) -> Result<Vec<Stored>, Problem> {
-    app.check_publish_rate(requester, lines.len())?;
-    let stored = store(app, requester, lines, age).await;
-    app.settle_publish_rate(requester, lines.len(), stored.as_deref());
+    let mut admission = PublishAdmission::begin(app, requester, lines.len())?;
+    let stored = store(app, &mut admission, lines, age).await;
+    admission.settle(stored.as_deref());
     stored
 }
 
 async fn store(
     app: &App,
-    requester: &Requester,
+    admission: &mut PublishAdmission<'_>,
     numbered: &[(usize, &[u8])],
     Age(age): Age,
 ) -> Result<Vec<Stored>, Problem> {
-    let (mut messages, mut ends) = (Vec::with_capacity(numbered.len()), Ends::default());
+    let requester = admission.requester;
+    let mut messages = Vec::with_capacity(numbered.len());
+    let mut ends = Ends::default();
     for (number, text) in numbered {
         let line = app.admit_line(requester, text, &mut ends).await;
         messages.push(line.map_err(|problem| with_topic_of(text, problem.at_line(*number)))?);
@@ -140,41 +143,20 @@ async fn store(
     let about = |problem: Problem, index: usize, topic: &TopicName| {
         problem.at_line(numbered.get(index).expect("each line has a number").0).with("topic", topic.as_str())
     };
-    let lines = app.node.lines(messages, app.write_deadline()).await?;
-    let missing =
-        app.node.creating_lines(&lines).into_iter().filter_map(|index| Some(lines.get(index)?.topic.clone())).collect();
-    let _lock = app.lock_creation(requester, missing).await;
 
-    let (mut created, mut creations) = (BTreeSet::new(), Vec::new());
-    for index in app.node.creating_lines(&lines) {
-        let topic = &lines.get(index).expect("one of the lines").topic;
-        if app.is_rated_creation(&requester.caller, topic) && created.insert(topic) {
-            creations.push((index, topic));
-        }
-    }
-    let rates = &app.options.creation_rates;
-    if let Some(max) = rates.burst(requester.limit_key().as_ref())
-        && let Some((index, topic)) = creations.get(max)
-    {
-        app.metrics.refused(Limit::CreationRate, requester);
-        let detail = format!("Nothing was stored. Create at most {max} topics in one request (`--max-creation-rate`).");
-        return Err(about(Problem::of(ErrorCode::TooLarge, detail), *index, topic));
-    }
-    for (taken, (index, topic)) in creations.iter().enumerate() {
-        app.check_creation_rate(requester).map_err(|problem| {
-            // Otherwise each retry would use up what has been refilled, and none would succeed.
-            rates.give_back(requester.limit_key(), taken);
-            about(problem.retry_after(rates.wait(requester.limit_key(), creations.len())), *index, topic)
-        })?;
-    }
+    let lines = app.node.lines(messages, app.write_deadline()).await?;
+    let creation = |index: usize| Creation { index, topic: &lines.get(index).expect("one of the lines").topic };
+    let creations = app.node.creating_lines(&lines).into_iter().map(creation).collect();
+    admission.admit_creations(creations).await.map_err(|(at, problem)| about(problem, at.index, at.topic))?;
+
     let parts: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
     let deadline = app.publish_deadline(&parts, age).await?;
-    app.node.capacity().check_room(&parts)?;
-    let charge = app.charge(requester, &parts)?;
-    charge.settle_publish(app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
+    admission.admit_bytes(&parts)?;
+
+    app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
         LinesError::Refused(index, topic, refusal) => about(app.refuse_line(requester, index, refusal), index, &topic),
         LinesError::Write(error) => error.into(),
-    }))
+    })
 }
 
 pub(crate) fn line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, NewMessage), Problem> {

@@ -27,6 +27,7 @@ use crate::domain::{
 use crate::http::access::{self, Caller, Topic};
 use crate::http::body::{self, JSON, Json};
 use crate::http::path::{HadUnescapedSlashes, TopicPath};
+use crate::http::publish_admission::{Creation, PublishAdmission};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
@@ -127,10 +128,11 @@ pub(crate) async fn publish(
     if unescaped_slashes.is_some() {
         app.check_path(&topic.name)?;
     }
-    let count = messages.len();
-    app.check_publish_rate(&requester, count)?;
-    let stored = store(&app, &requester, topic.name, messages, &lines, age, first).await;
-    app.settle_publish_rate(&requester, count, stored.as_deref());
+
+    let mut admission = PublishAdmission::begin(&app, &requester, messages.len())?;
+    let stored = store(&app, &mut admission, topic.name, messages, &lines, age, first).await;
+    admission.settle(stored.as_deref());
+
     let mut stored = stored?;
     let status = app.conclude_publish(&requester.caller, &mut stored);
     Ok(match stored.as_slice() {
@@ -145,42 +147,44 @@ pub(crate) async fn publish(
 /// `lines`: the numbers of the messages' lines, if they are a batch.
 async fn store(
     app: &App,
-    requester: &Requester,
+    admission: &mut PublishAdmission<'_>,
     topic: TopicName,
     mut messages: Vec<NewMessage>,
     lines: &[usize],
     age: Option<(Duration, Instant)>,
     first: Option<WriterSeq>,
 ) -> Result<Vec<Stored>, Problem> {
+    let requester = admission.requester;
     let at_line = |problem: Problem, at: usize| match lines.get(at) {
         Some(line) => problem.at_line(*line),
         None => problem,
     };
-    let is_creation = !app.node.knows_topic(&topic) && (app.is_inbox(&topic) || app.node.creates_topic(&topic));
-    let _lock = if is_creation { app.lock_creation(requester, vec![topic.clone()]).await } else { None };
-    if is_creation && app.is_rated_creation(&requester.caller, &topic) {
-        app.check_topic_rate(requester, &topic)?;
+
+    if !app.node.knows_topic(&topic) && (app.is_inbox(&topic) || app.node.creates_topic(&topic)) {
+        let creation = Creation { index: 0, topic: &topic };
+        admission.admit_creations(vec![creation]).await.map_err(|(_, problem)| problem)?;
     }
     if messages.iter().any(|message| message.end) {
         Box::pin(app.check_end(&requester.caller, &topic, &mut false)).await?;
     }
     app.attribute(&requester.caller, &topic, &mut messages);
+
     let parts = [(&topic, messages.as_slice())];
     let deadline = app.publish_deadline(&parts, age).await?;
     if let Some((line, bytes_max)) = app.node.first_too_large(&topic, &messages, deadline).await? {
         return Err(at_line(exceeds_retention_bytes(bytes_max), line));
     }
-    app.node.capacity().check_room(&parts)?;
-    let charge = app.charge(requester, &parts)?;
+    admission.admit_bytes(&parts)?;
+
     // Where senders don't share their keys, none may block the others by a number either.
     let first = first.filter(|_| !app.node.has_sender(&topic));
     let stored = app.node.publish_messages(topic, messages, first, deadline).await;
-    charge.settle_publish(stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
+    stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
             at_line(error.into(), line)
         }
         _ => error.into(),
-    }))
+    })
 }
 
 /// `?ageMs=`: for a retry, the time since the first attempt, and when that was so.
@@ -349,16 +353,6 @@ pub(super) fn exceeds_retention_bytes(bytes_max: u64) -> Problem {
 }
 
 impl App {
-    pub(super) fn is_inbox(&self, topic: &TopicName) -> bool {
-        self.node.topic_defaults().inboxes && topic.is_inbox()
-    }
-
-    /// Whether a publish to this topic, if it is missing, counts against the caller's rate of creations.
-    pub(super) fn is_rated_creation(&self, caller: &Caller, topic: &TopicName) -> bool {
-        self.is_inbox(topic) && caller.credential().is_some_and(|one| one.relies_on_inboxes(topic))
-            || self.node.creates_topic(topic)
-    }
-
     /// Gives messages the keys to store, and on topics with verified senders their sender. One that they name is replaced, not
     /// refused: programs forward messages with their headers.
     pub(super) fn attribute(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
@@ -372,7 +366,7 @@ impl App {
         self.node.derive_keys(topic, messages, scope.as_ref());
     }
 
-    /// Counts the messages of a publish, hides what its caller may not know, and returns the status.
+    /// Hides what the caller of a publish may not know, and returns the status.
     pub(super) fn conclude_publish(&self, caller: &Caller, stored: &mut [Stored]) -> StatusCode {
         for Stored { message, .. } in stored.iter_mut() {
             if self.is_inbox(&message.topic) && caller.check(None, &message.topic).is_err() {
@@ -380,9 +374,7 @@ impl App {
                 message.seq = Seq::new(0);
             }
         }
-        let repeated = stored.iter().filter(|stored| stored.repeated).count();
-        self.metrics.messages_published(stored.len() - repeated, repeated);
-        if repeated == stored.len() { StatusCode::OK } else { StatusCode::CREATED }
+        if stored.iter().all(|stored| stored.repeated) { StatusCode::OK } else { StatusCode::CREATED }
     }
 
     /// `has_caught_up`: whether this request has waited for this node to catch up with the leader.

@@ -1,0 +1,115 @@
+//! The limits that a publish has to pass, whichever route it arrives on.
+//!
+//! They apply in this order: the user's rate of messages, their rate of new topics, the cluster's free space, and the user's
+//! daily quotas. A route validates its messages between these steps, and finally reports the outcome of its write.
+
+use std::collections::BTreeSet;
+
+use super::limits::Limit;
+use super::quotas::Charge;
+use super::requester::Requester;
+use super::{App, ErrorCode, Problem};
+use crate::domain::TopicName;
+use crate::node::{CreationLock, Stored};
+use crate::state::TopicMessages;
+
+/// What a publish has taken from the limits. If the request is dropped, the write may still happen, so nothing is given back.
+#[must_use = "settle it with the outcome of the publish"]
+pub(super) struct PublishAdmission<'a> {
+    app: &'a App,
+    pub(super) requester: &'a Requester,
+    message_count: usize,
+    creation_lock: Option<CreationLock<'a>>,
+    charge: Option<Charge<'a>>,
+}
+
+/// A message that would create its topic.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Creation<'a> {
+    /// The index of the message in its request.
+    pub(super) index: usize,
+    pub(super) topic: &'a TopicName,
+}
+
+impl<'a> PublishAdmission<'a> {
+    /// Applies the requester's rate of messages.
+    pub(super) fn begin(app: &'a App, requester: &'a Requester, message_count: usize) -> Result<Self, Problem> {
+        let rates = &app.options.publish_rates;
+        if rates.take(|| requester.limit_key(), message_count) {
+            return Ok(Self { app, requester, message_count, creation_lock: None, charge: None });
+        }
+
+        app.metrics.refused(Limit::PublishRate, requester);
+        let detail = "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. \
+                      Publish more slowly: this exceeds the limit for one user (`--max-publish-rate`), which counts \
+                      each message of earlier batches, too. A backend needs a token with `repl.service`.";
+        Err(Problem::of(ErrorCode::PublishRate, detail).retry_after(rates.wait(requester.limit_key(), message_count)))
+    }
+
+    /// Applies the requester's rate of new topics to all of the creations, or to none. An error names the first one over the limit.
+    pub(super) async fn admit_creations<'t>(
+        &mut self,
+        mut creations: Vec<Creation<'t>>,
+    ) -> Result<(), (Creation<'t>, Problem)> {
+        let Self { app, requester, .. } = *self;
+        let topics = creations.iter().map(|creation| creation.topic.clone()).collect();
+        self.creation_lock = app.lock_creation(requester, topics).await;
+
+        // The previous holder of the lock may have created some of the topics.
+        let mut seen = BTreeSet::new();
+        creations.retain(|&Creation { topic, .. }| {
+            seen.insert(topic) && !app.node.knows_topic(topic) && app.is_rated_creation(&requester.caller, topic)
+        });
+
+        let rates = &app.options.creation_rates;
+        if let Some(max) = rates.burst(requester.limit_key().as_ref())
+            && let Some(creation) = creations.get(max)
+        {
+            app.metrics.refused(Limit::CreationRate, requester);
+            let detail =
+                format!("Nothing was stored. Create at most {max} topics in one request (`--max-creation-rate`).");
+            return Err((*creation, Problem::of(ErrorCode::TooLarge, detail)));
+        }
+
+        for (taken, creation) in creations.iter().enumerate() {
+            if let Err(problem) = app.check_creation_rate(requester) {
+                // Otherwise each retry would use up what has been refilled, and none would succeed.
+                rates.give_back(requester.limit_key(), taken);
+                return Err((*creation, problem.retry_after(rates.wait(requester.limit_key(), creations.len()))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the cluster's free space, and charges the daily quotas. Call it just before the write.
+    pub(super) fn admit_bytes(&mut self, parts: &[TopicMessages<'_>]) -> Result<(), Problem> {
+        self.admit_bytes_without_quota(parts)?;
+        self.charge = Some(self.app.charge(self.requester, parts)?);
+        Ok(())
+    }
+
+    /// As [`Self::admit_bytes`], for the Mercure hub, whose publishers have no quotas.
+    pub(super) fn admit_bytes_without_quota(&self, parts: &[TopicMessages<'_>]) -> Result<(), Problem> {
+        Ok(self.app.node.capacity().check_room(parts)?)
+    }
+
+    /// Counts the stored messages. Messages that were certainly not stored leave no debt that their retry would have to wait for.
+    pub(super) fn settle(self, outcome: Result<&[Stored], &Problem>) {
+        if let Some(charge) = self.charge {
+            charge.settle_publish(outcome);
+        }
+
+        let unused = match outcome {
+            Ok(stored) => {
+                let repeated = stored.iter().filter(|stored| stored.repeated).count();
+                self.app.metrics.messages_published(stored.len() - repeated, repeated);
+                repeated
+            }
+            Err(problem) if matches!(problem.error_code(), ErrorCode::OutcomeUnknown | ErrorCode::Internal) => 0,
+            Err(_) => self.message_count,
+        };
+        if unused > 0 {
+            self.app.options.publish_rates.forgive(self.requester.limit_key(), self.message_count, unused);
+        }
+    }
+}
