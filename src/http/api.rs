@@ -30,7 +30,7 @@ use super::retry_later::RetryLater;
 use super::routes::events::{Events, PendingEvents};
 use super::routes::routes;
 use super::server::ServiceResponse;
-use super::{App, ErrorCode, Problem, TRACEPARENT, console, hub, limits, manual, origin, session};
+use super::{App, ErrorCode, Problem, TRACEPARENT, console, echo, hub, limits, manual, origin, session};
 use crate::domain::TraceContext;
 
 /// The API as a service. Cheap to clone.
@@ -108,6 +108,7 @@ impl Api {
             hub::adapt_cors(method, is_preflight, &mut response);
         }
         origin::allow_credentials(page, &mut response);
+        echo::bound_cors_headers(&mut response);
         if let Some(page) = &foreign_page {
             self.refused_origins.note(page, &response);
         }

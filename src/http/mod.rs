@@ -24,6 +24,7 @@ mod body;
 mod code;
 mod console;
 mod credentials;
+mod echo;
 mod gzip;
 mod hub;
 mod limits;

@@ -11,9 +11,9 @@ use serde::ser::{SerializeMap, Serializer};
 use serde_json::Value;
 use tracing::error;
 
-use super::ErrorCode;
 use super::request_kind::RequestKind;
 use super::retry_later::RetryLater;
+use super::{ErrorCode, echo};
 use crate::api::settings::{EndPermissionBody, RetentionBody};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
 use crate::domain::topic_settings::TopicSettings;
@@ -47,9 +47,13 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// `detail`: a sentence that says what to do.
+    /// `detail`: a sentence that says what to do. It may quote the request, so a long one is abbreviated.
     pub(crate) fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
+        Self::verbatim(code, echo::abbreviate(detail.into()))
+    }
+
+    pub(crate) fn verbatim(code: ErrorCode, detail: String) -> Self {
+        Self { code, detail, extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
     }
 
     pub(super) fn no_room_for_changes() -> Self {

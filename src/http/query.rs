@@ -7,10 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 
-use super::{ErrorCode, Problem};
-
-/// How much of a parameter's name an error quotes. The client chooses the name, and may leave the response unread in the node.
-const QUOTED_NAME_BYTES_MAX: usize = 255;
+use super::{ErrorCode, Problem, echo};
 
 /// A route's query. Unknown parameters are refused: a misspelt `?limt=5` would otherwise be ignored. Only streams
 /// [ignore](super::routes::subscribe::StreamQuery) some.
@@ -107,7 +104,7 @@ pub(super) fn invalid(name: &str, expected: &str) -> Problem {
 
 /// Like [`invalid`], for advice that has its own final punctuation.
 pub(super) fn invalid_with_advice(name: &str, advice: &str) -> Problem {
-    let (name, _) = name.split_at(name.floor_char_boundary(QUOTED_NAME_BYTES_MAX));
+    let name = echo::truncate_name(name);
     Problem::of(ErrorCode::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)
 }
 

@@ -9,14 +9,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::echo::ORIGIN_BYTES_MAX;
 use super::{ErrorCode, Problem};
 
 /// Each origin is logged once in this time, and only so many of them: anybody can make them up.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 const ORIGINS_MAX: usize = 10;
-
-/// Enough for the longest host name.
-const ORIGIN_BYTES_MAX: usize = 300;
 
 /// The origins that were logged lately, and when.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use super::retry_later::RetryLater;
 use super::routes::events::Events;
 use super::routes::{health, metrics_page};
 use super::server::{CloseReason, ServiceResponse};
-use super::{Api, Options, Problem, origin};
+use super::{Api, Options, Problem, echo, origin};
 
 /// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams are
 /// told to reconnect, and everything else is "not ready". Clones share the API.
@@ -81,6 +81,7 @@ impl StartupGate {
                 let page = origin::page_among_all(&self.origins, request.headers());
                 let mut response = self.starting.clone().oneshot(request).await.into_response();
                 origin::allow_credentials(page, &mut response);
+                echo::bound_cors_headers(&mut response);
                 default_to_no_store(&mut response);
                 ServiceResponse::Complete(response)
             }

@@ -103,7 +103,7 @@ impl Code {
 impl Problem {
     /// `detail`: a sentence that says what to do.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self::of(code.current(), detail)
+        Self::verbatim(code.current(), detail.into())
     }
 
     #[must_use]

@@ -16,7 +16,7 @@ use crate::domain::Timestamp;
 use crate::http::access::check_revocation;
 use crate::http::refusal::Attribution;
 use crate::http::request_kind::RequestKind;
-use crate::http::{App, ErrorCode, Problem, credentials, origin};
+use crate::http::{App, ErrorCode, Problem, credentials, echo, origin};
 use crate::mercure::{HubUrl, PATH};
 
 /// How long a stream with an expired cookie is told to retry, since another page or request may renew it. Then it gets 401, which
@@ -39,6 +39,10 @@ impl FromRequestParts<Arc<App>> for HubContext {
         let host = origin::host(&parts.uri, &parts.headers).unwrap_or("localhost");
         let urls = &hub.policy.urls;
         let url = urls.iter().find(|url| url.is_at(host)).or(urls.first()).cloned().or_else(|| {
+            // Responses repeat this URL.
+            if host.len() > echo::ORIGIN_BYTES_MAX {
+                return None;
+            }
             let forwarded = parts.headers.get("x-forwarded-proto");
             let is_secure = hub.serves_tls || forwarded.is_some_and(|scheme| scheme.as_bytes().starts_with(b"https"));
             HubUrl::parse(&format!("{}://{host}{PATH}", if is_secure { "https" } else { "http" }))

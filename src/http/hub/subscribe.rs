@@ -18,7 +18,7 @@ use crate::domain::{MemberData, Timestamp, UserId};
 use crate::http::request_kind::{RequestKind, StreamRoute};
 use crate::http::requester::Requester;
 use crate::http::routes::subscribe::stream_response;
-use crate::http::{App, ErrorCode, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
+use crate::http::{App, ErrorCode, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem, echo};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
 use crate::node::stream::Subscriber;
 use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
@@ -105,7 +105,9 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
             }
             _ => continue,
         };
-        let unknown = || invalid("Use `match`, `match_exact` or `match_urlpattern`.").with("parameter", &**name);
+        let unknown = || {
+            invalid("Use `match`, `match_exact` or `match_urlpattern`.").with("parameter", echo::truncate_name(name))
+        };
         named.push((syntax.ok_or_else(unknown)?, text));
     }
     let topics = named.iter().filter(|(syntax, _)| *syntax == Syntax::Template).count();

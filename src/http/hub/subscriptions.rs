@@ -11,9 +11,12 @@ use axum::response::{IntoResponse, Response};
 use super::access::HubContext;
 use crate::http::body::JSON;
 use crate::http::requester::Requester;
-use crate::http::{App, ErrorCode, Problem};
+use crate::http::{App, ErrorCode, Problem, echo};
 use crate::mercure::{ActiveSubscription, PATH, ProtocolVersion, SubscriptionsPath, Topic, event_id};
 use crate::task;
+
+/// A document repeats its id. This limit is enough for the longest selector with every byte percent-encoded.
+const ID_BYTES_MAX: usize = 13 * 1024;
 
 pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
     context.respond(document(&app, &context, &parts).await)
@@ -32,7 +35,10 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
     let id = path.id();
     if !grants.readable().any(|selector| selector.matches(&Topic::new(&id))) {
         let detail = "Reading this topic isn't allowed with this token. Get one that allows it.";
-        return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", id));
+        return Err(Problem::of(ErrorCode::Forbidden, detail).with("topic", echo::abbreviate(id)));
+    }
+    if id.len() > ID_BYTES_MAX {
+        return Err(Problem::of(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
     }
     let payer = Requester::of_hub(parts, Some(&grants)).payer();
     let (members, cursor) = app.node.hub_subscriptions(&path, payer, app.write_deadline()).await?;

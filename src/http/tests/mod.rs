@@ -6,6 +6,7 @@ mod browser;
 mod compression;
 mod connections;
 mod console;
+mod echoes;
 mod fuzz;
 mod gaps;
 mod history;

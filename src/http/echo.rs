@@ -1,0 +1,51 @@
+//! Bounds how much of a request its response repeats.
+//!
+//! A response stays in memory until its client reads it, and one HTTP/2 connection can leave 256 responses unread. Names and ids
+//! have limits of their own, so only text that hasn't been parsed into one needs the limits here.
+
+use axum::http::HeaderValue;
+use axum::http::header::{ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN};
+use axum::response::Response;
+
+/// Enough for a scheme, the longest host name and a port.
+pub(super) const ORIGIN_BYTES_MAX: usize = 300;
+
+/// The list of header names in a preflight. This is enough for 100 names of 40 characters.
+const HEADER_NAMES_BYTES_MAX: usize = 4 * 1024;
+
+/// How much of a parameter's name an error quotes.
+const NAME_BYTES_MAX: usize = 255;
+
+/// How much of a text an error keeps. This is enough for any advice with two topic names.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// The start of a parameter's name.
+pub(super) fn truncate_name(name: &str) -> &str {
+    name.split_at(name.floor_char_boundary(NAME_BYTES_MAX)).0
+}
+
+/// Cuts the middle out of a long text. In a parser's message, the advice and the position follow the quoted input.
+pub(super) fn abbreviate(text: String) -> String {
+    if text.len() <= TEXT_BYTES_MAX {
+        return text;
+    }
+    let (start, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX / 2));
+    let (_, end) = text.split_at(text.ceil_char_boundary(text.len() - TEXT_BYTES_MAX / 2));
+    format!("{start}…{end}")
+}
+
+/// Removes a CORS header that mirrors an oversized request header, which makes a browser deny the request.
+pub(super) fn bound_cors_headers(response: &mut Response) {
+    let headers = response.headers_mut();
+    for (name, bytes_max) in
+        [(ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN_BYTES_MAX), (ACCESS_CONTROL_ALLOW_HEADERS, HEADER_NAMES_BYTES_MAX)]
+    {
+        let Some(value) = headers.get_mut(&name) else { continue };
+        if value.len() > bytes_max {
+            headers.remove(name);
+        } else {
+            // A mirrored value can be a slice of the buffer with the whole request head, and would keep that buffer alive.
+            *value = HeaderValue::from_bytes(value.as_bytes()).expect("the bytes are those of a valid header");
+        }
+    }
+}
