@@ -17,7 +17,8 @@ use super::subscribe;
 use crate::broker::frame;
 use crate::http::query::{self, FromParameters, Parameters};
 use crate::http::request_kind::RequestKind;
-use crate::http::retry_later::STREAM_HEADERS;
+use crate::http::retry_later::{RetryLater, STREAM_HEADERS};
+use crate::http::server::ConnectionAdmission;
 use crate::http::{App, Problem};
 use crate::node::stream::{PollRequest, PollToken};
 
@@ -82,9 +83,18 @@ pub(super) async fn stream_or_check(State(app): State<Arc<App>>, request: Reques
     if RequestKind::from_extensions(request.extensions()) != RequestKind::BufferingCheck {
         return subscribe::many.call(request, app).await;
     }
-    let chunks = stream::iter(CHECK).then(|(pause, chunk): (Duration, &'static str)| async move {
+
+    // One late message makes all pages check at once, so checks must not take the connections that are reserved for publishes.
+    let connection = request.extensions().get::<ConnectionAdmission>();
+    let permit = match connection.map(ConnectionAdmission::admit_pending_stream).transpose() {
+        Ok(permit) => permit,
+        Err(limit) => return RetryLater::new(RequestKind::BufferingCheck).at_limit(limit).into_response(),
+    };
+
+    let chunks = stream::unfold((CHECK.into_iter(), permit), |(mut chunks, permit)| async move {
+        let (pause, chunk) = chunks.next()?;
         sleep(pause).await;
-        Ok::<_, Infallible>(chunk)
+        Some((Ok::<_, Infallible>(chunk), (chunks, permit)))
     });
     (STREAM_HEADERS, Body::from_stream(chunks.take_until(app.stop.clone().cancelled_owned()))).into_response()
 }

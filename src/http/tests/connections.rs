@@ -96,3 +96,21 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
     }
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_check_for_buffering_needs_room_for_a_stream_and_frees_it_afterwards() {
+    // One of the connections is reserved, which leaves two for streams.
+    let server = Server::with(Limits { connections_max: 3, ..Limits::default() }).await;
+    let mut page = server.connect().await;
+    page.send_get("/sse?check=buffering").await;
+    assert_eq!(page.read_until("\r\n0\r\n\r\n").await.matches("repl.check").count(), 2);
+
+    let mut other = server.connect().await;
+    other.subscribe("/sse?topic=t").await;
+    page.subscribe("/sse?topic=t").await;
+
+    let mut late = server.connect().await;
+    late.send_get("/sse?check=buffering").await;
+    let response = late.read_until("\nretry: ").await;
+    assert!(response.starts_with("HTTP/1.1 200 OK") && response.contains("--max-connections"), "{response}");
+}
