@@ -64,8 +64,8 @@ spec:
             - {name: REPL_TRUSTED_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"}
             - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
             - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
-            # Change this together with the memory limit: allow 1 GiB, plus 300 KiB for each connection (docs/security.md).
-            - {name: REPL_MAX_CONNECTIONS, value: "10000"}
+            # This is the default. If you change it, set the memory limit to 1 GiB plus 300 KiB for each connection (docs/security.md).
+            # - {name: REPL_MAX_CONNECTIONS, value: "10000"}
             # Quotas keep one user from filling the cluster. Check that your backends are exempt: docs/access.md.
             # - {name: REPL_MAX_DAILY_BYTES_PER_USER, value: 20MB}
             # - {name: REPL_MAX_DAILY_TOPICS_PER_USER, value: "100"}

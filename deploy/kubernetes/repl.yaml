@@ -132,8 +132,8 @@ spec:
             - {name: REPL_METRICS_LISTEN, value: "0.0.0.0:7377"}
             # 40 % of the volume. In messages of 500 bytes or more, it also fits the memory below: docs/sizing.md.
             - {name: REPL_MAX_TOTAL_BYTES, value: 4GB}
-            # Change this together with the memory limit: allow 1 GiB, plus 300 KiB for each connection (docs/security.md).
-            - {name: REPL_MAX_CONNECTIONS, value: "10000"}
+            # This is the default. If you change it, set the memory limit to 1 GiB plus 300 KiB for each connection (docs/security.md).
+            # - {name: REPL_MAX_CONNECTIONS, value: "10000"}
             # Quotas keep one user from filling the cluster. Check that your backends are exempt: docs/access.md.
             # - {name: REPL_MAX_DAILY_BYTES_PER_USER, value: 20MB}
             # - {name: REPL_MAX_DAILY_TOPICS_PER_USER, value: "100"}

@@ -291,10 +291,11 @@ fn a_full_pod_fits_its_memory_and_the_autoscaler_acts_long_before() {
     let [deployment, scaler] = objects("autoscaling.yaml", ["Deployment", "HorizontalPodAutoscaler"]);
     assert_eq!(text(&scaler, "/spec/metrics/0/pods/metric/name"), "repl_http_streams");
     let target_streams = 1_000 * number(text(&scaler, "/spec/metrics/0/pods/target/averageValue"), "k");
+    let connections = repl::http::Limits::default().connections_max as u64;
     for owner in [set, deployment] {
         let container = &owner["spec"]["template"]["spec"]["containers"][0];
         let limit = list(container, "/env").iter().find(|variable| variable["name"] == "REPL_MAX_CONNECTIONS");
-        let connections = number(text(limit.expect("a limit"), "/value"), "");
+        assert_eq!(limit, None, "the variable would override a value from a file or from `envFrom`");
         let memory_gib = number(text(container, "/resources/limits/memory"), "Gi");
         assert!(KIB_PER_GIB + connections * CONNECTION_KIB <= memory_gib * KIB_PER_GIB);
         assert!(target_streams <= connections / 2);
