@@ -78,6 +78,7 @@ pub use self::membership::VOTERS_MAX;
 pub use self::options::{Options, Timing};
 use self::proposer::Proposer;
 pub(crate) use self::revocations::{RevocationSignal, RevocationWatch};
+use self::timing::busy_leader::LateReplies;
 use self::timing::election_backoff::ElectionBackoff;
 pub(crate) use self::timing::log_clock::LogClock;
 use self::timing::runtime::RaftInstant;
@@ -212,11 +213,13 @@ impl Consensus {
         let exports = SnapshotExports::default();
         let clock = LogClock::new(replica.clone());
         let piggyback = Piggyback::default();
+        let late_replies = LateReplies::new(timing.heartbeat);
         let network = Network {
             peers: peers.clone(),
             replica: replica.clone(),
             clock: clock.clone(),
             piggyback: piggyback.clone(),
+            late_replies: late_replies.clone(),
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
@@ -280,6 +283,7 @@ impl Consensus {
         }
         tasks.spawn("membership", consensus.clone().manage_membership());
         tasks.spawn("elections", consensus.clone().watch_elections(backoff));
+        tasks.spawn("late replies", consensus.clone().tolerate_late_replies(late_replies));
         let stop = tasks.stop.clone();
         tasks.spawn_graceful("disk watcher", consensus.clone().watch_disk(stop.clone()));
         let keeper = Keeper::new(consensus.clone(), checkpoint, erasure.within);

@@ -1,4 +1,4 @@
-//! The clock by which openraft measures time. It runs slower on a slow network, and during an election on slow disks.
+//! The clock by which openraft measures time. It runs slower on a slow network, during an election on slow disks, and on a busy leader.
 //!
 //! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the response
 //! to a heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts
@@ -33,16 +33,18 @@ struct Clock {
     network_scale: u32,
     /// The factor that [the current election](super::election_backoff) asks for.
     election_scale: u32,
-    /// When the larger one changed last, and what this clock showed then.
+    /// The factor that [a busy leader](super::busy_leader) asks for.
+    load_scale: u32,
+    /// When the largest factor last changed, and what this clock showed then.
     changed: Option<(Instant, Instant)>,
 }
 
 impl Clock {
-    const REAL: Self = Self { network_scale: 1, election_scale: 1, changed: None };
+    const REAL: Self = Self { network_scale: 1, election_scale: 1, load_scale: 1, changed: None };
 
     /// The factor by which this clock runs slower than real time.
     fn timeout_scale(&self) -> u32 {
-        self.network_scale.max(self.election_scale).max(1)
+        self.network_scale.max(self.election_scale).max(self.load_scale).max(1)
     }
 
     /// This clock's reading at a given real time.
@@ -72,6 +74,28 @@ pub(super) fn set_election_scale(scale: u32) {
     // Unit tests share this clock between many nodes, some of them on paused time.
     if !cfg!(test) {
         CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.election_scale = scale);
+    }
+}
+
+/// Slows the clock by at least this factor until the result is dropped.
+pub(super) fn slow_down_for_load(scale: u32) -> SlowedClock {
+    set_load_scale(scale);
+    SlowedClock
+}
+
+/// Undoes [`slow_down_for_load`] when it is dropped.
+pub(super) struct SlowedClock;
+
+impl Drop for SlowedClock {
+    fn drop(&mut self) {
+        set_load_scale(1);
+    }
+}
+
+fn set_load_scale(scale: u32) {
+    // Unit tests share this clock between many nodes, some of them on paused time.
+    if !cfg!(test) {
+        CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.load_scale = scale);
     }
 }
 

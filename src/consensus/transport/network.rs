@@ -27,6 +27,7 @@ use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
 use crate::consensus::disk::snapshot::FILE_REFUSAL;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
+use crate::consensus::timing::busy_leader::LateReplies;
 use crate::consensus::timing::log_clock::LogClock;
 use crate::consensus::timing::runtime::scale_timeout;
 use crate::consensus::types::{LogId, RaftEntry, RaftNode, TypeConfig, Vote};
@@ -68,6 +69,7 @@ pub(in crate::consensus) struct Network {
     pub(in crate::consensus) clock: LogClock,
     /// Lets the commit index travel with the next entry.
     pub(in crate::consensus) piggyback: Piggyback,
+    pub(in crate::consensus) late_replies: LateReplies,
     pub(in crate::consensus) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
     pub(in crate::consensus) own_address: String,
@@ -273,7 +275,15 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             })
             .map(move |sent| async move {
                 let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                let (reply, _) = sent.map_err(error)?.response_with_rtt().await.map_err(error)?;
+                let response = sent.map_err(error)?.response_with_rtt();
+                let is_heartbeat = this.channel == Channel::Control;
+                let response = if is_heartbeat {
+                    let observed = this.network.late_replies.observe(response).await;
+                    observed.ok_or_else(|| Unreachable::from_string("the node is stopping"))?
+                } else {
+                    response.await
+                };
+                let (reply, _) = response.map_err(error)?;
                 Ok(reply.map_err(Into::into))
             })
             .buffered(APPENDS_IN_FLIGHT);
@@ -338,6 +348,7 @@ mod tests {
         let store = Store::open(&dir.path().join("state")).expect("an empty store");
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let mut network = Network {
+            late_replies: LateReplies::new(Duration::ZERO),
             peers: Peers::new(own),
             clock: LogClock::new(replica.clone()),
             replica,
