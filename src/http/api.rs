@@ -153,7 +153,7 @@ fn panicked(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallible> {
     Ok(Problem::failed().into_response())
 }
 
-/// Validates `Host`, and turns streams away while the node is overloaded, before their tokens cost anything. Then calls the router.
+/// Validates `Host`, and makes streams wait for admission before their tokens cost anything. Then calls the router.
 #[derive(Clone, Debug)]
 struct Entrance {
     app: Arc<App>,
@@ -173,14 +173,29 @@ impl Service<Request> for Entrance {
         if let Err(problem) = origin::check_host(&self.app.options, &request) {
             return Either::Right(ready(Ok(problem.into_response())).boxed());
         }
+
         let kind = RequestKind::from_extensions(request.extensions());
-        if kind.opens_stream(request.method())
-            && let Err(wait) = self.app.node.overload().admit_stream()
-        {
-            self.app.metrics.stream_requested(StreamResult::Overloaded);
-            let response = RetryLater::new(kind).after(wait).into_response();
-            return Either::Right(ready(Ok(response)).boxed());
+        if kind.opens_stream(request.method()) {
+            return Either::Right(self.clone().admit_and_route(kind, request).boxed());
         }
+        self.route(request)
+    }
+}
+
+impl Entrance {
+    async fn admit_and_route(mut self, kind: RequestKind, request: Request) -> Result<Response, Infallible> {
+        let app = Arc::clone(&self.app);
+        let bytes = memory_while_waiting(&request);
+        match app.node.overload().admit_stream(bytes).await {
+            Ok(permit) => permit.run_future(self.route(request)).await,
+            Err(wait) => {
+                app.metrics.stream_requested(StreamResult::Overloaded);
+                Ok(RetryLater::new(kind).after(wait).into_response())
+            }
+        }
+    }
+
+    fn route(&mut self, request: Request) -> <Self as Service<Request>>::Future {
         if let Some(forward_auth) = &self.app.options.forward_auth {
             let response =
                 session::route(Arc::clone(&self.app), Arc::clone(forward_auth), self.router.clone(), request);
@@ -188,4 +203,16 @@ impl Service<Request> for Entrance {
         }
         Either::Left(self.router.call(request))
     }
+}
+
+/// Estimates the bytes that a request occupies in the admission queue: its task, its URL and its headers.
+fn memory_while_waiting(request: &Request) -> usize {
+    const TASK_BYTES: usize = 4 * 1024;
+    const HEADER_ENTRY_BYTES: usize = 100;
+
+    let uri = request.uri();
+    let host_bytes = uri.authority().map_or(0, |host| host.as_str().len());
+    let path_bytes = uri.path_and_query().map_or(0, |path| path.as_str().len());
+    let headers = request.headers().iter().map(|(name, value)| HEADER_ENTRY_BYTES + name.as_str().len() + value.len());
+    TASK_BYTES + host_bytes + path_bytes + headers.sum::<usize>()
 }

@@ -9,6 +9,7 @@ use super::limits::{Limit, Proxies, Remote};
 use super::routes::events::Events;
 use super::server::{self, CloseReason, Limits, Service, ServiceResponse};
 use super::{Metrics, Problem, StartupGate};
+use crate::node::Overload;
 use crate::tls::Acceptor;
 
 /// Serves until `stop`, then closes all connections and returns. Requests in flight have [`Limits::drain_timeout`].
@@ -59,6 +60,10 @@ impl Service for ClientPort {
 
     fn head_too_large(&self, is_url_too_long: bool) -> Vec<u8> {
         Problem::head_too_large(is_url_too_long).to_http_1()
+    }
+
+    fn overload(&self) -> Option<&Overload> {
+        self.gate.overload()
     }
 
     fn connection_opened(&self) {

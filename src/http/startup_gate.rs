@@ -16,6 +16,7 @@ use super::routes::events::Events;
 use super::routes::{health, metrics_page};
 use super::server::{CloseReason, ServiceResponse};
 use super::{Api, Options, Problem, echo, origin};
+use crate::node::Overload;
 
 /// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams are
 /// told to reconnect, and everything else is "not ready". Clones share the API.
@@ -58,11 +59,16 @@ impl StartupGate {
         let _ = self.api.set(api);
     }
 
+    /// The node's overload control, once the node has started.
+    pub(super) fn overload(&self) -> Option<&Overload> {
+        self.api.get().map(|api| api.app().node.overload())
+    }
+
     /// Tells the node if a connection was closed or delayed because the node as a whole has too many.
     pub(super) fn record_rejection(&self, reason: CloseReason) {
-        let Some(overload) = self.api.get().map(|api| api.app().node.overload()) else { return };
+        let Some(overload) = self.overload() else { return };
         if reason == CloseReason::Overloaded {
-            overload.turn_away();
+            overload.record_shed_connection();
         } else if reason == CloseReason::TooManyConnections {
             overload.expect_retry();
         }

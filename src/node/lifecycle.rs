@@ -10,6 +10,7 @@ use super::cluster::ephemeral::remove_absent_nodes;
 use super::cluster::initial_format;
 use super::cluster::second_cluster::SeedWatcher;
 use super::cluster::starting_members::StartWatcher;
+use super::overload::Step;
 use super::presence::reconcile::PresenceReporter;
 use super::{Bootstrap, HealthHistory, Inner, Node, Role, housekeeping};
 use crate::consensus::{Consensus, Expelled, Fault, Leadership, Peers};
@@ -64,7 +65,11 @@ impl Node {
         tasks.spawn("declared policies", inner.declarations.clone().run(observer.clone(), writer.clone()));
         tasks.spawn("presence reports", presence_reporter.run(serving.clone()));
         tasks.spawn("presence expiry", inner.presence_expiry.clone().run(inner.presence.clone(), tasks.clone()));
-        tasks.spawn("stream admission", inner.overload.clone().refill_tokens(settings.fan_out.clone()));
+        {
+            let _stream_threads = settings.fan_out.enter();
+            tasks.spawn("handshake admission", inner.overload.clone().run_rounds(Step::Handshake));
+            tasks.spawn("stream admission", inner.overload.clone().run_rounds(Step::OpenStream));
+        }
         tasks.spawn("migration pacing", balancer.clone().pace_migrations());
         tasks.spawn("rebalancer", balancer.clone().rebalance_to_new_nodes());
         tasks.spawn("isolation", balancer.clone().move_members_when_isolated());

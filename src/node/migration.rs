@@ -19,7 +19,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::overload::STREAMS_AT_ONCE;
+
+/// How many streams may be moving to other nodes at the same time.
+const STREAMS_AT_ONCE: u32 = 10_000;
 
 /// New streams join the groups in turn. There is one for each value of a byte.
 const GROUPS: u16 = 256;

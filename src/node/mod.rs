@@ -12,7 +12,7 @@
 //! | `write` | sends writes to the leader |
 //! | `topics`, `history`, `consistent_reads`, `stream` | reads |
 //! | `pacing` | charges long searches to their clients |
-//! | `overload` | turns new streams away while too many come at once |
+//! | `overload` | admits new clients as far as the CPU allows, and sheds the others |
 //! | `housekeeping` | expiry, and limits that take a command to enforce, or to set |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online, and when they leave |
@@ -88,7 +88,7 @@ use self::growth::GrowthTracker;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;
-use self::overload::Overload;
+pub(crate) use self::overload::Overload;
 pub(crate) use self::pacing::Payer;
 use self::presence::LocalPresence;
 use self::presence::expiry::PresenceExpiry;

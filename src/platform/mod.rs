@@ -1,4 +1,5 @@
-//! What differs between Linux, where nodes run in production, and macOS, where people develop. Also the [writeback] of large files.
+//! What differs between Linux, where nodes run in production, and macOS, where people develop.
+//! The module also has the [writeback] of large files, and the [CPU clocks](cpu_time).
 //!
 //! `linux.rs` and `fallbacks.rs` have the same items, and no other module asks which system it runs on. The feature `fallbacks`
 //! selects the second on Linux too, so that `make macos` can run it.
@@ -6,6 +7,7 @@
 //! Durability needs no fallback. Apple's fsync(2) leaves data in the drive's cache, but `File::sync_all` and `File::sync_data`
 //! use `F_FULLFSYNC` there, which empties it. So `clippy.toml` refuses a plain `fsync`.
 
+mod cpu_time;
 #[cfg_attr(all(target_os = "linux", not(feature = "fallbacks")), path = "linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "fallbacks"), path = "fallbacks.rs")]
 mod system;
@@ -14,6 +16,7 @@ mod writeback;
 use std::env;
 use std::path::PathBuf;
 
+pub(crate) use self::cpu_time::{process_cpu_time, thread_cpu_time};
 pub(crate) use self::system::*;
 pub(crate) use self::writeback::{SyncingWriter, Unsynced};
 

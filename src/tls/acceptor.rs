@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::pem::{Identity, Pem, to_tls_error};
 use super::reloadable::Reloadable;
-use super::socket::TlsSocket;
+use super::socket::Handshake;
 use super::{TlsError, provider};
 use crate::text::Input;
 
@@ -64,10 +64,10 @@ impl Acceptor {
         Ok(TlsAcceptor::from(self.config()).accept(socket).await?)
     }
 
-    /// As [`Self::accept`], for a connection that takes less memory while it is idle.
-    pub(crate) async fn accept_unbuffered(&self, socket: TcpStream) -> Result<TlsSocket<TcpStream>, AcceptError> {
+    /// Begins a handshake that the caller drives. Its connection takes less memory while idle than one from [`Self::accept`].
+    pub(crate) async fn begin(&self, socket: TcpStream) -> Result<Handshake<TcpStream>, AcceptError> {
         let socket = refuse_plain(socket).await?;
-        Ok(TlsSocket::accept(self.config(), socket).await?)
+        Ok(Handshake::new(self.config(), socket)?)
     }
 
     pub(super) fn config(&self) -> Arc<ServerConfig> {

@@ -4,15 +4,16 @@
 //! interface: it only moves bytes between that and the socket.
 
 use std::cell::RefCell;
+use std::fmt;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem::{self, MaybeUninit};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::{fmt, future};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
-use rustls::ServerConfig;
+use rustls::{HandshakeKind, ServerConfig};
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, UnbufferedStatus};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -65,9 +66,13 @@ enum Output<'a> {
     CloseNotify,
 }
 
-impl<I: AsyncRead + AsyncWrite + Unpin> TlsSocket<I> {
-    /// Performs the handshake. Has no timeout.
-    pub(super) async fn accept(config: Arc<ServerConfig>, io: I) -> io::Result<Self> {
+/// A connection whose handshake is under way. The caller decides when to answer the ClientHello, which takes most of the
+/// handshake's CPU time. No method has a timeout.
+#[derive(Debug)]
+pub(crate) struct Handshake<I>(TlsSocket<I>);
+
+impl<I: AsyncRead + AsyncWrite + Unpin> Handshake<I> {
+    pub(super) fn new(config: Arc<ServerConfig>, io: I) -> io::Result<Self> {
         let session = Box::new(Session {
             connection: UnbufferedServerConnection::new(config).map_err(io::Error::other)?,
             incoming: BytesMut::new(),
@@ -77,42 +82,90 @@ impl<I: AsyncRead + AsyncWrite + Unpin> TlsSocket<I> {
             is_closed: false,
             failure: None,
         });
-        let mut socket = Self { io, session };
-        future::poll_fn(|cx| socket.poll_handshake(cx)).await?;
-        Ok(socket)
+        Ok(Self(TlsSocket { io, session }))
     }
 
-    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn io(&self) -> &I {
+        &self.0.io
+    }
+
+    /// Reads input for [`Self::process`] that may complete a ClientHello. Returns `false` if the last ClientHello has been answered.
+    pub(crate) async fn read_hello(&mut self) -> io::Result<bool> {
+        if !self.0.session.expects_hello() {
+            return Ok(false);
+        }
+
+        poll_fn(|cx| self.0.poll_send(cx)).await?;
         loop {
-            ready!(self.poll_send(cx))?;
-            if self.session.is_closed_by_client && self.session.connection.is_handshaking() {
-                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+            poll_fn(|cx| self.0.poll_fill(cx)).await?;
+            if !is_partial_handshake_record(&self.0.session.incoming) {
+                return Ok(true);
             }
-            if !self.session.connection.is_handshaking() {
-                return Poll::Ready(Ok(()));
-            }
-            ready!(self.poll_receive(cx))?;
         }
     }
 
+    /// Processes the input that has been read.
+    pub(crate) fn process(&mut self) -> io::Result<()> {
+        self.0.process_incoming(&mut Context::from_waker(Waker::noop()))
+    }
+
+    /// Performs the rest of the handshake.
+    pub(crate) async fn finish(self) -> io::Result<TlsSocket<I>> {
+        let Self(mut socket) = self;
+        loop {
+            poll_fn(|cx| socket.poll_send(cx)).await?;
+            if !socket.session.connection.is_handshaking() {
+                return Ok(socket);
+            }
+            if socket.session.is_closed_by_client {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            poll_fn(|cx| socket.poll_receive(cx)).await?;
+        }
+    }
+}
+
+/// Whether these bytes are only the beginning of a handshake record (RFC 8446, section 5.1). A ClientHello with a post-quantum
+/// key share spans two packets, and shouldn't have to be admitted twice.
+fn is_partial_handshake_record(bytes: &[u8]) -> bool {
+    const HANDSHAKE: u8 = 22;
+    match bytes {
+        [HANDSHAKE, _, _, high, low, body @ ..] => body.len() < usize::from(u16::from_be_bytes([*high, *low])),
+        _ => bytes.first() == Some(&HANDSHAKE),
+    }
+}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> TlsSocket<I> {
     /// Reads once from the socket, and processes all records that are complete.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_fill(cx))?;
+        Poll::Ready(self.process_incoming(cx))
+    }
+
+    /// Reads once from the socket into the buffer of incoming bytes.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.session.incoming.len() >= INCOMPLETE_BYTES_MAX {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a TLS message is too large")));
         }
+
         let mut buffer = [MaybeUninit::uninit(); READ_BYTES];
         let mut buffer = ReadBuf::uninit(&mut buffer);
         ready!(Pin::new(&mut self.io).poll_read(cx, &mut buffer))?;
         if buffer.filled().is_empty() {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed without TLS close_notify")));
         }
+
         self.session.incoming.extend_from_slice(buffer.filled());
+        Poll::Ready(Ok(()))
+    }
+
+    fn process_incoming(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let processed = self.session.process(Output::Nothing);
         if processed.is_err() {
-            // The alert that says why, if the socket takes it at once.
+            // Send the alert that names the error, if the socket takes it at once.
             let _ = self.poll_send(cx);
         }
-        Poll::Ready(processed)
+        processed
     }
 
     /// Writes all that is encrypted to the socket.
@@ -128,6 +181,14 @@ impl<I: AsyncRead + AsyncWrite + Unpin> TlsSocket<I> {
 }
 
 impl Session {
+    /// Whether a ClientHello has yet to be answered: the first one, or the second one after a HelloRetryRequest.
+    fn expects_hello(&self) -> bool {
+        let kind = self.connection.handshake_kind();
+        matches!(kind, None | Some(HandshakeKind::FullWithHelloRetryRequest))
+            && self.connection.negotiated_key_exchange_group().is_none()
+            && !self.is_closed_by_client
+    }
+
     /// Processes the complete records in `incoming`, and then encrypts `output`.
     fn process(&mut self, output: Output<'_>) -> io::Result<()> {
         let invalid = |error: &rustls::Error| io::Error::new(io::ErrorKind::InvalidData, error.clone());

@@ -27,7 +27,7 @@ const IDLE_MIN: IdleMin = IdleMin { direct: EVICTION_INTERVAL, proxied: Duration
 const IDLE_MIN_WITH_ROOM: IdleMin = IdleMin { proxied: Duration::MAX, ..IDLE_MIN };
 
 /// How often a waiting connection looks for an idle one to evict.
-const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Limits on open connections, in total and per address.
 ///

@@ -1,7 +1,7 @@
 //! The listener: accepts connections, speaks HTTP, and hands requests to a [`Service`]. It is independent of
 //! routing and metrics.
 //!
-//! A connection passes `admission` and, if there is a certificate, a TLS handshake. `first_request` waits for its first
+//! A connection passes `admission` and, if there is a certificate, a TLS `handshake`. `first_request` waits for its first
 //! request. Then `connection` serves HTTP/1 with hyper, or `http2` serves HTTP/2 with the `h2` crate. A stream is written by
 //! an [`SseWriter`](sse_writer::SseWriter). Over HTTP/1.1 no request can follow one: hyper gives the socket back, which saves
 //! nine tenths of the memory.
@@ -16,6 +16,7 @@ mod connection;
 mod connection_state;
 mod drive;
 mod first_request;
+mod handshake;
 mod http2;
 mod idle;
 mod linger;
@@ -40,10 +41,9 @@ use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::stream;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -51,11 +51,12 @@ use tracing::{debug, info, warn};
 
 pub(super) use self::admission::ConnectionAdmission;
 use self::admission::{AddressShare, Admission, Admitted};
-use self::linger::linger;
+use self::handshake::Handshakes;
 use super::limits::{Limit, Proxies, Remote};
 use crate::broker::{Chunk, Sink};
+use crate::node::Overload;
 use crate::platform;
-use crate::tls::{AcceptError, Acceptor};
+use crate::tls::Acceptor;
 
 /// Request line and headers together. A stream can only name its topics in its URL: 256 of them, each with two UUIDs in its
 /// name, take 25 KiB. The URL parser accepts no more than 64 KiB.
@@ -72,9 +73,6 @@ const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// connection, its client couldn't tell that nothing was done.
 const STOP_GRACE: Duration = Duration::from_millis(250);
 
-/// Connections that wait for each of [`Limits::handshakes_max`]. In a longer queue, all would time out just before their turn.
-const WAITING_PER_HANDSHAKE: usize = 10;
-
 /// Connection limits and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -90,7 +88,7 @@ pub struct Limits {
     pub limits_loopback: bool,
     /// For a TLS handshake, including the wait for [`Self::handshakes_max`].
     pub handshake_timeout: Duration,
-    /// Concurrent TLS handshakes. They take more CPU than requests, and clients have not authenticated yet.
+    /// How many TLS handshakes may use the CPU at once. Ten times as many may wait for the CPU or for their clients.
     pub handshakes_max: usize,
     /// From the first byte of a request's head to the last one.
     pub head_timeout: Duration,
@@ -133,6 +131,11 @@ pub(super) trait Service: Send + Sync + 'static {
 
     /// The whole response, as bytes, to a request whose head is too large.
     fn head_too_large(&self, is_url_too_long: bool) -> Vec<u8>;
+
+    /// The overload control that admits TLS handshakes. A node that is starting has none, and no users to protect.
+    fn overload(&self) -> Option<&Overload> {
+        None
+    }
 
     /// Called once for each accepted connection.
     fn connection_opened(&self) {}
@@ -190,7 +193,7 @@ pub(super) enum CloseReason {
     RateLimited,
     /// The TLS handshake failed, or took too long.
     Handshake,
-    /// Too many others were waiting for a TLS handshake.
+    /// The node had no CPU time for its TLS handshake, or too many handshakes were unfinished.
     Overloaded,
     HeadersTooLarge,
     /// The client sent no request for too long, or sent its head too slowly.
@@ -252,12 +255,8 @@ pub(super) async fn run(
         request_runtime,
         stream_runtime,
     });
-    let handshakes = Arc::new(Semaphore::new(limits.handshakes_max.min(Semaphore::MAX_PERMITS)));
-    let places = limits.handshakes_max.saturating_mul(1 + WAITING_PER_HANDSHAKE);
-    let handshake_queue = Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS)));
-    while let Some((socket, remote)) =
-        server.stop.run_until_cancelled(server.next_connection(&listener, &handshake_queue)).await
-    {
+    let handshakes = tls.map(|acceptor| Arc::new(Handshakes::new(acceptor, &limits)));
+    while let Some((socket, remote)) = server.stop.run_until_cancelled(server.next_connection(&listener)).await {
         server.service.connection_opened();
         let admitted = match server.admission.admit(remote) {
             Ok(admitted) => admitted,
@@ -272,18 +271,17 @@ pub(super) async fn run(
         let reason = CloseReason::Client;
         let connection = Connection { remote, reason, admitted: Some(admitted), server: Arc::clone(&server) };
         // Two kinds of tasks, so that those without TLS are smaller.
-        match &tls {
+        match handshakes.clone() {
             None => tasks.spawn_on(connection.serve(socket), &server.stream_runtime),
-            Some(tls) => {
-                let Ok(place) = Arc::clone(&handshake_queue).try_acquire_owned() else {
-                    connection.close(CloseReason::Overloaded);
-                    continue;
+            Some(handshakes) => {
+                let Some(slot) = server.stop.run_until_cancelled(handshakes.acquire_slot()).await else {
+                    connection.close(CloseReason::Stopped);
+                    break;
                 };
-                let (tls, handshakes) = (tls.clone(), Arc::clone(&handshakes));
                 let serve = async move {
-                    match connection.server.handshake(&tls, socket, &handshakes, place).await {
-                        Some(socket) => connection.serve(socket).await,
-                        None => connection.close(CloseReason::Handshake),
+                    match handshakes.perform(socket, remote, slot, &connection.server).await {
+                        Ok(socket) => connection.serve(socket).await,
+                        Err(reason) => connection.close(reason),
                     }
                 };
                 tasks.spawn_on(serve, &server.stream_runtime)
@@ -413,14 +411,10 @@ fn configure(socket: &TcpStream, limits: &Limits) -> io::Result<()> {
 
 impl<S: Service> Server<S> {
     /// Accepts a connection, and waits until the node has room for it if it must not be closed: see [`admission`].
-    async fn next_connection(&self, listener: &TcpListener, handshake_queue: &Semaphore) -> (TcpStream, Remote) {
+    async fn next_connection(&self, listener: &TcpListener) -> (TcpStream, Remote) {
         let (socket, address) = accept(listener).await;
         let remote = self.proxies.remote(address);
         self.admission.wait_for_room(|| self.service.connection_delayed(remote)).await;
-        if remote.is_proxied {
-            // Only the accept loop takes these permits, so this one is still free for the handshake.
-            drop(handshake_queue.acquire().await);
-        }
         (socket, remote)
     }
 
@@ -435,33 +429,6 @@ impl<S: Service> Server<S> {
             head.extensions.insert(client);
             head.extensions.insert(admission.clone());
         }
-    }
-
-    async fn handshake(
-        &self,
-        tls: &Acceptor,
-        socket: TcpStream,
-        handshakes: &Semaphore,
-        place: OwnedSemaphorePermit,
-    ) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + use<S>> {
-        let accepted = async {
-            let _place = place;
-            let _permit = handshakes.acquire().await.expect("the semaphore is never closed");
-            tls.accept_unbuffered(socket).await
-        };
-        match timeout(self.limits.handshake_timeout, accepted).await {
-            Ok(Ok(socket)) => return Some(socket),
-            Ok(Err(AcceptError::Plain(mut socket))) => {
-                let _ = socket.try_write(&self.service.tls_required_response());
-                let _ = socket.shutdown().await;
-                self.stop.run_until_cancelled(linger(&mut socket)).await;
-            }
-            Ok(Err(error @ AcceptError::Handshake(_))) => {
-                debug!(error = &error as &dyn Error, "TLS handshake failed");
-            }
-            Err(_) => debug!("TLS handshake timed out"),
-        }
-        None
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::sync::mpsc;
 
+use futures_util::FutureExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
-use tokio::task::yield_now;
 
 use super::sockets::{connect_http_2, get_over_http_2};
 use super::*;
@@ -46,8 +46,17 @@ async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publish
     let (busy, node) = (thread.occupy().await, &api.app().node);
     // Lets a refill finish that was under way.
     api.post("/topics/t", r#"{"value":1}"#).await;
-    let admitted = (0..200_000).filter(|_| node.overload().admit_stream().is_ok()).count();
-    assert_eq!(admitted, 10_000);
+    // Use up the budget, and fill the queue with requests of 1 KiB until many have been shed.
+    let mut permits = Vec::new();
+    let mut waiting = Vec::new();
+    for _ in 0..400_000 {
+        let mut admitted = Box::pin(node.overload().admit_stream(1_024));
+        match admitted.as_mut().now_or_never() {
+            Some(outcome) => permits.extend(outcome.ok()),
+            None => waiting.push(admitted),
+        }
+    }
+    assert!(node.overload().is_overloaded());
 
     let retry_ms = |text: &str| text.lines().find_map(|line| line.strip_prefix("retry: ")?.parse::<u64>().ok());
     let page = [("origin", "http://localhost:3000")];
@@ -66,13 +75,8 @@ async fn an_overloaded_node_tells_streams_when_to_return_and_still_takes_publish
     assert!(retry_ms(&hub).is_some_and(|ms| ms <= 3_000), "no hub stream would reset a longer delay: {hub}");
     assert_eq!(api.post("/topics/t", r#"{"value":2}"#).await.status, StatusCode::CREATED);
 
-    drop(busy);
-    let is_back = async {
-        while node.overload().admit_stream().is_err() {
-            yield_now().await;
-        }
-    };
-    timeout(WAIT_TIMEOUT, is_back).await.expect("the bucket is refilled");
+    // The permits are still held, so only a refill can admit the next stream.
+    drop((waiting, busy));
     read_until(&mut api.get_raw("/sse?topic=t", None).await.into_body(), "repl.ready").await;
 }
 

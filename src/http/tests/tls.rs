@@ -134,19 +134,19 @@ async fn handshakes_have_a_timeout_and_a_limit() {
 }
 
 #[tokio::test]
-async fn a_connection_is_closed_at_once_if_too_many_wait_for_a_handshake() {
+async fn silent_clients_keep_nobody_from_a_handshake_and_their_number_is_bounded() {
     let tls =
         TlsServer::start(Limits { handshake_timeout: WAIT_TIMEOUT * 6, handshakes_max: 1, ..Limits::default() }).await;
+    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut silent = Vec::new();
     for _ in 0..11 {
         silent.push(tls.server.connect().await);
     }
-    assert_eq!(tls.server.connect().await.read_until_closed().await, "");
+
+    drop(timeout(WAIT_TIMEOUT, tls.stream()).await.expect("a handshake"));
+    assert_eq!(silent[0].read_until_closed().await, "");
     tls.server.wait_for_metric(r#"repl_http_connections_closed_total{reason="overloaded"} 1"#).await;
     drop(silent);
-    tls.server.wait_for_metric("repl_http_connections 0").await;
-    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
-    drop(tls.stream().await);
     tls.server.stop().await;
 }
 

@@ -4,8 +4,9 @@ use std::sync::OnceLock;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
+
+use crate::platform::process_cpu_time;
 
 /// Measures the CPU usage of this process over all cores.
 #[derive(Debug, Default)]
@@ -16,7 +17,7 @@ pub(in crate::node) struct CpuMeter {
 
 impl CpuMeter {
     pub(super) fn measure(&mut self) {
-        let used = cpu_time();
+        let used = process_cpu_time();
         let now = Instant::now();
         if let Some((then, before)) = self.last.replace((now, used)) {
             let available = now.duration_since(then).as_secs_f64() * f64::from(cores());
@@ -29,9 +30,4 @@ impl CpuMeter {
 pub(super) fn cores() -> u32 {
     static CORES: OnceLock<u32> = OnceLock::new();
     *CORES.get_or_init(|| available_parallelism().ok().and_then(|cores| u32::try_from(cores.get()).ok()).unwrap_or(1))
-}
-
-/// User and system time of this process.
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, HandshakeKind, RootCertStore, SupportedProtocolVersion};
+use rustls::{ClientConfig, HandshakeKind, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::join;
 use tokio_rustls::TlsConnector;
@@ -14,8 +14,16 @@ use tokio_rustls::client::TlsStream;
 
 use super::acceptor;
 use super::ca::TestCa;
-use crate::tls::socket::TlsSocket;
+use crate::tls::socket::{Handshake, TlsSocket};
 use crate::tls::{Acceptor, provider};
+
+async fn accept(config: Arc<ServerConfig>, io: DuplexStream) -> io::Result<TlsSocket<DuplexStream>> {
+    let mut handshake = Handshake::new(config, io)?;
+    while handshake.read_hello().await? {
+        handshake.process()?;
+    }
+    handshake.finish().await
+}
 
 /// A server, and a client that trusts it.
 struct Pair(Acceptor, ClientConfig);
@@ -37,7 +45,7 @@ impl Pair {
     ) -> (io::Result<TlsSocket<DuplexStream>>, io::Result<TlsStream<DuplexStream>>) {
         let ((server, client), host) = (duplex(bytes), ServerName::try_from("localhost").expect("a name"));
         join!(
-            TlsSocket::accept(self.0.config(), server),
+            accept(self.0.config(), server),
             TlsConnector::from(Arc::new(self.1.clone())).connect(host, client)
         )
     }
@@ -133,7 +141,7 @@ async fn an_endless_handshake_message_is_refused() {
         client.write_all(&[22, 3, 1, 0, 4, 1, 0, 0xfd, 0xe8]).await?;
         client.write_all(&[22, 3, 1, 0, 1, 0].repeat(60_000)).await
     };
-    let (accepted, sent) = join!(TlsSocket::accept(Pair::new(&TLS13).0.config(), server), send);
+    let (accepted, sent) = join!(accept(Pair::new(&TLS13).0.config(), server), send);
     assert_eq!(accepted.expect_err("too large").kind(), io::ErrorKind::InvalidData);
     assert!(sent.is_err());
 }
@@ -149,7 +157,7 @@ async fn a_session_is_resumed_from_its_ticket_alone() {
         let ((server, client), host) = (duplex(10_000), ServerName::try_from("localhost").expect("a name"));
         let connect = TlsConnector::from(Arc::new(pair.1)).connect(host, client);
         let (_, client) =
-            tokio::try_join!(TlsSocket::accept(Arc::new(forgetful), server), connect).expect("a handshake");
+            tokio::try_join!(accept(Arc::new(forgetful), server), connect).expect("a handshake");
         assert_eq!(client.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
     }
 }

@@ -1,0 +1,263 @@
+//! Overload control: decides when new clients get CPU time, and sheds those that have waited too long.
+//!
+//! A new client has two expensive [steps](Step). Both run on the stream threads, in the same run queue as the deliveries to
+//! connected users. If any number of them could join that queue, deliveries would wait behind them all, and clients would
+//! time out just before their turn. Each step therefore has an [`AdmissionQueue`] with a budget of CPU time. The budget is
+//! refilled once per *round*, the time that a task takes to get through the run queue.
+//!
+//! - A delivery waits for only a few milliseconds of new clients' work, however many clients there are.
+//! - If the threads have nothing else to do, rounds follow each other at once, and new clients get all of the CPU.
+//! - If other work makes the rounds long, the refill grows with them, so that new clients keep a share.
+//! - A client is shed only before a step. The steps have separate budgets, so a client that has completed its handshake
+//!   doesn't wait behind the handshakes of others.
+//!
+//! The node reports waiting and shed clients to the cluster, so that no [grace period](crate::control::grace) ends before they
+//! can be back. The limits on the number of connections are not here, but in the HTTP listener.
+
+mod queue;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use self::queue::AdmissionQueue;
+pub(crate) use self::queue::CpuPermit;
+use crate::control::report::HealthReport;
+use crate::control::timing::{RETURN_LONG, RETURN_SHORT};
+use crate::platform::process_cpu_time;
+use crate::task;
+
+/// The least CPU time that a step gets in each round, per thread.
+const REFILL_MIN: Duration = Duration::from_millis(1);
+
+/// The CPU time that a step can save up, per thread. Ordinary traffic fits into it, and so never queues.
+const BURST: Duration = Duration::from_millis(5);
+
+/// How long a request for a stream may wait. Our clients give a node twice as long to respond.
+const STREAM_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// A node counts as overloaded once a client has waited this long. Proxies and health checks often give up after a second.
+const OVERLOADED_AFTER: Duration = Duration::from_millis(500);
+
+/// How long a node still counts as overloaded after the last client was due, since the usual `retry` delay adds to the wait.
+const OVERLOAD_ENDS_AFTER: Duration = Duration::from_secs(3);
+
+/// The least time between the retries of two shed streams. It applies if the node's own speed is not the bottleneck.
+const RETRY_INTERVAL_MIN: Duration = Duration::from_micros(200);
+
+/// The longest delay that a shed stream is given.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(120);
+
+/// The work for a new client that has to be admitted.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// The key exchange and the signature of a TLS handshake.
+    Handshake,
+    /// The handler of a request for a stream, which checks the credentials and subscribes.
+    OpenStream,
+}
+
+impl Step {
+    /// The step's budget for the next round, if the whole process has used `round_cpu_time` in the last one.
+    fn refill(self, round_cpu_time: Duration, threads: u32) -> Duration {
+        // Most of a new stream's work, such as its replay, follows the handler and lengthens the round. A larger share or
+        // maximum would let a storm of streams inflate its own budget.
+        let (share, max) = match self {
+            Self::Handshake => (round_cpu_time / 4, 100 * REFILL_MIN),
+            Self::OpenStream => (round_cpu_time / 8, 10 * REFILL_MIN),
+        };
+        share.clamp(REFILL_MIN * threads, max * threads)
+    }
+}
+
+/// Admits a node's new clients, and keeps track of those that it has made wait.
+#[derive(Debug)]
+pub(crate) struct Overload {
+    stream_threads: u32,
+    handshakes: AdmissionQueue,
+    streams: AdmissionQueue,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// When the last of the shed clients is due to retry.
+    last_retry_due: Option<Instant>,
+    overloaded_until: Instant,
+    /// The time by which all clients that were delayed or rejected can be back.
+    clients_expected_until: Instant,
+    /// When each of the [`PendingUsers`] began to wait, oldest first.
+    pending: BTreeMap<u64, Instant>,
+}
+
+impl Overload {
+    pub(super) fn new(stream_threads: usize) -> Self {
+        let stream_threads = u32::try_from(stream_threads).unwrap_or(1);
+        let now = Instant::now();
+        let state = State {
+            last_retry_due: None,
+            overloaded_until: now,
+            clients_expected_until: now,
+            pending: BTreeMap::new(),
+        };
+        Self {
+            stream_threads,
+            handshakes: AdmissionQueue::new(BURST * stream_threads),
+            streams: AdmissionQueue::new(BURST * stream_threads),
+            state: state.into(),
+        }
+    }
+
+    /// Waits until a TLS handshake may use the CPU. Returns `None` after `wait_max`; the caller must then close the connection,
+    /// and call [`Self::record_shed_connection`].
+    pub(crate) async fn admit_handshake(&self, wait_max: Duration) -> Option<CpuPermit<'_>> {
+        match self.handshakes.try_admit() {
+            // The listener bounds the memory of handshakes by their number.
+            None => self.handshakes.wait(0, wait_max).await,
+            permit => permit,
+        }
+    }
+
+    /// Waits until a request for a stream may be handled. `request_bytes` is the memory that it occupies meanwhile.
+    ///
+    /// # Errors
+    /// The request is shed, and its client should wait this much longer than usual before it retries.
+    pub(crate) async fn admit_stream(&self, request_bytes: usize) -> Result<CpuPermit<'_>, Duration> {
+        if let Some(permit) = self.streams.try_admit() {
+            return Ok(permit);
+        }
+
+        self.streams.wait(request_bytes, STREAM_WAIT_MAX).await.ok_or_else(|| {
+            let interval = self.streams.admission_interval().unwrap_or_default();
+            self.schedule_retry(interval.max(RETRY_INTERVAL_MIN), RETURN_LONG)
+        })
+    }
+
+    /// Records that a stream is shed because the application is overloaded. Returns how much longer than usual its client
+    /// should wait before it retries.
+    pub(crate) fn turn_away(&self) -> Duration {
+        self.schedule_retry(RETRY_INTERVAL_MIN, RETURN_SHORT)
+    }
+
+    /// Records that a connection was closed before its handshake. Its client can't be told when to retry.
+    pub(crate) fn record_shed_connection(&self) {
+        self.schedule_retry(Duration::ZERO, RETURN_LONG);
+    }
+
+    /// Records that a client was rejected for a reason that applies to everybody. Until it can be back, no grace period ends.
+    pub(crate) fn expect_retry(&self) {
+        self.state.lock().expect_clients_until(Instant::now() + RETURN_SHORT);
+    }
+
+    /// Records that users wait to be authenticated or listed, until the result is dropped.
+    pub(crate) fn pending_users(&self) -> PendingUsers<'_> {
+        let mut state = self.state.lock();
+        let key = state.pending.last_key_value().map_or(0, |(last, _)| last + 1);
+        state.pending.insert(key, Instant::now());
+        PendingUsers { overload: self, key }
+    }
+
+    /// Whether new clients have recently had a long wait, or shed clients have yet to retry.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        Instant::now() < self.state.lock().overloaded_until
+    }
+
+    /// Returns a report in which only the fields about waiting clients are set.
+    pub(super) fn report(&self) -> HealthReport {
+        let now = Instant::now();
+        let state = self.state.lock();
+        HealthReport {
+            overloaded: now < state.overloaded_until,
+            expects_clients: now < state.clients_expected_until,
+            longest_user_wait: state.pending.values().next().map(|since| now - *since),
+            ..HealthReport::default()
+        }
+    }
+
+    /// Refills a step's budget once per round. This must run on the stream threads, and ends only when they shut down.
+    pub(super) async fn run_rounds(self: Arc<Self>, step: Step) {
+        let mut round_cpu_time = Duration::ZERO;
+        loop {
+            self.queue(step).needs_refill().await;
+
+            // tokio prefers the tasks that a runtime's own threads wake. Refilling from another thread puts the admitted
+            // clients at the end of the shared run queue, and this task behind them.
+            let before = process_cpu_time();
+            let overload = Arc::clone(&self);
+            let Ok(not_started) = task::spawn_blocking(move || overload.begin_round(step, round_cpu_time)).await else {
+                return;
+            };
+
+            // A connection that also carries publishes runs on Raft's threads, and must not flood their run queue either.
+            let _ = timeout(OVERLOADED_AFTER, not_started.wait()).await;
+            round_cpu_time = process_cpu_time().saturating_sub(before);
+        }
+    }
+
+    fn begin_round(&self, step: Step, last_round_cpu_time: Duration) -> TaskTracker {
+        let queue = self.queue(step);
+        if queue.longest_wait() >= OVERLOADED_AFTER {
+            self.state.lock().record_overload(Instant::now(), RETURN_SHORT);
+        }
+        queue.refill(step.refill(last_round_cpu_time, self.stream_threads))
+    }
+
+    fn queue(&self, step: Step) -> &AdmissionQueue {
+        match step {
+            Step::Handshake => &self.handshakes,
+            Step::OpenStream => &self.streams,
+        }
+    }
+
+    /// Schedules the retry of a shed client `interval` after that of the previous one, and returns its delay. `return_time` is
+    /// how much later the client may really be back: in a storm, it fails at every node, and reaches its longest backoff.
+    fn schedule_retry(&self, interval: Duration, return_time: Duration) -> Duration {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        let begins_shedding = state.last_retry_due.is_none_or(|due| due + OVERLOAD_ENDS_AFTER <= now);
+
+        let backlog = state.last_retry_due.map_or(Duration::ZERO, |due| due.duration_since(now));
+        let delay = (backlog + interval).min(RETRY_DELAY_MAX);
+        state.last_retry_due = Some(now + delay);
+        state.record_overload(now + delay, return_time);
+        drop(state);
+
+        if begins_shedding {
+            warn!("more clients are coming than this node can take at once, telling some to return later");
+        }
+
+        // Without jitter, all clients that get the longest delay would return together.
+        delay.mul_f64(0.5 + 0.5 * fastrand::f64())
+    }
+}
+
+impl State {
+    fn record_overload(&mut self, until: Instant, return_time: Duration) {
+        self.overloaded_until = self.overloaded_until.max(until + OVERLOAD_ENDS_AFTER);
+        self.expect_clients_until(until + return_time);
+    }
+
+    fn expect_clients_until(&mut self, time: Instant) {
+        self.clients_expected_until = self.clients_expected_until.max(time);
+    }
+}
+
+/// A guard for users who have connected, but don't count as present yet. While it is held, no later grace period ends.
+#[derive(Debug)]
+pub(crate) struct PendingUsers<'a> {
+    overload: &'a Overload,
+    key: u64,
+}
+
+impl Drop for PendingUsers<'_> {
+    fn drop(&mut self) {
+        self.overload.state.lock().pending.remove(&self.key);
+    }
+}

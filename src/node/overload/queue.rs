@@ -1,0 +1,243 @@
+//! A queue in front of one expensive step, which admits clients as far as a budget of CPU time allows.
+//!
+//! The budget is a token bucket of CPU seconds. An admission reserves what the step has recently cost, and is charged its
+//! measured cost afterwards. The queue therefore needs to know neither the speed of the core nor the type of the TLS key.
+//!
+//! Clients are admitted in order while the wait is short. In a long queue, that would serve every client just as it gives up.
+//! The oldest and the newest client then take turns. This is a variant of the adaptive LIFO in Ben Maurer's "Fail at Scale":
+//! pure LIFO would starve the oldest clients even of a short queue if the others keep returning, as clients that poll do.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
+
+use super::OVERLOADED_AFTER;
+use crate::platform::thread_cpu_time;
+
+/// The weight of a new measurement in the moving average of the step's cost.
+const SMOOTHING: f64 = 1.0 / 8.0;
+
+/// The limit on the memory of the requests that wait. Their clients have not authenticated yet.
+pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// The clients that wait for a step, and the CPU time that they may use.
+#[derive(Debug)]
+pub(super) struct AdmissionQueue {
+    /// The CPU seconds that can be saved up while few clients arrive.
+    burst: f64,
+    state: Mutex<State>,
+    low_budget: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The remaining CPU seconds. A step that costs more than remains makes them negative.
+    budget: f64,
+    /// The moving average of the CPU seconds that one step takes.
+    step_cost: f64,
+    /// The waiting clients, numbered in order of arrival.
+    waiters: BTreeMap<u64, Waiter>,
+    arrivals: u64,
+    waiting_bytes: usize,
+    /// When the queue was last empty.
+    busy_since: Instant,
+    admitted_while_busy: u32,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    arrived_at: Instant,
+    bytes: usize,
+    /// Admits the client. It gets the CPU seconds that were reserved for it, and a token that it drops when its task runs.
+    admit: oneshot::Sender<(f64, TaskTrackerToken)>,
+}
+
+impl AdmissionQueue {
+    pub(super) fn new(burst: Duration) -> Self {
+        let burst = burst.as_secs_f64();
+        let state = State {
+            budget: burst,
+            // This guess only limits how many steps begin before the first one has been measured.
+            step_cost: burst * SMOOTHING,
+            waiters: BTreeMap::new(),
+            arrivals: 0,
+            waiting_bytes: 0,
+            busy_since: Instant::now(),
+            admitted_while_busy: 0,
+        };
+        Self { burst, state: state.into(), low_budget: Notify::new() }
+    }
+
+    /// Admits a client if it doesn't have to wait.
+    pub(super) fn try_admit(&self) -> Option<CpuPermit<'_>> {
+        let mut state = self.state.lock();
+        if state.budget <= 0.0 || !state.waiters.is_empty() {
+            return None;
+        }
+        Some(self.permit(state.reserve()))
+    }
+
+    /// Queues a client whose request occupies `bytes` of memory. Returns `None` if the client is shed, because it has waited for
+    /// `wait_max` or the queue is full. Dropping the future removes the client from the queue.
+    pub(super) async fn wait(&self, bytes: usize, wait_max: Duration) -> Option<CpuPermit<'_>> {
+        let (admit, admitted) = oneshot::channel();
+        let number = self.state.lock().push(Waiter { arrived_at: Instant::now(), bytes, admit })?;
+        let _entry = QueueEntry { queue: self, number };
+        self.low_budget.notify_one();
+
+        let (reserved, _not_started) = timeout(wait_max, admitted).await.ok()?.ok()?;
+        Some(self.permit(reserved))
+    }
+
+    /// Adds CPU time to the budget, and admits the waiting clients that it covers. The result tracks those whose tasks have
+    /// yet to run.
+    pub(super) fn refill(&self, cpu_time: Duration) -> TaskTracker {
+        let added = cpu_time.as_secs_f64();
+        let mut admitted = Vec::new();
+
+        let mut state = self.state.lock();
+        state.budget = (state.budget + added).min(added.max(self.burst));
+        while state.budget > 0.0
+            && let Some(waiter) = state.pop()
+        {
+            admitted.push((waiter, state.reserve()));
+        }
+        drop(state);
+
+        let not_started = TaskTracker::new();
+        for (waiter, reserved) in admitted {
+            // The client may have given up in this moment.
+            let _ = waiter.admit.send((reserved, not_started.token()));
+        }
+        not_started.close();
+        not_started
+    }
+
+    /// Waits until clients are waiting, or half of the burst has been used.
+    pub(super) async fn needs_refill(&self) {
+        while !self.is_budget_low(&self.state.lock()) {
+            self.low_budget.notified().await;
+        }
+    }
+
+    /// How long the oldest client in the queue has waited.
+    pub(super) fn longest_wait(&self) -> Duration {
+        self.state.lock().longest_wait()
+    }
+
+    /// The average time between two admissions since the queue was last empty.
+    pub(super) fn admission_interval(&self) -> Option<Duration> {
+        let state = self.state.lock();
+        state.busy_since.elapsed().checked_div(state.admitted_while_busy)
+    }
+
+    fn is_budget_low(&self, state: &State) -> bool {
+        state.budget < self.burst / 2.0 || !state.waiters.is_empty()
+    }
+
+    fn permit(&self, reserved: f64) -> CpuPermit<'_> {
+        CpuPermit { queue: self, reserved, used: Duration::ZERO }
+    }
+}
+
+impl State {
+    /// Takes the expected cost of one step from the budget, and returns it.
+    fn reserve(&mut self) -> f64 {
+        self.budget -= self.step_cost;
+        self.step_cost
+    }
+
+    /// Returns the waiter's number, or `None` if the queue is full.
+    fn push(&mut self, waiter: Waiter) -> Option<u64> {
+        if self.waiting_bytes + waiter.bytes > WAITING_BYTES_MAX {
+            return None;
+        }
+        if self.waiters.is_empty() {
+            self.busy_since = waiter.arrived_at;
+            self.admitted_while_busy = 0;
+        }
+
+        self.arrivals += 1;
+        self.waiting_bytes += waiter.bytes;
+        self.waiters.insert(self.arrivals, waiter);
+        Some(self.arrivals)
+    }
+
+    /// Removes the waiter that is to be admitted next.
+    fn pop(&mut self) -> Option<Waiter> {
+        let prefers_newest = self.longest_wait() >= OVERLOADED_AFTER && self.admitted_while_busy.is_multiple_of(2);
+        let mut numbers = self.waiters.keys().copied();
+        let number = if prefers_newest { numbers.next_back() } else { numbers.next() }?;
+
+        self.admitted_while_busy = self.admitted_while_busy.wrapping_add(1);
+        self.remove(number)
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&number)?;
+        self.waiting_bytes -= waiter.bytes;
+        Some(waiter)
+    }
+
+    fn longest_wait(&self) -> Duration {
+        self.waiters.values().next().map_or(Duration::ZERO, |oldest| oldest.arrived_at.elapsed())
+    }
+}
+
+/// Removes a waiter from the queue when it is dropped.
+struct QueueEntry<'a> {
+    queue: &'a AdmissionQueue,
+    number: u64,
+}
+
+impl Drop for QueueEntry<'_> {
+    fn drop(&mut self) {
+        self.queue.state.lock().remove(self.number);
+    }
+}
+
+/// Allows a client one expensive step. Dropping the permit charges the step's CPU time to the budget.
+#[derive(Debug)]
+pub(crate) struct CpuPermit<'a> {
+    queue: &'a AdmissionQueue,
+    /// The CPU seconds that were taken from the budget in advance.
+    reserved: f64,
+    pub(super) used: Duration,
+}
+
+impl CpuPermit<'_> {
+    /// Runs the step, and measures its CPU time.
+    pub(crate) fn run<T>(&mut self, step: impl FnOnce() -> T) -> T {
+        let before = thread_cpu_time();
+        let output = step();
+        self.used += thread_cpu_time().saturating_sub(before);
+        output
+    }
+
+    /// Runs an asynchronous step. The time in which it waits is not charged.
+    pub(crate) async fn run_future<F: Future>(mut self, step: F) -> F::Output {
+        let mut step = pin!(step);
+        poll_fn(|cx| self.run(|| step.as_mut().poll(cx))).await
+    }
+}
+
+impl Drop for CpuPermit<'_> {
+    fn drop(&mut self) {
+        let used = self.used.as_secs_f64();
+        let mut state = self.queue.state.lock();
+        state.budget += self.reserved - used;
+        if !self.used.is_zero() {
+            state.step_cost += (used - state.step_cost) * SMOOTHING;
+        }
+
+        if self.queue.is_budget_low(&state) {
+            self.queue.low_budget.notify_one();
+        }
+    }
+}

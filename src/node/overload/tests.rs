@@ -1,0 +1,236 @@
+//! Overload control in virtual time, on a simulated quarter of a core.
+
+use std::mem;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{advance, sleep, sleep_until};
+
+use super::queue::WAITING_BYTES_MAX;
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// How much longer than its CPU time all work takes.
+const SLOWDOWN: u32 = 4;
+
+/// The load on a node with one stream thread.
+#[derive(Clone, Copy)]
+struct Load {
+    step: Step,
+    step_cost: Duration,
+    /// The CPU time that connected users need in each round.
+    other_work: Duration,
+    clients: u32,
+    /// The time over which the clients arrive.
+    arrival_time: Duration,
+}
+
+#[derive(Default)]
+struct Outcome {
+    /// How long each admitted client had waited.
+    waits: Vec<Duration>,
+    shed: usize,
+    /// The most CPU time that new clients took in one round.
+    longest_round: Duration,
+}
+
+/// Runs rounds for `duration`.
+async fn simulate(load: Load, duration: Duration) -> Outcome {
+    let overload = Arc::new(Overload::new(1));
+    let outcome = Arc::<Mutex<Outcome>>::default();
+    let used = Arc::<Mutex<Duration>>::default();
+    for number in 0..load.clients {
+        let shared = (overload.clone(), outcome.clone(), used.clone());
+        tokio::spawn(async move {
+            let (overload, outcome, used) = shared;
+            sleep(load.arrival_time * number / load.clients).await;
+            let arrived = Instant::now();
+            let permit = match load.step {
+                Step::Handshake => overload.admit_handshake(8 * SECOND).await,
+                Step::OpenStream => overload.admit_stream(1_000).await.ok(),
+            };
+            match permit {
+                Some(mut permit) => {
+                    permit.used = load.step_cost;
+                    *used.lock() += load.step_cost;
+                    outcome.lock().waits.push(arrived.elapsed());
+                }
+                None => outcome.lock().shed += 1,
+            }
+        });
+    }
+
+    let rounds = async {
+        let mut round_cpu_time = Duration::ZERO;
+        let mut busy_until = Instant::now();
+        loop {
+            overload.begin_round(load.step, round_cpu_time);
+            // The clock advances only after the admitted clients have run.
+            sleep(MS).await;
+            let admitted_work = mem::take(&mut *used.lock());
+            let longest = outcome.lock().longest_round.max(admitted_work);
+            outcome.lock().longest_round = longest;
+            round_cpu_time = admitted_work + load.other_work;
+            busy_until += round_cpu_time * SLOWDOWN;
+            sleep_until(busy_until).await;
+        }
+    };
+    let _: Result<(), _> = timeout(duration, rounds).await;
+    mem::take(&mut *outcome.lock())
+}
+
+fn capacity(step_cost: Duration, duration: Duration) -> u32 {
+    u32::try_from(duration.as_micros() / (step_cost * SLOWDOWN).as_micros()).expect("a small number")
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() {
+    let duration = 10 * SECOND;
+    for (step, step_cost) in [(Step::Handshake, MS), (Step::Handshake, 6 * MS), (Step::OpenStream, MS / 2)] {
+        let capacity = capacity(step_cost, duration);
+        let load = Load { step, step_cost, other_work: Duration::ZERO, clients: 10 * capacity, arrival_time: duration };
+        let outcome = simulate(load, duration).await;
+
+        let served_quickly = outcome.waits.iter().filter(|wait| **wait < SECOND / 4).count();
+        assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{step:?}: {} of {capacity}", outcome.waits.len());
+        assert!(served_quickly >= capacity as usize * 4 / 10, "{step:?}: {served_quickly} of {capacity}");
+        assert!(outcome.shed > capacity as usize, "{step:?}: {}", outcome.shed);
+        assert!(outcome.longest_round <= BURST + 2 * step_cost, "{step:?}: {:?}", outcome.longest_round);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_clients_keep_a_share_beside_a_broadcast_but_do_not_take_over() {
+    let duration = 10 * SECOND;
+    for (step, percent) in [(Step::Handshake, 20..=30), (Step::OpenStream, 10..=15)] {
+        let capacity = capacity(MS, duration);
+        let load = Load { step, step_cost: MS, other_work: 50 * MS, clients: 10 * capacity, arrival_time: duration };
+        let served = simulate(load, duration).await.waits.len();
+        assert!(percent.contains(&(100 * served / capacity as usize)), "{step:?}: {served} of {capacity}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_that_the_node_can_serve_in_time_is_not_shed() {
+    let load = Load {
+        step: Step::OpenStream,
+        step_cost: MS / 40,
+        other_work: Duration::ZERO,
+        clients: 30_000,
+        arrival_time: Duration::ZERO,
+    };
+    let outcome = simulate(load, 10 * SECOND).await;
+    assert_eq!((outcome.waits.len(), outcome.shed), (30_000, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_keep_returning_do_not_starve_each_other() {
+    // Serving each of these clients once takes a second.
+    let overload = Overload::new(1);
+    let poll_until_shed = async || {
+        while let Ok(mut permit) = overload.admit_stream(1).await {
+            permit.used = REFILL_MIN;
+        }
+    };
+    let mut clients: FuturesUnordered<_> = (0..100).map(|_| poll_until_shed()).collect();
+
+    for _ in 0..2_000 {
+        assert!(timeout(10 * MS, clients.next()).await.is_err(), "a client was shed");
+        overload.begin_round(Step::OpenStream, Duration::ZERO);
+    }
+    assert!(overload.is_overloaded());
+}
+
+fn without_budget() -> Overload {
+    let overload = Overload::new(1);
+    for queue in [&overload.handshakes, &overload.streams] {
+        queue.try_admit().expect("the budget is full").used = SECOND;
+    }
+    overload
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_requests_have_a_memory_limit_and_free_it_when_they_give_up() {
+    let overload = without_budget();
+    let mut large = Box::pin(overload.admit_stream(WAITING_BYTES_MAX));
+    assert!(large.as_mut().now_or_never().is_none());
+    assert!(matches!(overload.admit_stream(1).now_or_never(), Some(Err(_))));
+
+    drop(large);
+    assert!(overload.admit_stream(1).now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_wait_delays_presence_leaves_even_if_the_client_gives_up() {
+    let overload = without_budget();
+    let mut client = Box::pin(overload.admit_handshake(8 * SECOND));
+    assert!(client.as_mut().now_or_never().is_none());
+    overload.begin_round(Step::Handshake, Duration::ZERO);
+    assert!(!overload.is_overloaded() && !overload.report().expects_clients);
+
+    advance(OVERLOADED_AFTER).await;
+    overload.begin_round(Step::Handshake, Duration::ZERO);
+    drop(client);
+    assert!(overload.is_overloaded() && overload.report().expects_clients);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shed_streams_are_told_to_return_as_fast_as_streams_were_opened() {
+    let overload = without_budget();
+    let mut clients: Vec<_> = (0..2).map(|_| Box::pin(overload.admit_stream(1))).collect();
+    assert!(clients.iter_mut().all(|client| client.as_mut().now_or_never().is_none()));
+
+    // One of the two is admitted after a second.
+    advance(SECOND).await;
+    overload.streams.refill(SECOND);
+
+    let mut delay = Duration::ZERO;
+    for _ in 0..20 {
+        delay = overload.admit_stream(WAITING_BYTES_MAX).await.expect_err("the queue is full");
+    }
+    assert!((10..=20).contains(&delay.as_secs()), "{delay:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_report_has_the_wait_of_the_oldest_pending_user() {
+    let overload = Overload::new(2);
+    let mut pending = Vec::new();
+    for _ in 0..3 {
+        pending.push(overload.pending_users());
+        advance(SECOND).await;
+    }
+    let waits = [1, 0, 0].map(|index| {
+        pending.remove(index);
+        overload.report().longest_user_wait.map(|wait| wait.as_secs())
+    });
+    assert_eq!(waits, [Some(3), Some(1), None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_storm_clients_have_time_for_several_backoffs() {
+    let overload = Overload::new(2);
+    overload.record_shed_connection();
+    advance(3 * RETURN_SHORT).await;
+    assert!(overload.report().expects_clients);
+    advance(2 * RETURN_SHORT).await;
+    assert!(!overload.report().expects_clients);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_more_clients_are_shed_the_longer_they_wait() {
+    let overload = Overload::new(2);
+    assert!(!overload.is_overloaded() && !overload.report().expects_clients);
+    for (clients, delay) in [(1, RETRY_INTERVAL_MIN), (49_999, 10 * SECOND), (550_001, RETRY_DELAY_MAX)] {
+        let last = (0..clients).fold(Duration::ZERO, |_, _| overload.turn_away());
+        assert!((delay / 2..=delay).contains(&last), "{last:?}");
+    }
+    for (time, expected) in
+        [(RETRY_DELAY_MAX, [true, true]), (OVERLOAD_ENDS_AFTER, [false, true]), (RETURN_SHORT, [false, false])]
+    {
+        advance(time).await;
+        assert_eq!([overload.is_overloaded(), overload.report().expects_clients], expected);
+    }
+    assert!(overload.turn_away() <= RETRY_INTERVAL_MIN);
+}
