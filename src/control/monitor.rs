@@ -1,6 +1,6 @@
 //! Turns the cluster state into [`health`](crate::health) checks, and keeps their events and the last hour of load.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -29,6 +29,8 @@ pub(crate) struct Monitor {
     removed_by: BTreeMap<NodeId, Timestamp>,
     /// Removed nodes that have tried to come back, and when.
     returned: BTreeMap<NodeId, (Instant, Finding)>,
+    /// The nodes that were overloaded at their last report.
+    overloaded: BTreeSet<NodeId>,
 }
 
 impl Monitor {
@@ -53,7 +55,8 @@ impl Monitor {
             self.removed_by.entry(*node).or_insert(time);
         }
         let observations = self.observations(cluster, clocks);
-        let events = self.event_log.update(&observations, &Health::of(&observations), time);
+        let mut events = self.event_log.update(&observations, &Health::of(&observations), time);
+        events.extend(self.overload_events(cluster, time));
         let responding = cluster.members.iter().filter(|member| member.responds());
         let counters = responding.filter_map(|member| Some((member.id, member.report.as_ref()?.counters.clone()?)));
         self.history.add(counters.collect(), self.event_log.status(), time);
@@ -84,6 +87,25 @@ impl Monitor {
     pub(crate) fn last_removal(&self, removed: Vec<NodeId>, time: Timestamp) -> Option<(NodeId, Timestamp)> {
         let with_time = |node: NodeId| (node, self.removed_by.get(&node).copied().unwrap_or(time));
         removed.into_iter().map(with_time).max_by_key(|(_, time)| *time)
+    }
+
+    /// Records when a node's overload begins and ends. Overload is not a finding, since it is part of an ordinary failover, and
+    /// must not change the exit code of `repl check`.
+    fn overload_events(&mut self, cluster: &ClusterState, time: Timestamp) -> Vec<Event> {
+        self.overloaded.retain(|node| cluster.member(*node).is_some());
+
+        let mut events = Vec::new();
+        for member in cluster.members.iter().filter(|member| member.responds()) {
+            let node = member.id;
+            let is_overloaded = member.reports(|report| report.overloaded);
+            if is_overloaded && self.overloaded.insert(node) {
+                let text = format!("Node {node} is overloaded and sheds load: new clients have to wait or retry.");
+                events.push(self.event_log.record_warning(text, time));
+            } else if !is_overloaded && self.overloaded.remove(&node) {
+                events.push(self.event_log.record(format!("Node {node} is no longer overloaded."), None, time));
+            }
+        }
+        events
     }
 
     fn observations(&self, cluster: &ClusterState, clocks: &ClockOffsets) -> Observations {
@@ -173,7 +195,7 @@ mod tests {
     use crate::consensus::Role;
     use crate::control::capacity::disk_shortage;
     use crate::control::testing::{cluster, member, report};
-    use crate::health::Counters;
+    use crate::health::{Counters, Severity};
 
     fn health(cluster: &ClusterState) -> Health {
         Monitor::default().health(cluster, &ClockOffsets::new())
@@ -194,6 +216,19 @@ mod tests {
                 prop_assert!(!can_lose_one || after.has_majority(Member::is_up) && disk_shortage(&after, 1).is_none());
             }
         }
+    }
+
+    #[test]
+    fn overload_is_an_event_that_leaves_the_cluster_healthy() {
+        let mut cluster = cluster("uuu");
+        let mut monitor = Monitor::default();
+        let events = [true, true, false].map(|is_overloaded| {
+            report(&mut cluster, 2).overloaded = is_overloaded;
+            assert_eq!(health(&cluster).summary, "Healthy. Can lose 1 more node.");
+            let events = monitor.step(&cluster, &ClockOffsets::new(), &[], Timestamp::default());
+            events.iter().map(|event| event.status).collect::<Vec<_>>()
+        });
+        assert_eq!(events, [vec![Severity::Warning], vec![], vec![Severity::Ok]]);
     }
 
     #[test]

@@ -69,8 +69,17 @@ impl EventLog {
     }
 
     pub(crate) fn record(&mut self, text: String, finding: Option<Finding>, now: Timestamp) -> Event {
-        let id = self.events.back().map_or(1, |last| last.id + 1);
         let status = finding.as_ref().map_or(Severity::Ok, |finding| finding.status);
+        self.push(status, text, finding, now)
+    }
+
+    /// Records a warning that doesn't affect the cluster's health.
+    pub(crate) fn record_warning(&mut self, text: String, now: Timestamp) -> Event {
+        self.push(Severity::Warning, text, None, now)
+    }
+
+    fn push(&mut self, status: Severity, text: String, finding: Option<Finding>, now: Timestamp) -> Event {
+        let id = self.events.back().map_or(1, |last| last.id + 1);
         let event = Event { id, at: now.as_millis(), status, text, finding };
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();

@@ -39,6 +39,8 @@ impl Collector for NodeCollector {
         storage(node, &view, &mut out)?;
         broker(&metrics, &mut out)?;
         streams(&metrics, &mut out)?;
+        let help = "1 while this node sheds load: new clients wait for over 0.5 s, or have been told to retry later";
+        out.gauge("overloaded", help, u64::from(node.overload().is_overloaded()))?;
         let lost = node.consensus().replica().read(Machine::lost_presence_changes);
         let help = "Joins and leaves not recorded because the presenceLog topic was missing or had ended";
         out.counter("presence_log_lost", help, None, lost)?;

@@ -228,7 +228,9 @@ fn state_findings(
 }
 
 fn log(Event { status, text, finding, .. }: &Event) {
-    let Some(Finding { code, advice, cause, .. }) = finding else { return info!("{text}") };
+    let Some(Finding { code, advice, cause, .. }) = finding else {
+        return if *status == Severity::Ok { info!("{text}") } else { warn!("{text}") };
+    };
     let (code, error) = (code.name(), cause.as_deref());
     match status {
         Severity::Critical => error!(code, error, "{text} {advice}"),
