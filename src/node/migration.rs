@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-
 /// How many streams may be moving to other nodes at the same time.
 const STREAMS_AT_ONCE: u32 = 10_000;
 

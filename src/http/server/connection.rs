@@ -67,7 +67,7 @@ where
     let mut http1 = Http1 { connection: connection.as_mut(), socket: &socket, state: &state };
     let driven = drive(&mut http1, &state, remote, server).await;
     let read_buf = Pin::into_inner(connection).into_parts().read_buf;
-    let mut socket = socket.into_inner().expect("hyper's clone is dropped");
+    let (mut socket, stream_head) = socket.into_inner().expect("hyper's clone is dropped").into_parts();
     if driven == Err(CloseReason::HeadersTooLarge) && state.is_head_too_large() {
         refuse_head(&mut socket, &read_buf, server).await;
     }
@@ -78,7 +78,8 @@ where
     }
     driven?;
     let stream = next.lock().unwrap_or_else(PoisonError::into_inner).take().ok_or(CloseReason::Client)?;
-    Ok(SseWriter { transport: Arc::new(StreamSocket::new(socket, stall_timeout)), stream, abort: server.abort.clone() })
+    let transport = Arc::new(StreamSocket::new(socket, stream_head, stall_timeout));
+    Ok(SseWriter { transport, stream, abort: server.abort.clone() })
 }
 
 /// Rejects an oversized request head. `beginning` is the part that was read.

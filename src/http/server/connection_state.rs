@@ -146,9 +146,14 @@ impl ConnectionState {
         self.has_unread_body.load(Ordering::Relaxed)
     }
 
+    /// Whether hyper was given the head of a stream that will take over the connection.
+    pub(super) fn has_stream_head(&self) -> bool {
+        self.is_stream.load(Ordering::Relaxed)
+    }
+
     /// Whether the head of a stream was written, so that its chunks can follow.
     pub(super) fn is_stream_ready(&self) -> bool {
-        self.is_stream.load(Ordering::Relaxed) && self.is_flushed.load(Ordering::Relaxed)
+        self.has_stream_head() && self.is_flushed.load(Ordering::Relaxed)
     }
 
     /// Whether hyper is writing the events of a stream.

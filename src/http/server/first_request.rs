@@ -63,10 +63,14 @@ fn is_enough(bytes: &[u8], checked: usize) -> bool {
     }
     // Like hyper, this accepts lines that end without CR.
     let new = bytes.get(checked.saturating_sub(2)..).unwrap_or_default();
-    let is_whole = new.windows(2).any(|pair| pair == b"\n\n") || new.windows(3).any(|three| three == b"\n\r\n");
+    let starts_blank_line = |start: usize| matches!(new.get(start..), Some([b'\n', ..] | [b'\r', b'\n', ..]));
+    if memchr::memchr_iter(b'\n', new).any(|line_end| starts_blank_line(line_end + 1)) {
+        return true;
+    }
+
     // TLS, or another node that connected to the wrong port.
     let is_not_http = new.iter().any(|byte| byte.is_ascii_control() && !matches!(byte, b'\t' | b'\r' | b'\n'));
-    is_whole || is_not_http || bytes.len() >= HEAD_BYTES_MAX
+    is_not_http || bytes.len() >= HEAD_BYTES_MAX
 }
 
 #[cfg(test)]

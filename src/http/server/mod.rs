@@ -337,12 +337,13 @@ impl<S: Service> Connection<S> {
                 let server = Arc::clone(&self.server);
                 server.tasks.spawn_on(self.serve_http2(socket, first_bytes), &server.stream_runtime);
             }
+            // A stream stays on these threads: when thousands reconnect at once, publishes must not queue behind them.
+            Ok(first_bytes) if first_request::asks_for_stream(&first_bytes) => {
+                Box::pin(self.serve_requests(socket, first_bytes)).await;
+            }
             Ok(first_bytes) => {
                 let server = Arc::clone(&self.server);
-                // When thousands of streams reconnect at once, publishes must not queue behind their requests.
-                let is_stream = first_request::asks_for_stream(&first_bytes);
-                let runtime = if is_stream { &server.stream_runtime } else { &server.request_runtime };
-                server.tasks.spawn_on(self.serve_requests(socket, first_bytes), runtime);
+                server.tasks.spawn_on(self.serve_requests(socket, first_bytes), &server.request_runtime);
             }
         }
     }

@@ -25,8 +25,8 @@ impl<I: Unpin> SharedSocket<I> {
     }
 
     /// `None` unless this is the last clone.
-    pub(super) fn into_inner(self) -> Option<I> {
-        Some(Arc::into_inner(self.0)?.into_inner().unwrap_or_else(PoisonError::into_inner).into_inner())
+    pub(super) fn into_inner(self) -> Option<Socket<I>> {
+        Some(Arc::into_inner(self.0)?.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn lock(&self) -> MutexGuard<'_, Socket<I>> {

@@ -29,6 +29,8 @@ pub(super) struct Socket<S> {
     stall_timeout: Duration,
     /// Runs while a write waits.
     stall: Option<Pin<Box<Sleep>>>,
+    /// The response head of a stream that takes over the connection. It is sent later, together with the first events.
+    stream_head: Vec<u8>,
 }
 
 impl<S: Unpin> Socket<S> {
@@ -39,11 +41,20 @@ impl<S: Unpin> Socket<S> {
         head_bytes_max: usize,
         stall_timeout: Duration,
     ) -> Self {
-        Self { inner, first_bytes: first_bytes.into(), state, head_bytes_max, stall_timeout, stall: None }
+        Self {
+            inner,
+            first_bytes: first_bytes.into(),
+            state,
+            head_bytes_max,
+            stall_timeout,
+            stall: None,
+            stream_head: Vec::new(),
+        }
     }
 
-    pub(super) fn into_inner(self) -> S {
-        self.inner
+    /// Returns the socket, and the bytes that have yet to be written to it.
+    pub(super) fn into_parts(self) -> (S, Vec<u8>) {
+        (self.inner, self.stream_head)
     }
 
     /// Makes hyper give up the connection, whose task then responds with a problem.
@@ -132,6 +143,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if self.state.has_stream_head() {
+            return Poll::Ready(io::Write::write(&mut self.stream_head, buf));
+        }
+
         self.intercept_empty_431(buf)?;
         let write = Pin::new(&mut self.inner).poll_write(cx, buf);
         self.check_stall(cx, write)
@@ -142,6 +157,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if self.state.has_stream_head() {
+            return Poll::Ready(io::Write::write_vectored(&mut self.stream_head, bufs));
+        }
+
         self.intercept_empty_431(bufs.first().map_or(&[], |first| first))?;
         let write = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
         self.check_stall(cx, write)

@@ -1,12 +1,16 @@
 //! The socket of an SSE stream over HTTP/1.1, shared by the stream's task and the broker.
 //!
-//! The head has been written, and no request can follow. All that is left of the protocol is to write chunks, which the
+//! The head has been encoded, and no request can follow. All that is left of the protocol is to write chunks, which the
 //! broker has encoded. So an idle stream needs none of hyper's buffers.
 //!
 //! Either may begin a write. If the kernel doesn't take all of it at once, the stream's task finishes it, and the socket
 //! refuses further chunks until then.
+//!
+//! The socket starts *corked*: it collects the head and the first chunks until the stream has to wait, and then sends them in one
+//! write. Separate writes would take a tenth of the CPU time of a new stream.
 
 use std::future::poll_fn;
+use std::mem;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
@@ -26,6 +30,9 @@ use crate::domain::Position;
 /// How much a client may send after its request. It is ignored: some clients pipeline a request or two.
 const IGNORED_BYTES_MAX: usize = 16 * 1024;
 
+/// The socket is uncorked once it has collected this much. A chunk of this size is never copied.
+const CORKED_BYTES_MAX: usize = 4 * 1024;
+
 static LAST_CHUNK: Bytes = Bytes::from_static(b"0\r\n\r\n");
 
 #[derive(Debug)]
@@ -34,6 +41,8 @@ pub(super) struct StreamSocket<I>(Mutex<State<I>>);
 #[derive(Debug)]
 struct State<I> {
     io: I,
+    /// The bytes that were collected so far. This is empty once the socket is uncorked.
+    corked: Vec<u8>,
     /// The outcome of the last write. Boxed, since most streams never have anything unsent.
     unsent: Result<Option<Box<Unsent>>, CloseReason>,
     ignored_bytes: usize,
@@ -50,8 +59,15 @@ struct Unsent {
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
-    pub(super) fn new(io: I, stall_timeout: Duration) -> Self {
-        Self(Mutex::new(State { io, unsent: Ok(None), ignored_bytes: 0, stall_timeout, task: Waker::noop().clone() }))
+    pub(super) fn new(io: I, head: Vec<u8>, stall_timeout: Duration) -> Self {
+        Self(Mutex::new(State {
+            io,
+            corked: head,
+            unsent: Ok(None),
+            ignored_bytes: 0,
+            stall_timeout,
+            task: Waker::noop().clone(),
+        }))
     }
 
     /// Finishes the last write, and then writes `bytes`.
@@ -60,6 +76,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
         poll_fn(|cx| {
             let mut state = self.lock();
             if !has_begun {
+                if !state.corked.is_empty() && state.corked.len() + bytes.len() <= CORKED_BYTES_MAX {
+                    state.corked.extend_from_slice(bytes);
+                    return Poll::Ready(Ok(()));
+                }
                 ready!(state.poll_flush(cx))?;
                 state.begin_write(bytes);
                 has_begun = true;
@@ -100,6 +120,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
 
     async fn end(&self) -> Result<(), CloseReason> {
         self.write_bytes(&LAST_CHUNK).await?;
+        poll_fn(|cx| self.lock().poll_flush(cx)).await?;
         // Without it, unread data from the client would reset the connection before it has read the end.
         let stall_timeout = self.lock().stall_timeout;
         let _ = timeout(stall_timeout, poll_fn(|cx| Pin::new(&mut self.lock().io).poll_shutdown(cx))).await;
@@ -124,7 +145,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
 
 impl<I: AsyncWrite + Unpin> State<I> {
     fn is_flushed(&self) -> bool {
-        matches!(self.unsent, Ok(None))
+        self.corked.is_empty() && matches!(self.unsent, Ok(None))
     }
 
     /// Writes as much as is possible without waiting, and keeps the rest.
@@ -141,6 +162,11 @@ impl<I: AsyncWrite + Unpin> State<I> {
     }
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+        if !self.corked.is_empty() {
+            let corked = Bytes::from(mem::take(&mut self.corked));
+            self.begin_write(&corked);
+        }
+
         let Some(unsent) = self.unsent.as_mut().map_err(|reason| *reason)? else { return Poll::Ready(Ok(())) };
         let before = unsent.bytes.len();
         if let Poll::Ready(written) = poll_write_all(&mut self.io, cx, &mut unsent.bytes) {
@@ -190,7 +216,7 @@ mod tests {
     async fn a_partial_write_is_finished_before_anything_else_is_written() {
         let (mut client, server) = duplex(4);
         // Like TLS, it accepts all bytes, and then can't flush them.
-        let socket = StreamSocket::new(BufWriter::new(server), STALL);
+        let socket = StreamSocket::new(BufWriter::new(server), Vec::new(), STALL);
         assert!(send(&socket, "first"));
         assert!(!send(&socket, "refused"));
         let (last, mut received) = (Bytes::from("last"), String::new());
@@ -199,10 +225,31 @@ mod tests {
         assert_eq!((written, received.as_str()), (Ok(()), "5\r\nfirst\r\nlast"));
     }
 
+    #[tokio::test]
+    async fn the_head_and_the_first_chunks_are_sent_when_the_stream_waits_or_ends() {
+        for (ends, expected) in [(false, "head first"), (true, "head first0\r\n\r\n")] {
+            let (mut client, server) = duplex(100);
+            let socket = StreamSocket::new(server, b"head ".to_vec(), STALL);
+            socket.write_bytes(&"first".into()).await.expect("a write");
+            assert!(!send(&socket, "refused"), "the broker must not overtake the head");
+            assert!(client.read_u8().now_or_never().is_none());
+
+            if ends {
+                socket.end().await.expect("a write");
+            } else {
+                assert_eq!(poll_fn(|cx| socket.poll_closed(cx)).now_or_never(), None);
+            }
+            drop(socket);
+            let mut received = String::new();
+            client.read_to_string(&mut received).await.expect("text");
+            assert_eq!(received, expected);
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn the_waiting_task_continues_a_partial_write_until_it_stalls() {
         let (mut client, server) = duplex(1);
-        let socket = Arc::new(StreamSocket::new(server, STALL));
+        let socket = Arc::new(StreamSocket::new(server, Vec::new(), STALL));
         let shared = Arc::clone(&socket);
         let closed = tokio::spawn(poll_fn(move |cx| shared.poll_closed(cx)));
         yield_now().await;

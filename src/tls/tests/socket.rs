@@ -44,10 +44,7 @@ impl Pair {
         bytes: usize,
     ) -> (io::Result<TlsSocket<DuplexStream>>, io::Result<TlsStream<DuplexStream>>) {
         let ((server, client), host) = (duplex(bytes), ServerName::try_from("localhost").expect("a name"));
-        join!(
-            accept(self.0.config(), server),
-            TlsConnector::from(Arc::new(self.1.clone())).connect(host, client)
-        )
+        join!(accept(self.0.config(), server), TlsConnector::from(Arc::new(self.1.clone())).connect(host, client))
     }
 
     async fn connect(&self) -> (TlsSocket<DuplexStream>, TlsStream<DuplexStream>) {
@@ -156,8 +153,7 @@ async fn a_session_is_resumed_from_its_ticket_alone() {
         forgetful.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         let ((server, client), host) = (duplex(10_000), ServerName::try_from("localhost").expect("a name"));
         let connect = TlsConnector::from(Arc::new(pair.1)).connect(host, client);
-        let (_, client) =
-            tokio::try_join!(accept(Arc::new(forgetful), server), connect).expect("a handshake");
+        let (_, client) = tokio::try_join!(accept(Arc::new(forgetful), server), connect).expect("a handshake");
         assert_eq!(client.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
     }
 }
