@@ -16,6 +16,7 @@ mod balance;
 mod bootstrap;
 #[path = "../../src/tls/tests/ca.rs"]
 mod ca;
+mod busy_leader;
 mod chaos;
 mod cli;
 mod client_commands;

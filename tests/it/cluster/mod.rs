@@ -47,7 +47,7 @@ pub(crate) use self::publisher::Publisher;
 pub(crate) use self::receiver::{Receiver, WebhookRequest};
 pub(crate) use self::reserved_address::ReservedAddress;
 pub(crate) use self::server::serve;
-pub(crate) use self::slow_link::slow_link_to;
+pub(crate) use self::slow_link::{adjustable_link_to, slow_link_to};
 pub(crate) use self::sse::{Event, Parser};
 pub(crate) use self::stalled_subscriber::StalledSubscriber;
 pub(crate) use self::subscriber::{Observation, Subscriber, Subscription};
