@@ -1,7 +1,8 @@
 //! Admission control: which connections are accepted, and which may carry SSE streams.
 //!
-//! A full node closes new connections, and an `EventSource` then retries. But a proxy would answer 502, after which it never does. So
-//! behind a trusted proxy, new connections wait in the kernel's backlog, and take turns in the reserve to get their responses.
+//! A full node closes new connections, and an `EventSource` then retries. But a proxy would answer 502, which ends an
+//! `EventSource` for good. So behind a trusted proxy, new connections wait in the kernel's backlog, and are answered as the
+//! reserved connections become free.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,10 +14,11 @@ use super::idle::{IdleConnections, IdleMin};
 use super::{CloseReason, Limits};
 use crate::http::limits::{ClientIp, ConcurrencyLimit, Limit, Permit, Remote, TokenBuckets};
 
-/// Seconds' worth of new connections that one address may open at once: an office that comes back online.
+/// How many seconds' worth of new connections one address may open at once, as when an office comes back online.
 const BURST_SECONDS: f64 = 10.0;
 
-/// Connections reserved for requests other than streams, in total and per address: a quarter, up to this many.
+/// A quarter of the connections, in total and per address, but at most this many, are reserved for requests other than
+/// streams.
 const RESERVED_MAX: usize = 100;
 
 /// Behind a proxy, only a connection that has been idle for this long is evicted, since a request may be on its way over a newer
@@ -50,14 +52,14 @@ pub(super) struct Admitted {
     pub(super) address: Option<AddressShare>,
 }
 
-/// What a connection has taken from the limits of its address.
+/// A connection's share of the per-address limits.
 #[derive(Clone, Debug)]
-pub(super) struct AddressShare(Arc<Mutex<Taken>>);
+pub(super) struct AddressShare(Arc<Mutex<AddressCharges>>);
 
 #[derive(Debug)]
-struct Taken {
+struct AddressCharges {
     permit: Option<Permit<ClientIp>>,
-    /// Whether it counts against the rate of new connections.
+    /// Whether the connection still counts against its address's rate of new connections.
     has_token: bool,
 }
 
@@ -65,12 +67,14 @@ type Permits = (OwnedSemaphorePermit, Option<Permit<ClientIp>>);
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        self.address.iter().for_each(|share| share.lock().permit = None);
+        if let Some(share) = &self.address {
+            share.lock().permit = None;
+        }
     }
 }
 
 impl AddressShare {
-    fn lock(&self) -> MutexGuard<'_, Taken> {
+    fn lock(&self) -> MutexGuard<'_, AddressCharges> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -78,7 +82,8 @@ impl AddressShare {
 impl Admission {
     pub(super) fn new(limits: &Limits) -> Self {
         let per_second = f64::from(limits.connection_rate_max);
-        let (max, per_ip) = (limits.connections_max, limits.connections_per_address_max);
+        let max = limits.connections_max;
+        let per_ip = limits.connections_per_address_max;
         Self {
             open: Quota::new(max, per_ip),
             with_streams: Quota::new(limits.stream_connections_max(), per_ip - reserved(per_ip)),
@@ -103,7 +108,7 @@ impl Admission {
     }
 
     /// Whether a connection may stay open after a response. A nearly full node tells a proxy to close it, which unlike an eviction
-    /// can't cross with the next request.
+    /// can't race with the next request.
     pub(super) fn allows_keep_alive(&self, remote: Remote) -> bool {
         !(remote.is_proxied && self.open.is_nearly_full())
     }
@@ -115,15 +120,18 @@ impl Admission {
             return Err(CloseReason::RateLimited);
         }
         let permits = self.open.acquire(rate_limit_ip);
+
         // Close an idle connection before the limit is reached, since closing takes a moment.
         if self.open.is_nearly_full() {
             self.idle.close_one(if self.is_behind_proxy { IDLE_MIN_WITH_ROOM } else { IdleMin::default() });
         } else if let Some(ip) = rate_limit_ip.filter(|ip| self.open.is_nearly_full_for(*ip)) {
             self.idle.close_one_from(ip);
         }
-        let (permit, of_address) = permits?;
-        let share = |permit| AddressShare(Arc::new(Mutex::new(Taken { permit: Some(permit), has_token: true })));
-        Ok(Admitted { _permit: permit, address: of_address.map(share) })
+
+        let (permit, address_permit) = permits?;
+        let share =
+            |permit| AddressShare(Arc::new(Mutex::new(AddressCharges { permit: Some(permit), has_token: true })));
+        Ok(Admitted { _permit: permit, address: address_permit.map(share) })
     }
 }
 
@@ -144,7 +152,7 @@ fn reserved(max: usize) -> usize {
 struct Quota {
     all: Arc<Semaphore>,
     per_ip: Arc<ConcurrencyLimit<ClientIp>>,
-    /// Free connections below which idle ones are closed: half of the reserve.
+    /// Idle connections are evicted while fewer than this many connections are free. It is half of the reserve.
     free_min: usize,
     free_min_per_ip: usize,
 }
@@ -174,8 +182,8 @@ impl Quota {
     }
 }
 
-/// A connection's part in the limits, for its requests. Each stream holds a clone, and the connection's permits for streams are
-/// released when the last clone is dropped.
+/// The handle through which requests use their connection's permits. Each stream holds a clone, and the connection's permits
+/// for streams are released when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionAdmission(Arc<Connection>);
 
@@ -188,18 +196,22 @@ struct Connection {
 
 impl ConnectionAdmission {
     pub(super) fn new(admission: &Arc<Admission>, remote: Remote, share: Option<AddressShare>) -> Self {
-        let (admission, address) = (Arc::clone(admission), remote.rate_limit_ip.zip(share));
+        let admission = Arc::clone(admission);
+        let address = remote.rate_limit_ip.zip(share);
         Self(Arc::new(Connection { admission, address, stream_permits: Mutex::default() }))
     }
 
     /// Admits a stream of this client. Through a proxy, each stream counts as a connection of its client, and has a permit for that.
     pub(crate) fn admit_stream(&self, client: Option<ClientIp>) -> Result<Option<Permit<ClientIp>>, Limit> {
-        let (quota, is_direct) = (&self.0.admission.with_streams, self.0.address.is_some());
+        let quota = &self.0.admission.with_streams;
+        let is_direct = self.0.address.is_some();
         let acquire = |ip| quota.per_ip.acquire(ip).ok_or(Limit::ConnectionsPerAddress);
-        let forwarded = client.filter(|_| !is_direct).map(acquire).transpose()?;
+        let forwarded = if is_direct { None } else { client.map(acquire).transpose()? };
+
+        // The connection itself is counted once, with its first stream.
         let mut permits = self.0.stream_permits.lock().unwrap_or_else(PoisonError::into_inner);
         if permits.is_none() {
-            let acquired = quota.acquire(client.filter(|_| is_direct));
+            let acquired = quota.acquire(if is_direct { client } else { None });
             *permits = Some(acquired.map_err(|reason| reason.limit().unwrap_or(Limit::Connections))?);
         }
         Ok(forwarded)
@@ -208,19 +220,24 @@ impl ConnectionAdmission {
     /// Counts a request as a stream until the result is dropped, so that it can wait without using up the reserve.
     pub(crate) fn admit_pending_stream(&self) -> Result<Option<OwnedSemaphorePermit>, Limit> {
         let is_counted = self.0.stream_permits.lock().unwrap_or_else(PoisonError::into_inner).is_some();
-        let acquire = || Arc::clone(&self.0.admission.with_streams.all).try_acquire_owned();
-        (!is_counted).then(acquire).transpose().map_err(|_| Limit::Connections)
+        if is_counted {
+            return Ok(None);
+        }
+        Arc::clone(&self.0.admission.with_streams.all).try_acquire_owned().map(Some).map_err(|_| Limit::Connections)
     }
 
-    /// Call it when a request has shown the token of a publisher or a service. Many backends open a connection for each request, so
-    /// this one is given back to the rate of its address. That of a service no longer counts as open there either.
+    /// Exempts the connection from its address's connection rate, once a request has shown the token of a publisher or a
+    /// service: many backends open a connection for each request. A service's connection is also exempt from the per-address
+    /// limit on open connections.
     pub(crate) fn recognize_backend(&self, is_service: bool) {
         let Some((ip, share)) = &self.0.address else { return };
-        let mut taken = share.lock();
-        if std::mem::take(&mut taken.has_token) {
+        let mut charges = share.lock();
+        if std::mem::take(&mut charges.has_token) {
             self.0.admission.new_per_ip.give_back(ip);
         }
-        taken.permit.take_if(|_| is_service);
+        if is_service {
+            charges.permit = None;
+        }
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct RequestBody {
 }
 
 impl RequestBody {
-    /// The body, and whether it was read.
+    /// Returns the body, and a flag that is set once the body has been read to its end.
     pub(super) fn new(body: Incoming) -> (Self, Arc<AtomicBool>) {
         let is_read = Arc::new(AtomicBool::new(http_body::Body::is_end_stream(&body)));
         (Self { body, is_read: Arc::clone(&is_read) }, is_read)
@@ -55,7 +55,7 @@ impl http_body::Body for RequestBody {
 /// The body of a response. Its request is in flight until the body is dropped.
 #[derive(Debug)]
 pub(super) struct ResponseBody {
-    /// `None`: the chunks don't go through hyper.
+    /// This is `None` for a stream that takes over the connection, whose chunks bypass hyper.
     body: Option<Body>,
     _in_flight: InFlight,
 }
@@ -88,7 +88,8 @@ impl http_body::Body for ResponseBody {
     }
 }
 
-/// A stream that hyper writes. hyper drops it without saying why, so this tells it if its connection has stalled.
+/// A stream that hyper writes. hyper drops a body without giving a reason, so this wrapper tells the stream if its
+/// connection has stalled.
 pub(super) struct StreamBody<S: Chunks> {
     pub(super) chunks: S,
     pub(super) state: Arc<ConnectionState>,

@@ -61,22 +61,27 @@ where
     let service = service_fn(|request: Request<Incoming>| {
         handle(request, remote, &state, &admission, Arc::clone(&next), Arc::clone(server))
     });
+
     let stall_timeout = server.limits.write_stall_timeout;
     let socket = SharedSocket::new(Socket::new(socket, first_bytes, Arc::clone(&state), HEAD_BYTES_MAX, stall_timeout));
     let mut connection = Box::pin(http1_builder().serve_connection(TokioIo::new(socket.clone()), service));
     let mut http1 = Http1 { connection: connection.as_mut(), socket: &socket, state: &state };
-    let driven = drive(&mut http1, &state, remote, server).await;
+    let outcome = drive(&mut http1, &state, remote, server).await;
+
+    // The socket is taken back from hyper, either to close it or to hand it to a stream.
     let read_buf = Pin::into_inner(connection).into_parts().read_buf;
     let (mut socket, stream_head) = socket.into_inner().expect("hyper's clone is dropped").into_parts();
-    if driven == Err(CloseReason::HeadersTooLarge) && state.is_head_too_large() {
+    if outcome == Err(CloseReason::HeadersTooLarge) && state.is_head_too_large() {
         refuse_head(&mut socket, &read_buf, server).await;
     }
+
     // Lingering may take long, and needs no buffer.
     drop(read_buf);
-    if driven == Err(CloseReason::HeadersTooLarge) || driven == Err(CloseReason::Client) && state.has_unread_body() {
+    if outcome == Err(CloseReason::HeadersTooLarge) || outcome == Err(CloseReason::Client) && state.has_unread_body() {
         server.abort.run_until_cancelled(linger(&mut socket)).await;
     }
-    driven?;
+
+    outcome?;
     let stream = next.lock().unwrap_or_else(PoisonError::into_inner).take().ok_or(CloseReason::Client)?;
     let transport = Arc::new(StreamSocket::new(socket, stream_head, stall_timeout));
     Ok(SseWriter { transport, stream, abort: server.abort.clone() })
@@ -109,9 +114,11 @@ fn handle<S: Service>(
     server.identify(&mut head, remote, admission);
     let (body, is_read) = RequestBody::new(body);
     let state = Arc::clone(state);
+
     async move {
         let response = server.service.handle(Request::from_parts(head, Body::new(body))).await;
         let is_read = is_read.load(Ordering::Relaxed);
+
         let (mut response, is_last) = match response {
             ServiceResponse::Stream(stream) if version == Version::HTTP_11 && is_read => {
                 let (head, stream) = stream.into_parts();
@@ -136,7 +143,9 @@ fn handle<S: Service>(
                 (response.map(|body| ResponseBody::new(body, in_flight)), !is_read)
             }
         };
-        // The tasks are closed after the listener, so a client that connects again is refused, and not reset.
+
+        // The task tracker closes after the listener, so a client that reconnects at that point is refused rather than
+        // reset.
         if is_last || server.tasks.is_closed() || !server.admission.allows_keep_alive(remote) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -144,7 +153,7 @@ fn handle<S: Service>(
     }
 }
 
-/// Whether a response consists of events that are yet to come.
+/// Whether a response is an event stream of unknown length.
 fn is_stream(response: &Response<Body>) -> bool {
     response.body().size_hint().exact().is_none()
         && response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
@@ -161,6 +170,7 @@ where
         if served.is_pending() && self.state.is_streaming() {
             return self.socket.poll_closed(cx).map(|()| CloseReason::Client);
         }
+
         let Err(error) = ready!(served) else { return Poll::Ready(CloseReason::Client) };
         debug!(error = &error as &dyn std::error::Error, "a connection failed");
         let is_too_large = error.is_parse_too_large() || self.state.is_head_too_large();
@@ -175,7 +185,7 @@ where
 fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
     // A client that has closed its side may still wait for the response, unless that is a stream.
-    // The socket refuses a head that is too large one byte before hyper would, whose response has no body.
+    // The socket refuses a head that is too large one byte before hyper would, because hyper's response has no body.
     builder.timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX + 1).half_close(true);
     builder
 }

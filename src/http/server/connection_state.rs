@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::Limits;
 
-/// Shared by a connection, its socket and its requests.
+/// The state that a connection shares with its socket and its requests.
 ///
-/// hyper has one timer for "nothing is sent" and "a head arrives slowly". Here these are two: a head has to be complete
-/// within [`Limits::head_timeout`] of its first byte (the first head: of the start of the connection), and a connection
-/// may idle for [`Limits::idle_timeout`].
+/// hyper uses one timeout both for an idle connection and for a slow request head. Here they are separate. A head has to be
+/// complete within [`Limits::head_timeout`] of its first byte, or of the connection's start if it is the first head. A
+/// connection may idle for [`Limits::idle_timeout`].
 #[derive(Debug)]
 pub(super) struct ConnectionState {
     head_timeout: Duration,
@@ -35,7 +35,7 @@ struct Activity {
     requests_in_flight: usize,
     /// Bytes read since the last request began, while none was in flight.
     head_bytes: usize,
-    /// Whether the next byte begins a head. Not over HTTP/2, where it may begin a ping.
+    /// Whether the next byte begins a request head. This is never set over HTTP/2, where the byte may begin a ping.
     expects_head: bool,
     has_read: bool,
     /// The response in flight is a stream that hyper writes.
@@ -80,7 +80,7 @@ impl ConnectionState {
         Poll::Pending
     }
 
-    /// During `write`, the socket has nothing to read, and still wakes the task that was waiting for that.
+    /// Runs `write` while reads from the socket return `Pending`. The task that was waiting to read keeps its wakeup.
     pub(super) fn write_only<T>(&self, write: impl FnOnce() -> T) -> T {
         self.is_write_only.store(true, Ordering::Relaxed);
         let result = write();
@@ -123,7 +123,7 @@ impl ConnectionState {
         self.is_head_too_large.load(Ordering::Relaxed)
     }
 
-    /// hyper flushes the socket when its own buffers are empty.
+    /// Records a flush of the socket, which shows that hyper's own buffers are empty.
     pub(super) fn flushed(&self) {
         self.is_flushed.store(true, Ordering::Relaxed);
     }
@@ -184,18 +184,18 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    /// The response, which hyper is about to write, is the head of a stream.
+    /// Records that the response that hyper is about to write is the head of a stream.
     pub(super) fn begin_stream(&self) {
         self.state.is_flushed.store(false, Ordering::Relaxed);
         self.state.is_stream.store(true, Ordering::Relaxed);
     }
 
-    /// The response is a stream, and hyper writes all of it.
+    /// Records that the response is a stream, and that hyper writes all of it.
     pub(super) fn stream_through_hyper(&self) {
         self.state.activity().is_streaming = true;
     }
 
-    /// The request is answered before its body was read to the end.
+    /// Records that the request is answered before its body was read to the end.
     pub(super) fn leave_body_unread(&self) {
         self.state.has_unread_body.store(true, Ordering::Relaxed);
     }
@@ -210,11 +210,14 @@ impl Drop for InFlight {
         activity.is_streaming = false;
         activity.expects_head = self.is_http1;
         activity.deadline = Instant::now() + self.state.idle_timeout;
+
         // HTTP/1 responses end while the connection is polled, which then looks at `deadline` anyway.
         let is_idle = activity.requests_in_flight == 0;
-        let waker = activity.waker.take_if(|_| is_idle).filter(|_| !self.is_http1);
+        let waker = if is_idle { activity.waker.take() } else { None };
         drop(activity);
-        if let Some(waker) = waker {
+        if let Some(waker) = waker
+            && !self.is_http1
+        {
             waker.wake();
         }
     }

@@ -16,7 +16,7 @@ pub(super) trait Protocol {
     /// Serves requests until the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason>;
 
-    /// Makes it end after the requests in flight.
+    /// Makes the connection close once the requests in flight have finished.
     fn shut_down(&mut self);
 }
 
@@ -36,13 +36,16 @@ pub(super) async fn drive<S>(
     let mut aborting = pin!(server.abort.cancelled());
     let mut closing = None;
     let mut idle: Option<Idle<'_>> = None;
+
     poll_fn(|cx| {
         if closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
             closing = Some(CloseReason::Stopped);
             connection.shut_down();
         }
+
         if let Poll::Ready(reason) = connection.poll(cx) {
-            let reason = closing.filter(|_| reason == CloseReason::Client).unwrap_or(reason);
+            // After a shutdown, the protocol reports an ordinary close, so the shutdown's reason is used instead.
+            let reason = if reason == CloseReason::Client { closing.unwrap_or(reason) } else { reason };
             return Poll::Ready(Err(if state.is_stalled() { CloseReason::Stalled } else { reason }));
         }
         if state.is_stream_ready() {
@@ -51,12 +54,15 @@ pub(super) async fn drive<S>(
         if aborting.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(CloseReason::Stopped));
         }
+
         // Polling the connection may have changed its deadline. If the timer fires too early, it is set again.
         loop {
             let Poll::Ready(deadline) = state.poll_deadline(cx) else {
                 idle = None;
                 return Poll::Pending;
             };
+
+            // Without a request in flight, the connection may be evicted.
             let idle = match &mut idle {
                 Some(idle) if idle.deadline == deadline => idle,
                 idle => idle.insert(server.admission.idle.add(remote, true, deadline)),
@@ -67,6 +73,7 @@ pub(super) async fn drive<S>(
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             if deadline < timer.deadline() || timer.is_elapsed() {
                 timer.as_mut().reset(deadline);
             }

@@ -11,7 +11,7 @@ use super::http2::PREFACE;
 use super::{CloseReason, HEAD_BYTES_MAX, Server};
 use crate::http::limits::Remote;
 
-/// Enough for most request heads (request line and headers).
+/// The initial size of the buffer, which fits most request heads (request line and headers).
 const BUFFER_BYTES: usize = 1_024;
 
 /// Reads at least a whole head, or as much as shows that it isn't one: hyper then responds with an error.
@@ -34,14 +34,14 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     }
 }
 
-/// Whether a request accepts an event stream, as that of every `EventSource` does. Only a hint, for scheduling.
+/// Whether a request has the `Accept` header of an `EventSource`. This is only a hint for choosing a runtime.
 pub(super) fn asks_for_stream(head: &[u8]) -> bool {
     let mut lines = head.split(|byte| *byte == b'\n');
     head.starts_with(b"GET ")
         && lines.any(|line| line.trim_ascii_end().eq_ignore_ascii_case(b"accept: text/event-stream"))
 }
 
-/// `None`: the client closed the connection first.
+/// Returns `None` if the connection closes or fails before enough has been read.
 async fn read_head<I: AsyncRead + Unpin>(socket: &mut I) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(BUFFER_BYTES);
     loop {
@@ -55,12 +55,14 @@ async fn read_head<I: AsyncRead + Unpin>(socket: &mut I) -> Option<Vec<u8>> {
     }
 }
 
-/// Whether this is a whole head, too long, or no head at all. `checked`: how many bytes were checked before.
+/// Whether the bytes contain a whole head, exceed the limit, or aren't HTTP. Earlier calls have examined the first `checked`
+/// bytes.
 fn is_enough(bytes: &[u8], checked: usize) -> bool {
     // The preface of HTTP/2 has a blank line in its middle.
     if PREFACE.starts_with(bytes) {
         return bytes == PREFACE;
     }
+
     // Like hyper, this accepts lines that end without CR.
     let new = bytes.get(checked.saturating_sub(2)..).unwrap_or_default();
     let starts_blank_line = |start: usize| matches!(new.get(start..), Some([b'\n', ..] | [b'\r', b'\n', ..]));
@@ -68,7 +70,7 @@ fn is_enough(bytes: &[u8], checked: usize) -> bool {
         return true;
     }
 
-    // TLS, or another node that connected to the wrong port.
+    // Control characters indicate another protocol, such as TLS, or a node that has connected to the wrong port.
     let is_not_http = new.iter().any(|byte| byte.is_ascii_control() && !matches!(byte, b'\t' | b'\r' | b'\n'));
     is_not_http || bytes.len() >= HEAD_BYTES_MAX
 }

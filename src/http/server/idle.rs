@@ -12,7 +12,7 @@ use crate::http::limits::{ClientIp, Remote};
 
 /// Connections without a request.
 #[derive(Debug, Default)]
-pub(super) struct IdleConnections(Mutex<Waiting>);
+pub(super) struct IdleConnections(Mutex<EvictionQueue>);
 
 /// How long a connection must have been idle to be evicted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,8 +22,8 @@ pub(super) struct IdleMin {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    last: u64,
+struct EvictionQueue {
+    last_number: u64,
     by_rank: BTreeMap<Rank, Entry>,
     by_ip: BTreeSet<(ClientIp, Rank)>,
 }
@@ -35,7 +35,7 @@ struct Entry {
     waker: Waker,
 }
 
-impl Waiting {
+impl EvictionQueue {
     fn first_idle_for(&self, min: IdleMin) -> Option<Rank> {
         // A proxy opens a connection only to send a request, so it is not evicted before its first one.
         let classes = [(false, false, min.direct), (false, true, min.direct), (true, true, min.proxied)];
@@ -46,7 +46,7 @@ impl Waiting {
         })
     }
 
-    fn first_of(&self, ip: ClientIp) -> Option<Rank> {
+    fn first_from_address(&self, ip: ClientIp) -> Option<Rank> {
         self.by_ip.range((ip, Rank::default())..).next().filter(|(from, _)| *from == ip).map(|(_, rank)| *rank)
     }
 
@@ -69,35 +69,35 @@ struct Rank {
 }
 
 impl IdleConnections {
-    /// Registers a connection as idle until the result is dropped. `deadline`: when it is closed anyway.
+    /// Registers a connection as idle until the result is dropped. `deadline` is when it times out.
     pub(super) fn add(&self, remote: Remote, had_request: bool, deadline: Instant) -> Idle<'_> {
         let Remote { rate_limit_ip: ip, is_proxied, .. } = remote;
-        let mut waiting = self.lock();
-        waiting.last += 1;
-        let rank = Rank { is_proxied, had_request, number: waiting.last };
-        waiting.by_rank.insert(rank, Entry { ip, since: Instant::now(), waker: Waker::noop().clone() });
-        waiting.by_ip.extend(ip.map(|ip| (ip, rank)));
+        let mut queue = self.lock();
+        queue.last_number += 1;
+        let rank = Rank { is_proxied, had_request, number: queue.last_number };
+        queue.by_rank.insert(rank, Entry { ip, since: Instant::now(), waker: Waker::noop().clone() });
+        queue.by_ip.extend(ip.map(|ip| (ip, rank)));
         Idle { connections: self, rank, deadline }
     }
 
     /// Closes the first connection in eviction order that has been idle for at least this long.
     pub(super) fn close_one(&self, idle_min: IdleMin) {
-        self.close(|waiting| waiting.first_idle_for(idle_min));
+        self.close(|queue| queue.first_idle_for(idle_min));
     }
 
     /// Closes the first connection from this address in eviction order.
     pub(super) fn close_one_from(&self, ip: ClientIp) {
-        self.close(|waiting| waiting.first_of(ip));
+        self.close(|queue| queue.first_from_address(ip));
     }
 
-    fn close(&self, choose: impl FnOnce(&Waiting) -> Option<Rank>) {
-        let mut waiting = self.lock();
-        if let Some(waker) = choose(&waiting).and_then(|rank| waiting.remove(rank)) {
+    fn close(&self, choose: impl FnOnce(&EvictionQueue) -> Option<Rank>) {
+        let mut queue = self.lock();
+        if let Some(waker) = choose(&queue).and_then(|rank| queue.remove(rank)) {
             waker.wake();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, EvictionQueue> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -176,7 +176,7 @@ mod tests {
         connections.close_one_from(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");
         drop((idle, silent));
-        let waiting = connections.lock();
-        assert!(waiting.by_rank.is_empty() && waiting.by_ip.is_empty());
+        let queue = connections.lock();
+        assert!(queue.by_rank.is_empty() && queue.by_ip.is_empty());
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// How much it may send: enough for a photo that is published by mistake.
+/// How much a client may send after the last response. It is enough for a photo that is published by mistake.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Ignores what the client still sends, until it closes the connection or has reached a limit.
@@ -42,7 +42,7 @@ pub(super) async fn linger_with(mut poll_ignore: impl FnMut(&mut Context<'_>) ->
             ignored += bytes;
         }
     };
-    // It makes no difference whether the client closed it.
+    // The caller proceeds in the same way after a timeout as after the client's close.
     let _ = timeout(TIMEOUT, ignore).await;
 }
 

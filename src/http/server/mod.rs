@@ -7,8 +7,8 @@
 //! nine tenths of the memory.
 //!
 //! Requests run on the current runtime. Streams, and connections that haven't sent a request yet, run on a second one:
-//! there may be thousands, mostly idle, and neither publishes nor Raft must wait behind them. So does an HTTP/2 connection,
-//! until it carries a write.
+//! there may be thousands, mostly idle, and neither publishes nor Raft must wait behind them. An HTTP/2 connection also runs
+//! there until it carries a write.
 
 mod admission;
 mod body;
@@ -58,8 +58,8 @@ use crate::node::Overload;
 use crate::platform;
 use crate::tls::Acceptor;
 
-/// Request line and headers together. A stream can only name its topics in its URL: 256 of them, each with two UUIDs in its
-/// name, take 25 KiB. The URL parser accepts no more than 64 KiB.
+/// The size limit for the request line and headers together. A stream can only name its topics in its URL: 256 topics, each
+/// with two UUIDs in its name, take 25 KiB. The URL parser accepts no more than 64 KiB.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// How long to wait after running out of file descriptors. New connections wait in the backlog.
@@ -76,8 +76,8 @@ const STOP_GRACE: Duration = Duration::from_millis(250);
 /// Connection limits and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Open connections. Further ones are closed at once: an `EventSource` then retries later, maybe on another node.
-    /// Some are reserved for requests other than streams.
+    /// The most open connections. Further ones are closed at once: an `EventSource` then retries later, maybe on another
+    /// node. Some are reserved for requests other than streams.
     pub connections_max: usize,
     /// Open connections from one IPv4 address, or from the /64 of an IPv6 address.
     pub connections_per_address_max: usize,
@@ -86,17 +86,17 @@ pub struct Limits {
     /// Whether the limits for each address apply to loopback. By default they don't: its connections are mostly those
     /// of a proxy.
     pub limits_loopback: bool,
-    /// For a TLS handshake, including the wait for [`Self::handshakes_max`].
+    /// The timeout for a TLS handshake, including the wait for [`Self::handshakes_max`].
     pub handshake_timeout: Duration,
     /// How many TLS handshakes may use the CPU at once. Ten times as many may wait for the CPU or for their clients.
     pub handshakes_max: usize,
-    /// From the first byte of a request's head to the last one.
+    /// The timeout for a request's head, from its first byte to its last.
     pub head_timeout: Duration,
-    /// Between two requests.
+    /// How long a connection may be idle between two requests.
     pub idle_timeout: Duration,
-    /// For a write that makes no progress, or that the client's network doesn't acknowledge.
+    /// The timeout for a write that makes no progress, or that the client's network doesn't acknowledge.
     pub write_stall_timeout: Duration,
-    /// For requests in flight when the server stops.
+    /// How long requests in flight may take to finish when the server stops.
     pub drain_timeout: Duration,
 }
 
@@ -156,18 +156,18 @@ pub(super) enum ServiceResponse<S> {
 
 /// The body of a [`ServiceResponse::Stream`].
 pub(super) trait Chunks: Send + 'static {
-    /// `None` at the end. Until it returns, chunks may also be sent straight to `connection`.
+    /// Returns the next chunk, or `None` at the end. While it waits, chunks may also be sent straight to `connection`.
     fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> impl Future<Output = Option<Chunk>> + Send;
 
-    /// After the end: whether the body is incomplete, so that the connection must break.
+    /// Whether the body has ended incomplete, so that the connection must be aborted.
     fn is_broken(&self) -> bool;
 
-    /// Tells it why its connection takes no more, before it is dropped.
+    /// Tells the stream why its connection accepts no more chunks, before the stream is dropped.
     fn interrupt(&mut self, reason: CloseReason);
 }
 
 impl<S: Chunks> ServiceResponse<S> {
-    /// For hyper or tests, which read a stream as a body.
+    /// Converts a stream into an ordinary response body, which hyper or a test can read.
     pub(in crate::http) fn into_response(self) -> Response {
         match self {
             Self::Complete(response) => response,
@@ -240,7 +240,8 @@ pub(super) async fn run(
     stop: CancellationToken,
     stream_runtime: Handle,
 ) {
-    let (tasks, abort) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let abort = CancellationToken::new();
     let request_runtime = Handle::current();
     let admission = Arc::new(Admission::new(&limits).behind_proxy(!proxies.trusted.is_empty()));
     let server = Arc::new(Server {
@@ -256,6 +257,7 @@ pub(super) async fn run(
         stream_runtime,
     });
     let handshakes = tls.map(|acceptor| Arc::new(Handshakes::new(acceptor, &limits)));
+
     while let Some((socket, remote)) = server.stop.run_until_cancelled(server.next_connection(&listener)).await {
         server.service.connection_opened();
         let admitted = match server.admission.admit(remote) {
@@ -268,9 +270,10 @@ pub(super) async fn run(
         if let Err(error) = configure(&socket, &limits) {
             debug!(error = &error as &dyn Error, "can't configure a socket");
         }
+
         let reason = CloseReason::Client;
         let connection = Connection { remote, reason, admitted: Some(admitted), server: Arc::clone(&server) };
-        // Two kinds of tasks, so that those without TLS are smaller.
+        // Connections without TLS get a separate kind of task, which needs no memory for a handshake.
         match handshakes.clone() {
             None => tasks.spawn_on(connection.serve(socket), &server.stream_runtime),
             Some(handshakes) => {
@@ -288,6 +291,8 @@ pub(super) async fn run(
             }
         };
     }
+
+    // The server stops in stages: it stops accepting, closes idle connections, and finally aborts the rest.
     drop(listener);
     tasks.close();
     let closed = async {
@@ -302,7 +307,7 @@ pub(super) async fn run(
     }
 }
 
-/// Shared by all connections.
+/// The state that all connections of a listener share.
 struct Server<S> {
     service: S,
     limits: Limits,
@@ -348,17 +353,20 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Begins on the runtime of streams, and moves to that of requests with the first write.
+    /// Serves an HTTP/2 connection. It starts on the stream runtime, and moves to the request runtime with its first write
+    /// request.
     fn serve_http2<I>(self, socket: I, first_bytes: Vec<u8>) -> impl Future<Output = ()>
     where
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (server, has_writes) = (Arc::clone(&self.server), Arc::<AtomicBool>::default());
+        let server = Arc::clone(&self.server);
+        let has_writes = Arc::<AtomicBool>::default();
         let flag = Arc::clone(&has_writes);
         let mut serve = Box::pin(async move {
-            let reason = http2::run(socket, first_bytes, self.remote, self.share(), flag, &self.server).await;
+            let reason = http2::run(socket, first_bytes, self.remote, self.address_share(), flag, &self.server).await;
             self.close(reason);
         });
+
         async move {
             let must_move = poll_fn(|cx| match serve.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(false),
@@ -375,9 +383,9 @@ impl<S: Service> Connection<S> {
     where
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        match connection::run(socket, first_bytes, self.remote, self.share(), &self.server).await {
+        match connection::run(socket, first_bytes, self.remote, self.address_share(), &self.server).await {
             Err(reason) => self.close(reason),
-            // In a new task, which is small: there may be thousands, mostly idle.
+            // The stream moves to a new, smaller task, since there may be thousands of mostly idle streams.
             Ok(mut writer) => {
                 let server = Arc::clone(&self.server);
                 server.tasks.spawn_on(async move { self.close(writer.run().await) }, &server.stream_runtime);
@@ -385,7 +393,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn share(&self) -> Option<AddressShare> {
+    fn address_share(&self) -> Option<AddressShare> {
         self.admitted.as_ref().and_then(|admitted| admitted.address.clone())
     }
 
@@ -396,7 +404,7 @@ impl<S: Service> Connection<S> {
 
 impl<S: Service> Drop for Connection<S> {
     fn drop(&mut self) {
-        // Before the report, so that another connection can be admitted after it.
+        // The permits are released first, so that there is room for another connection once the close is reported.
         self.admitted = None;
         self.server.service.connection_closed(self.remote, self.reason);
     }

@@ -1,4 +1,4 @@
-//! A socket that stays within reach while hyper or `h2` owns it.
+//! A shared handle to a socket, so that the server can still use the socket while hyper or `h2` owns it.
 
 use std::io;
 use std::pin::Pin;
@@ -24,7 +24,7 @@ impl<I: Unpin> SharedSocket<I> {
         Self(Arc::new(Mutex::new(socket)))
     }
 
-    /// `None` unless this is the last clone.
+    /// Returns the socket if this is the last clone.
     pub(super) fn into_inner(self) -> Option<Socket<I>> {
         Some(Arc::into_inner(self.0)?.into_inner().unwrap_or_else(PoisonError::into_inner))
     }

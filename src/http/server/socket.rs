@@ -21,13 +21,13 @@ const READ_AHEAD_BYTES_MAX: usize = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct Socket<S> {
     inner: S,
-    /// Already read from `inner`.
+    /// The bytes that were read ahead from `inner`. Reads return them first.
     first_bytes: Bytes,
     state: Arc<ConnectionState>,
     /// Limit on bytes read before hyper has parsed a complete request head.
     head_bytes_max: usize,
     stall_timeout: Duration,
-    /// Runs while a write waits.
+    /// The stall timer, which runs while a write is blocked.
     stall: Option<Pin<Box<Sleep>>>,
     /// The response head of a stream that takes over the connection. It is sent later, together with the first events.
     stream_head: Vec<u8>,
@@ -69,7 +69,7 @@ impl<S: Unpin> Socket<S> {
         if is_431 && self.state.is_between_responses() { Err(self.reject_head()) } else { Ok(()) }
     }
 
-    /// The kernel has the same timeout, and may be the first to notice.
+    /// Records a timeout error as a stall. The kernel has the same timeout as the stall timer, and may fire first.
     fn report_timeout<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if matches!(&result, Poll::Ready(Err(error)) if CloseReason::from(error) == CloseReason::Stalled) {
             self.state.write_stalled();
@@ -82,6 +82,7 @@ impl<S: Unpin> Socket<S> {
             self.stall = None;
             return self.report_timeout(write);
         }
+
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(self.stall_timeout)));
         std::task::ready!(stall.as_mut().poll(cx));
         self.state.write_stalled();
@@ -123,6 +124,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         if readable == 0 {
             return Poll::Ready(Err(self.reject_head()));
         }
+
+        // The read must not go past the size limit of a request head.
         let before = buf.filled().len();
         let read = if readable >= buf.remaining() {
             self.read(cx, buf)
@@ -133,6 +136,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
             buf.advance(count);
             read
         };
+
         let count = buf.filled().len() - before;
         if count > 0 {
             self.state.bytes_read(count);

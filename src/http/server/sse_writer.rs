@@ -27,7 +27,7 @@ pub(super) trait Transport: Sink + 'static {
 pub(super) struct SseWriter<T, S> {
     pub(super) transport: Arc<T>,
     pub(super) stream: S,
-    /// Ends a write that waits for the client.
+    /// Cancelling this token aborts a write that waits for the client.
     pub(super) abort: CancellationToken,
 }
 
@@ -46,6 +46,7 @@ impl<T: Transport, S: Chunks> SseWriter<T, S> {
                 let ended = Box::pin(self.abort.run_until_cancelled(self.transport.end())).await;
                 return ended.and_then(Result::err).unwrap_or(CloseReason::Stopped);
             };
+
             tokio::select! {
                 biased;
                 written = self.transport.write(&chunk) => if let Err(closed) = written { break closed },
@@ -54,6 +55,7 @@ impl<T: Transport, S: Chunks> SseWriter<T, S> {
             // Lets other streams run while this one catches up.
             consume_budget().await;
         };
+
         self.stream.interrupt(closed);
         closed
     }

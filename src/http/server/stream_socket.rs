@@ -3,7 +3,7 @@
 //! The head has been encoded, and no request can follow. All that is left of the protocol is to write chunks, which the
 //! broker has encoded. So an idle stream needs none of hyper's buffers.
 //!
-//! Either may begin a write. If the kernel doesn't take all of it at once, the stream's task finishes it, and the socket
+//! The task or the broker may begin a write. If the kernel doesn't take all of it at once, the stream's task finishes it, and the socket
 //! refuses further chunks until then.
 //!
 //! The socket starts *corked*: it collects the head and the first chunks until the stream has to wait, and then sends them in one
@@ -47,7 +47,7 @@ struct State<I> {
     unsent: Result<Option<Box<Unsent>>, CloseReason>,
     ignored_bytes: usize,
     stall_timeout: Duration,
-    /// The stream's task.
+    /// Wakes the stream's task.
     task: Waker,
 }
 
@@ -106,6 +106,8 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
         if let Poll::Ready(Err(reason)) = state.poll_flush(cx) {
             return Poll::Ready(reason);
         }
+
+        // Only reading shows that the client has closed the connection.
         let mut buffer = [0; 1024];
         while state.ignored_bytes <= IGNORED_BYTES_MAX {
             let mut buf = ReadBuf::new(&mut buffer);
@@ -121,14 +123,15 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
     async fn end(&self) -> Result<(), CloseReason> {
         self.write_bytes(&LAST_CHUNK).await?;
         poll_fn(|cx| self.lock().poll_flush(cx)).await?;
-        // Without it, unread data from the client would reset the connection before it has read the end.
+
+        // Without a shutdown, unread data from the client would reset the connection before the client has read the end.
         let stall_timeout = self.lock().stall_timeout;
         let _ = timeout(stall_timeout, poll_fn(|cx| Pin::new(&mut self.lock().io).poll_shutdown(cx))).await;
         Ok(())
     }
 }
 
-/// The broker's writes.
+/// Lets the broker write directly to the socket.
 impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
     fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
         let mut state = self.lock();
@@ -173,6 +176,7 @@ impl<I: AsyncWrite + Unpin> State<I> {
             self.unsent = written.map(|()| None);
             return Poll::Ready(written);
         }
+
         if unsent.bytes.len() < before {
             unsent.stall.as_mut().reset(Instant::now() + self.stall_timeout);
         }

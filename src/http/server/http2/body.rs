@@ -14,23 +14,23 @@ use tokio::sync::oneshot;
 use crate::http::server::linger::linger_with;
 
 pub(super) struct RequestBody {
-    /// `None` only while it is dropped.
+    /// This is `None` only while the body is being dropped.
     stream: Option<RecvStream>,
-    /// What is left of its `Content-Length`, to which `h2` holds the client.
-    announced: Option<u64>,
-    /// Told when the body is first read, if the client waits for that.
-    wanted: Option<oneshot::Sender<()>>,
+    /// The unread part of the `Content-Length`, which `h2` enforces.
+    remaining_bytes: Option<u64>,
+    /// Signals the first read of the body, if the client waits for `100 Continue`.
+    first_read: Option<oneshot::Sender<()>>,
 }
 
 impl RequestBody {
     /// The body, and a signal to send `100 Continue` if the client expects it (RFC 9110, section 10.1.1). As over HTTP/1.1, a
     /// request that is refused for its head gets only that response.
     pub(super) fn new(headers: &HeaderMap, stream: RecvStream) -> (Self, Option<oneshot::Receiver<()>>) {
-        let announced = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let remaining_bytes = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let expects =
             headers.get_all(EXPECT).iter().any(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
-        let (wanted, signal) = (expects && !stream.is_end_stream()).then(oneshot::channel).unzip();
-        (Self { stream: Some(stream), announced, wanted }, signal)
+        let (first_read, signal) = (expects && !stream.is_end_stream()).then(oneshot::channel).unzip();
+        (Self { stream: Some(stream), remaining_bytes, first_read }, signal)
     }
 }
 
@@ -39,13 +39,14 @@ impl Body for RequestBody {
     type Error = h2::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        if let Some(wanted) = self.wanted.take() {
-            // Its request may have been answered.
-            let _ = wanted.send(());
+        if let Some(first_read) = self.first_read.take() {
+            // The receiver is gone if the request has already been answered.
+            let _ = first_read.send(());
         }
+
         let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
         let Some(bytes) = ready!(poll_data(stream, cx)).transpose()? else { return Poll::Ready(None) };
-        self.announced = self.announced.map(|left| left.saturating_sub(bytes.len() as u64));
+        self.remaining_bytes = self.remaining_bytes.map(|left| left.saturating_sub(bytes.len() as u64));
         Poll::Ready(Some(Ok(Frame::data(bytes))))
     }
 
@@ -54,7 +55,7 @@ impl Body for RequestBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.announced.map_or_else(SizeHint::default, SizeHint::with_exact)
+        self.remaining_bytes.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
@@ -70,7 +71,7 @@ impl Drop for RequestBody {
     }
 }
 
-/// The next bytes. The client may send as many more.
+/// Reads the next bytes, and returns their size to the client's flow-control window.
 fn poll_data(stream: &mut RecvStream, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
     let Some(bytes) = ready!(stream.poll_data(cx)).transpose()? else { return Poll::Ready(None) };
     stream.flow_control().release_capacity(bytes.len())?;

@@ -39,7 +39,7 @@ impl KeepAlive {
     }
 
     /// Queues a ping if the client has answered the last one, and returns whether it has. Any bytes count as an answer,
-    /// since the real one may wait behind a slow upload.
+    /// since the pong itself may wait behind a slow upload.
     fn ping_if_answered(&mut self, state: &ConnectionState) -> bool {
         let has_answered = state.take_has_read();
         if has_answered {

@@ -38,10 +38,10 @@ use crate::http::server::{CloseReason, HEAD_BYTES_MAX, Server, Service};
 /// The connection preface (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Concurrent requests on one connection. Streams count, and a page may open many.
+/// The most concurrent requests on one connection. This includes streams, of which a page may open many.
 const STREAMS_MAX: u32 = 256;
 
-/// How much of their bodies the requests of a connection may send ahead. The protocol's 64 KiB would slow down large batches.
+/// The flow-control window for request bodies. The protocol's default of 64 KiB would slow down large batches.
 const WINDOW_BYTES: u32 = 1024 * 1024;
 
 /// A client's socket, with or without TLS.
@@ -63,6 +63,7 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
     // `h2` limits the size of heads.
     let socket = Socket::new(socket, first_bytes, Arc::clone(&state), usize::MAX, server.limits.write_stall_timeout);
     let mut socket = SharedSocket::new(socket);
+
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         // Behind a proxy, all clients of a connection may give up on a busy node at once. Beyond this, `h2` closes it.
@@ -72,7 +73,9 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
         .initial_connection_window_size(WINDOW_BYTES)
         .handshake(socket.clone());
     let admission = ConnectionAdmission::new(&server.admission, remote, share);
-    let (mut handshake, server) = (Box::pin(handshake), Arc::clone(server));
+    let mut handshake = Box::pin(handshake);
+    let server = Arc::clone(server);
+
     async move {
         let opened = poll_fn(|cx| {
             handshake
@@ -82,11 +85,13 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
         });
         let Ok(connection) = opened.await.inspect_err(log_failure) else { return CloseReason::Client };
         drop(handshake);
+
         let client = Client { remote, admission, state: &state, server: &server };
         let ping_timer = Box::pin(sleep(PING_INTERVAL));
         let mut http2 = Http2 { connection, ping_timer, client, has_writes, has_yielded: false };
         let reason = drive(&mut http2, &state, remote, &server).await.err().unwrap_or(CloseReason::Client);
         drop(http2);
+
         if reason != CloseReason::Stalled {
             Box::pin(server.abort.run_until_cancelled(linger(&mut socket))).await;
         }
@@ -129,13 +134,16 @@ impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
             self.client.state.write_stalled();
             return Poll::Ready(CloseReason::Stalled);
         }
-        // On the threads of streams, this task would run right after the one that woke it, and write each frame by itself.
+
+        // A busy connection yields once, so that frames accumulate. On the stream runtime, this task would otherwise run
+        // right after the task that woke it, and write each frame separately.
         self.has_yielded =
             !self.has_yielded && self.connection.has_many_responses() && !self.has_writes.load(Ordering::Relaxed);
         if self.has_yielded {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         while let Some((request, respond)) = ready!(self.connection.poll_accept(cx)) {
             self.has_writes.fetch_or(!request.method().is_safe(), Ordering::Relaxed);
             request::spawn(request, respond, &self.connection, &self.client);

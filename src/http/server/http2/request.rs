@@ -21,7 +21,8 @@ use crate::domain::Timestamp;
 use crate::http::server::sse_writer::{SseWriter, Transport};
 use crate::http::server::{CloseReason, Service, ServiceResponse};
 
-/// A request that its client has reset no longer counts for `h2`, while its task may have yet to notice that.
+/// The most request tasks for one connection. `h2` stops counting a request when the client resets it, but its task may
+/// still be running.
 const TASKS_MAX: usize = 2 * STREAMS_MAX as usize;
 
 pub(super) fn spawn<S: Service, I: Io>(
@@ -33,12 +34,16 @@ pub(super) fn spawn<S: Service, I: Io>(
     if connection.responses() >= TASKS_MAX {
         return respond.send_reset(Reason::REFUSED_STREAM);
     }
-    let (in_flight, server) = (client.state.begin_request(Version::HTTP_2), Arc::clone(client.server));
+
+    let in_flight = client.state.begin_request(Version::HTTP_2);
+    let server = Arc::clone(client.server);
     let (mut head, stream) = request.into_parts();
     server.identify(&mut head, client.remote, &client.admission);
+
     // When thousands of streams reconnect at once, publishes must not queue behind their requests.
     let is_stream = head.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
     let runtime = if is_stream { &client.server.stream_runtime } else { &client.server.request_runtime };
+
     let (body, is_body_wanted) = RequestBody::new(&head.headers, stream);
     let request = Request::from_parts(head, Body::new(body));
     let connection = Arc::clone(connection);
@@ -48,28 +53,34 @@ pub(super) fn spawn<S: Service, I: Io>(
             () = until_reset(&mut respond, is_body_wanted) => return,
             response = server.service.handle(request) => response,
         };
+
         let stall_timeout = server.limits.write_stall_timeout;
         // The head is only queued, so that it usually shares a write with the start of the body.
-        let begin = move |head, is_whole| {
-            let stream = respond.send_response(with_date(head), is_whole).ok()?;
+        let send_head = move |head, is_head_only| {
+            let stream = respond.send_response(with_date(head), is_head_only).ok()?;
             Some(Responder::new(stream, connection, stall_timeout, in_flight))
         };
+
         match response {
             ServiceResponse::Complete(response) => {
                 let (mut head, body) = response.into_parts();
-                let is_whole = body.is_end_stream();
-                if let Some(length) = body.size_hint().exact().filter(|_| !is_whole) {
+                let is_head_only = body.is_end_stream();
+                if let Some(length) = body.size_hint().exact()
+                    && !is_head_only
+                {
                     head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
                 }
-                if let Some(responder) = begin(head, is_whole).filter(|_| !is_whole) {
-                    // The client has gone, or was told.
+                if let Some(responder) = send_head(head, is_head_only)
+                    && !is_head_only
+                {
+                    // After an error, either the client has gone, or the response has already been reset.
                     let _ = write_body(body, &responder).await;
                 }
             }
-            // In a new task, which is small: there may be thousands, mostly idle.
+            // The stream moves to a new, smaller task, since there may be thousands of mostly idle streams.
             ServiceResponse::Stream(response) => {
                 let (head, stream) = response.into_parts();
-                let Some(responder) = begin(head, false) else { return };
+                let Some(responder) = send_head(head, false) else { return };
                 let mut writer = SseWriter { transport: Arc::new(responder), stream, abort: server.abort.clone() };
                 server.tasks.spawn_on(async move { writer.run().await }, &server.stream_runtime);
             }
@@ -78,7 +89,8 @@ pub(super) fn spawn<S: Service, I: Io>(
     client.server.tasks.spawn_on(handle, runtime);
 }
 
-/// Waits until the client resets the request. Meanwhile, asks a client that waits for it to send the body.
+/// Waits until the client resets the request. Meanwhile, sends `100 Continue` when the route first reads the body, if the
+/// client expects that.
 async fn until_reset(respond: &mut SendResponse<Data>, is_body_wanted: Option<oneshot::Receiver<()>>) {
     if let Some(is_body_wanted) = is_body_wanted {
         tokio::select! {
@@ -111,9 +123,11 @@ async fn write_body<I: Io>(mut body: Body, responder: &Responder<I>) -> Result<(
             responder.reset(Reason::INTERNAL_ERROR);
             return Ok(());
         };
+
         // No route sends trailers.
-        let (bytes, is_last) = (frame.into_data().unwrap_or_default(), body.is_end_stream());
-        responder.write_piece(bytes, is_last).await?;
+        let bytes = frame.into_data().unwrap_or_default();
+        let is_last = body.is_end_stream();
+        responder.write_chunk(bytes, is_last).await?;
         if is_last {
             return Ok(());
         }

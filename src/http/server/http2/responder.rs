@@ -1,7 +1,7 @@
 //! Writes the body of one HTTP/2 response.
 //!
-//! `h2` would queue any amount. So it gets one piece at a time, and the next when flow control and the socket have let that
-//! one pass.
+//! `h2` would queue any amount of data. So it gets one chunk at a time, and the next only once flow control and the socket
+//! have let the previous chunk pass.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -31,16 +31,17 @@ pub(super) struct Responder<I> {
     _in_flight: InFlight,
 }
 
-/// How much of the last piece `h2` still holds, and who waits for that to change.
+/// How much of the last chunk `h2` still holds, and who waits for that to change.
 #[derive(Default)]
 struct Unsent {
     bytes: AtomicUsize,
-    /// `h2` has thrown them away. After a response's last piece, nothing else tells that the client has gone.
+    /// Whether `h2` has dropped the chunk unsent. After a response's last chunk, this is the only sign that the client has
+    /// gone.
     is_discarded: AtomicBool,
     task: AtomicWaker,
 }
 
-/// A piece of a body, which reports how much of it `h2` has taken.
+/// A chunk of a body, which reports how much of it `h2` has taken.
 pub(super) struct Data {
     bytes: Bytes,
     unsent: Arc<Unsent>,
@@ -81,11 +82,11 @@ impl<I: Io> Responder<I> {
         Self { stream: Mutex::new(stream), unsent: Arc::default(), connection, stall_timeout, _in_flight: in_flight }
     }
 
-    /// Waits for the last piece, and then writes this one.
-    pub(super) async fn write_piece(&self, bytes: Bytes, is_last: bool) -> Result<(), CloseReason> {
-        self.sent().await?;
+    /// Waits until the previous chunk is sent, and then writes this one.
+    pub(super) async fn write_chunk(&self, bytes: Bytes, is_last: bool) -> Result<(), CloseReason> {
+        self.wait_until_sent().await?;
         self.send(bytes, is_last)?;
-        self.sent().await
+        self.wait_until_sent().await
     }
 
     /// Tells the client that the response is incomplete.
@@ -99,8 +100,9 @@ impl<I: Io> Responder<I> {
         self.connection.write(|| self.lock().send_data(data, is_last)).map_err(|_| CloseReason::Client)
     }
 
-    /// Waits until nothing is unsent. A client that takes nothing for too long loses this response, and keeps its others.
-    async fn sent(&self) -> Result<(), CloseReason> {
+    /// Waits until `h2` has taken the whole chunk. If that stalls for too long, only this response is reset, and not the
+    /// connection.
+    async fn wait_until_sent(&self) -> Result<(), CloseReason> {
         while let before @ 1.. = self.unsent_bytes() {
             let progress = poll_fn(|cx| {
                 self.unsent.task.register(cx.waker());
@@ -109,6 +111,7 @@ impl<I: Io> Responder<I> {
                 }
                 if self.unsent_bytes() < before { Poll::Ready(Ok(())) } else { self.poll_closed(cx).map(Err) }
             });
+
             // Boxed, since most writes don't wait.
             let Ok(progress) = Box::pin(timeout(self.stall_timeout, progress)).await else {
                 self.reset(Reason::CANCEL);
@@ -130,7 +133,7 @@ impl<I: Io> Responder<I> {
 
 impl<I: Io> Transport for Responder<I> {
     fn write(&self, chunk: &Chunk) -> impl Future<Output = Result<(), CloseReason>> + Send {
-        self.write_piece(chunk.sse_bytes(), false)
+        self.write_chunk(chunk.sse_bytes(), false)
     }
 
     fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<CloseReason> {
@@ -138,11 +141,12 @@ impl<I: Io> Transport for Responder<I> {
     }
 
     fn end(&self) -> impl Future<Output = Result<(), CloseReason>> + Send {
-        self.write_piece(Bytes::new(), true)
+        self.write_chunk(Bytes::new(), true)
     }
 }
 
-/// The broker's writes. If one gets stuck, the stream's task notices with its next message or keep-alive.
+/// Lets the broker write directly. If such a write gets stuck, the stream's task notices with its next message or
+/// keep-alive.
 impl<I: Io> Sink for Responder<I> {
     fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
         self.unsent_bytes() == 0 && self.send(chunk.sse_bytes(), false).is_ok()

@@ -25,26 +25,26 @@ use crate::http::server::shared_socket::SharedSocket;
 const DIRECT_RESPONSES_MAX: usize = 4;
 
 tokio::task_local! {
-    /// Set while a frame is queued by one who then writes it.
+    /// This is set while a task queues a frame that it will then write itself.
     static WILL_WRITE: ();
 }
 
 /// The connection's task holds one reference, and so does each response in flight.
 pub(super) struct SharedConnection<I> {
-    /// `None` once it is closed.
+    /// This is `None` once the connection is closed.
     connection: Mutex<Option<Connection<SharedSocket<I>, Data>>>,
     keep_alive: parking_lot::Mutex<KeepAlive>,
     state: Arc<ConnectionState>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
-    target: Arc<UnlessWriting>,
+    target: Arc<ConnectionWaker>,
 }
 
 /// Wakes a task, unless the cause is a frame that is about to be written anyway.
 #[derive(Default)]
-struct UnlessWriting(AtomicWaker);
+struct ConnectionWaker(AtomicWaker);
 
-impl Wake for UnlessWriting {
+impl Wake for ConnectionWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -58,12 +58,13 @@ impl Wake for UnlessWriting {
 
 impl<I: Io> SharedConnection<I> {
     pub(super) fn new(mut connection: Connection<SharedSocket<I>, Data>, state: Arc<ConnectionState>) -> Self {
-        let target = Arc::<UnlessWriting>::default();
+        let target = Arc::<ConnectionWaker>::default();
         let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here")).into();
         Self { connection: Mutex::new(Some(connection)), keep_alive, state, task: Arc::clone(&target).into(), target }
     }
 
-    /// For the connection's task: reads and writes. `None` when the connection has ended.
+    /// Reads and writes on behalf of the connection's task. Returns the next request, or `None` once the connection has
+    /// ended.
     pub(super) fn poll_accept(&self, cx: &Context<'_>) -> Poll<Option<(Request<RecvStream>, SendResponse<Data>)>> {
         self.target.0.register(cx.waker());
         let mut connection = self.lock();
@@ -75,17 +76,24 @@ impl<I: Io> SharedConnection<I> {
     /// Calls `queue`, which queues frames, and writes them if that is possible without waiting. Otherwise the connection's
     /// task does. Nothing is read, so what a client sends costs only that task's time.
     pub(super) fn write<T>(self: &Arc<Self>, queue: impl FnOnce() -> T) -> T {
-        let Some(Ok(mut slot)) = (!self.has_many_responses()).then(|| self.connection.try_lock()) else {
+        if self.has_many_responses() {
+            return queue();
+        }
+        let Ok(mut slot) = self.connection.try_lock() else {
             return queue();
         };
         let Some(connection) = slot.as_mut() else { return queue() };
+
         let queued = WILL_WRITE.sync_scope((), || {
             self.keep_alive.lock().piggyback(&self.state);
             queue()
         });
+
         let mut cx = Context::from_waker(&self.task);
         if let Poll::Ready(ended) = self.state.write_only(|| connection.poll_closed(&mut cx)) {
-            ended.as_ref().err().inspect(|error| log_failure(error));
+            if let Err(error) = &ended {
+                log_failure(error);
+            }
             *slot = None;
             self.task.wake_by_ref();
         }
@@ -107,7 +115,7 @@ impl<I: Io> SharedConnection<I> {
         self.responses() > DIRECT_RESPONSES_MAX
     }
 
-    /// Why a response has ended that the node didn't end.
+    /// The reason to report for a response that was cut off by its client or its connection.
     pub(super) fn close_reason(&self) -> CloseReason {
         if self.state.is_stalled() { CloseReason::Stalled } else { CloseReason::Client }
     }
