@@ -19,7 +19,7 @@ use prometheus_client::registry::{Registry, Unit};
 use tokio::time::Instant;
 
 use super::Problem;
-use super::limits::{Limit, Refusals, Refusing};
+use super::limits::{Limit, RecentRefusals, Refusals};
 use super::server::CloseReason;
 use crate::health::Counters;
 use crate::histogram::DurationHistogram;
@@ -225,7 +225,7 @@ impl Metrics {
     }
 
     /// The limits that have refused clients lately.
-    pub(crate) fn refusing(&self) -> BTreeMap<Limit, Refusing> {
+    pub(crate) fn refusing(&self) -> BTreeMap<Limit, RecentRefusals> {
         self.recent_refusals.recent()
     }
 

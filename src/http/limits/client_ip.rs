@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 /// The other end of a connection, or the client that a trusted proxy names.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Remote {
-    /// Port 0 if a proxy has named none.
+    /// The port is 0 if a proxy has forwarded only the IP address.
     pub(crate) address: SocketAddr,
-    /// `None` if limits don't apply: to trusted proxies, and by default to loopback.
+    /// The key for the per-address limits. It is `None` for trusted proxies and, by default, for loopback, which are exempt.
     pub(crate) rate_limit_ip: Option<ClientIp>,
     /// Whether the connection is from a trusted proxy.
     pub(crate) is_proxied: bool,
@@ -20,7 +20,7 @@ impl fmt::Display for Remote {
     }
 }
 
-/// An IPv4 address, or the /64 of an IPv6 address: a customer is usually given all of it.
+/// An IPv4 address, or the /64 prefix of an IPv6 address, since one customer usually has a whole /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ClientIp(IpAddr);
 

@@ -23,7 +23,7 @@ impl<K: Clone + Eq + Hash> ConcurrencyLimit<K> {
         Arc::new(Self { max_per_key, acquired: Mutex::default() })
     }
 
-    /// `None`: the key has reached its limit.
+    /// Returns `None` if the key has reached its limit.
     pub(crate) fn acquire(self: &Arc<Self>, key: K) -> Option<Permit<K>> {
         let mut acquired = self.acquired.lock().unwrap_or_else(PoisonError::into_inner);
         let count = acquired.entry(key.clone()).or_default();

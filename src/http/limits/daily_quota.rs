@@ -16,10 +16,16 @@ impl DailyQuota {
         Self(per_day.map(f64::from).map(|per_day| Arc::new(TokenBuckets::new(per_day / DAY.as_secs_f64(), per_day))))
     }
 
+    /// Charges an amount to a user's quota.
+    ///
     /// # Errors
-    /// How long it is until there is room. `None` if the amount exceeds the whole quota.
+    /// The quota has too little left. The error is the time until it has enough, or `None` if the amount exceeds the whole
+    /// quota.
     pub(in crate::http) fn take(&self, user: &RateLimitKey, amount: usize) -> Result<(), Option<Duration>> {
-        match self.0.as_ref().filter(|_| amount > 0) {
+        if amount == 0 {
+            return Ok(());
+        }
+        match &self.0 {
             Some(buckets) if amount > buckets.burst() => Err(None),
             Some(buckets) if !buckets.take(user.clone(), amount) => Err(Some(buckets.wait(user, amount))),
             Some(_) | None => Ok(()),
@@ -28,7 +34,7 @@ impl DailyQuota {
 
     pub(in crate::http) fn give_back(&self, user: &RateLimitKey, amount: usize) {
         if let Some(buckets) = &self.0 {
-            // Only what exceeds the burst is forgiven.
+            // `forgive` refunds only the part of a charge that exceeds the burst, so the burst is added to the charge.
             buckets.forgive(user, buckets.burst() + amount, amount);
         }
     }

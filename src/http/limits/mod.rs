@@ -16,7 +16,7 @@ pub(super) use self::client_ip::{ClientIp, Remote};
 pub(super) use self::concurrency::{ConcurrencyLimit, Permit};
 use self::daily_quota::DailyQuota;
 pub(crate) use self::proxies::{Proxies, is_forwarded};
-pub(crate) use self::refusals::{Limit, Refusals, Refusing};
+pub(crate) use self::refusals::{Limit, RecentRefusals, Refusals};
 pub(super) use crate::token_buckets::TokenBuckets;
 
 /// Seconds' worth of messages that may be published at once.
@@ -43,7 +43,7 @@ impl fmt::Display for RateLimitKey {
 #[derive(Clone, Debug, Default)]
 pub struct RateLimiter {
     buckets: Option<Arc<TokenBuckets<RateLimitKey>>>,
-    /// It counts the bytes of publishes, or the topics among creations.
+    /// The daily quota, which counts bytes in the limiter for publishes, and topics in the limiter for creations.
     pub(super) quota: DailyQuota,
 }
 
@@ -75,7 +75,7 @@ impl RateLimiter {
         key().is_none_or(|key| buckets.take(key, amount))
     }
 
-    /// The most that the client can take without a debt, if it is limited.
+    /// The most tokens that the client can take without going into debt, or `None` if it isn't limited.
     pub(super) fn burst(&self, key: Option<&RateLimitKey>) -> Option<usize> {
         key.and(self.buckets.as_ref()).map(|buckets| buckets.burst())
     }
@@ -95,7 +95,9 @@ impl RateLimiter {
     /// Returns tokens that were taken.
     pub(super) fn give_back(&self, key: Option<RateLimitKey>, amount: usize) {
         if let Some((buckets, key)) = self.buckets.as_ref().zip(key) {
-            (0..amount).for_each(|_| buckets.give_back(&key));
+            for _ in 0..amount {
+                buckets.give_back(&key);
+            }
         }
     }
 }
@@ -105,7 +107,7 @@ impl RateLimiter {
 pub struct StreamLimit(Arc<ConcurrencyLimit<RateLimitKey>>);
 
 impl StreamLimit {
-    /// With at most `max` streams per client.
+    /// Allows at most `max` streams per client.
     #[must_use]
     pub fn new(max: usize) -> Self {
         Self(ConcurrencyLimit::new(max))

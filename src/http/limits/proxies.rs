@@ -16,9 +16,10 @@ const USUAL_HEADERS: [&str; 3] = [X_FORWARDED_FOR, "forwarded", "x-real-ip"];
 /// The addresses that stand for many clients, and so are not limited as one.
 #[derive(Debug, Default)]
 pub(crate) struct Proxies {
-    /// Their headers name the client.
+    /// The networks of the proxies whose forwarding headers are trusted.
     pub(crate) trusted: Vec<IpNet>,
-    /// The only header that does so, in lower case. `None`: `Forwarded` and `X-Forwarded-For`, where they agree.
+    /// The only header that names the client, in lower case. If it is unset, `Forwarded` and `X-Forwarded-For` are used,
+    /// provided that they agree.
     pub(crate) header: Option<String>,
     /// See [`crate::http::Limits::limits_loopback`].
     pub(crate) limits_loopback: bool,
@@ -26,10 +27,10 @@ pub(crate) struct Proxies {
 
 /// What one kind of header says about the client.
 #[derive(Clone, Copy)]
-enum Named {
-    Nobody,
-    Client(SocketAddr),
-    /// Something that is not an address.
+enum ForwardedClient {
+    Absent,
+    Address(SocketAddr),
+    /// The header holds no valid address, or two headers disagree.
     Unknown,
 }
 
@@ -46,34 +47,38 @@ impl Proxies {
 
     /// The client of a request on a connection from `peer`.
     pub(crate) fn client(&self, peer: Remote, headers: &HeaderMap) -> Remote {
-        // Each may be the operator's mistake, or a stranger's doing, who must not be able to fill the log.
+        // Each warning is logged only once, since a client may be able to trigger it and must not fill the log.
         static UNTRUSTED: Once = Once::new();
         static MISSING: Once = Once::new();
         static UNCLEAR: Once = Once::new();
+
         if !peer.is_proxied {
             if !self.trusted.is_empty() && headers.contains_key(X_FORWARDED_FOR) {
                 UNTRUSTED.call_once(|| warn!(client = %peer, "ignoring X-Forwarded-For: this is no --trusted-proxy"));
             }
             return peer;
         }
+
         let named = match &self.header {
             Some(header) => self.last_untrusted(headers, header),
-            None => self.agreed(headers),
+            None => self.client_in_both_headers(headers),
         };
         match named {
-            Named::Client(address) => Remote { is_proxied: true, ..self.remote(address) },
-            Named::Nobody => {
-                // A request that has none of the usual ones either is the proxy's own, such as a health check.
+            ForwardedClient::Address(address) => Remote { is_proxied: true, ..self.remote(address) },
+            ForwardedClient::Absent => {
+                // A request without any of the usual forwarding headers is the proxy's own, such as a health check.
                 let names_client = || USUAL_HEADERS.into_iter().any(|name| headers.contains_key(name));
-                if let Some(header) = self.header.as_ref().filter(|_| names_client()) {
+                if let Some(header) = &self.header
+                    && names_client()
+                {
                     MISSING.call_once(|| {
                         warn!(client = %peer, header, "a forwarded request lacks the --trusted-proxy-header: not limiting it by address");
                     });
                 }
                 peer
             }
-            // Such requests share one limit.
-            Named::Unknown => {
+            // Requests from unknown clients share the limits of the proxy's address.
+            ForwardedClient::Unknown => {
                 UNCLEAR.call_once(|| {
                     if let Some(header) = &self.header {
                         warn!(client = %peer, header, "the --trusted-proxy-header holds no address: limiting this proxy as one client");
@@ -90,21 +95,25 @@ impl Proxies {
         }
     }
 
-    /// Most proxies pass on the header that they don't set, so either may be made up, even if the other names only proxies.
-    fn agreed(&self, headers: &HeaderMap) -> Named {
+    /// The client on which `Forwarded` and `X-Forwarded-For` agree. Most proxies set one of them and pass the other on, so
+    /// either may be forged, even if the other names only proxies.
+    fn client_in_both_headers(&self, headers: &HeaderMap) -> ForwardedClient {
         match [FORWARDED.as_str(), X_FORWARDED_FOR].map(|name| self.last_untrusted(headers, name)) {
-            [named, Named::Nobody] | [Named::Nobody, named] => named,
-            [Named::Client(one), Named::Client(other)] if one.ip() == other.ip() => Named::Client(one),
-            _ => Named::Unknown,
+            [named, ForwardedClient::Absent] | [ForwardedClient::Absent, named] => named,
+            [ForwardedClient::Address(one), ForwardedClient::Address(other)] if one.ip() == other.ip() => {
+                ForwardedClient::Address(one)
+            }
+            _ => ForwardedClient::Unknown,
         }
     }
 
-    /// Each proxy appends the address that it sees, so whatever is left of an untrusted one may be made up.
-    fn last_untrusted(&self, headers: &HeaderMap, name: &str) -> Named {
+    /// The rightmost address in a header that isn't a trusted proxy's, or the leftmost if all are trusted. Each proxy
+    /// appends the address that it sees, so the entries before an untrusted address may be forged.
+    fn last_untrusted(&self, headers: &HeaderMap, name: &str) -> ForwardedClient {
         let parse = if name == FORWARDED.as_str() { forwarded_for } else { address };
-        let mut named = Named::Nobody;
+        let mut named = ForwardedClient::Absent;
         for hop in entries(headers, name).map(parse) {
-            named = hop.map_or(Named::Unknown, Named::Client);
+            named = hop.map_or(ForwardedClient::Unknown, ForwardedClient::Address);
             if !hop.is_some_and(|hop| self.trusts(hop)) {
                 break;
             }
@@ -123,7 +132,8 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| is_of_proxy(name.as_str()))
 }
 
-/// The entries of a list, last first. Quotes don't protect commas: one that a client leaves open would hide a proxy's entry.
+/// The comma-separated entries of a header, last first. Quotes are ignored, because a client could otherwise hide a proxy's
+/// entry by leaving a quote open.
 fn entries<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let lines = headers.get_all(name).into_iter().rev();
     lines
@@ -132,15 +142,16 @@ fn entries<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [
         .filter(|entry| !entry.is_empty())
 }
 
-/// The `for` of an element of `Forwarded` (RFC 7239, section 4). The client may have chosen the text of other parameters,
-/// such as `host`, so an element that seems to have two names nobody.
+/// Parses the `for` parameter of an element of `Forwarded` (RFC 7239, section 4). An element with two of them is invalid,
+/// since the client may have injected one through another parameter, such as `host`.
 fn forwarded_for(element: &[u8]) -> Option<SocketAddr> {
     let pairs = element.split(|byte| *byte == b';').filter_map(|pair| pair.trim_ascii().split_at_checked("for=".len()));
     let mut values = pairs.filter(|(name, _)| name.eq_ignore_ascii_case(b"for=")).map(|(_, value)| value);
-    address(values.next().filter(|_| values.next().is_none())?)
+    let value = values.next()?;
+    if values.next().is_some() { None } else { address(value) }
 }
 
-/// An address, perhaps in quotes, in brackets or with a port. Port 0 if it has none.
+/// Parses an address that may have quotes, brackets or a port. A missing port becomes 0.
 fn address(text: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(text).ok()?.trim_matches('"');
     // A port may be obfuscated (RFC 7239, section 6.3).

@@ -1,4 +1,4 @@
-//! Which limits refuse clients, so that none does so in silence.
+//! Tracks which limits are rejecting clients, so that the operator is told about each of them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,11 +8,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// A limit is logged again if it has refused nobody for this long, and reported until then. Refused streams retry within seconds.
+/// A limit is reported until it has rejected nobody for this long. Its next rejection is then logged again. Rejected streams
+/// retry within seconds.
 const QUIET_AFTER: Duration = Duration::from_secs(30);
 
-/// A limit that refuses in this many different seconds keeps refusing. Fewer are a burst.
-const SECONDS_MIN: u32 = 3;
+/// Rejections count as lasting once they have occurred in this many different seconds. Anything shorter is a burst.
+const LASTING_SECONDS_MIN: u32 = 3;
 
 /// A limit that the operator sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,14 +48,16 @@ impl Limit {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<Limit, Refusing>>);
+pub(crate) struct Refusals(Mutex<BTreeMap<Limit, RecentRefusals>>);
 
-/// A limit that has refused lately.
+/// The recent rejections by one limit, sampled at most once a second.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusing {
-    /// When the last second with refusals began, and who was refused then.
+pub(crate) struct RecentRefusals {
+    /// The time of the last sampled rejection.
     at: Instant,
+    /// The client of the last sampled rejection.
     pub(crate) client: String,
+    /// The number of seconds that had a rejection.
     seconds: u32,
 }
 
@@ -66,28 +69,29 @@ impl Refusals {
             Some(last) => last.seconds.saturating_add(1),
             None => 1,
         };
-        refusing.insert(limit, Refusing { at: Instant::now(), client: client.to_string(), seconds });
+        refusing.insert(limit, RecentRefusals { at: Instant::now(), client: client.to_string(), seconds });
         drop(refusing);
+
         if seconds == 1 {
             warn!(%client, "the limit --{} has refused a client", limit.setting());
         }
     }
 
-    /// The limits that have refused lately.
-    pub(crate) fn recent(&self) -> BTreeMap<Limit, Refusing> {
+    /// The limits that have rejected a client within [`QUIET_AFTER`].
+    pub(crate) fn recent(&self) -> BTreeMap<Limit, RecentRefusals> {
         self.lock().clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Limit, Refusing>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Limit, RecentRefusals>> {
         let mut refusing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         refusing.retain(|_, last| last.at.elapsed() < QUIET_AFTER);
         refusing
     }
 }
 
-impl Refusing {
+impl RecentRefusals {
     pub(crate) fn is_lasting(&self) -> bool {
-        self.seconds >= SECONDS_MIN
+        self.seconds >= LASTING_SECONDS_MIN
     }
 }
 
@@ -100,7 +104,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refusals_last_if_they_are_more_than_a_burst() {
         let refusals = Refusals::default();
-        let lasting = || refusals.recent().get(&Limit::PublishRate).map(Refusing::is_lasting);
+        let lasting = || refusals.recent().get(&Limit::PublishRate).map(RecentRefusals::is_lasting);
         for expected in [false, false, true] {
             (0..100).for_each(|_| refusals.record(Limit::PublishRate, &"ada"));
             assert_eq!(lasting(), Some(expected));
