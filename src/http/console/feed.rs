@@ -26,13 +26,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a sample is shared with other consoles.
 const MAX_AGE: Duration = Duration::from_millis(500);
 
-/// Topics in a sample, the first by name. The page requests others by prefix.
+/// The most topics in a sample, which has the first ones by name. The page requests others by prefix.
 const TOPICS_MAX: usize = 200;
 
-/// The history in each sample after the first. It overlaps, so that a page may miss some samples.
+/// How much history each sample after the first contains. The samples overlap, so a page that misses a few has no gap.
 const RECENT: Duration = Duration::from_secs(15);
 
-/// Shared by all open consoles.
+/// Takes the samples that all open consoles share.
 #[derive(Clone, Debug)]
 pub(super) struct Sampler {
     started: Instant,
@@ -57,11 +57,13 @@ impl Sampler {
 
     /// Sends samples until the server stops or the caller's token expires or is revoked.
     ///
-    /// The first has the whole history. Behind a load balancer, a second request would get that of another node.
+    /// The first sample has the whole history, because a separate request for it might reach another node behind a load
+    /// balancer.
     pub(super) fn open(self, app: Arc<App>, caller: &Caller) -> Response {
         let first = event(&Sample::take(&app, self.time_ms(), Timestamp::default()));
         let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let events =
             stream::unfold((self, app, caller.stream_auth(), ticks), async |(sampler, app, auth, mut ticks)| {
                 tokio::select! {
@@ -84,6 +86,7 @@ impl Sampler {
         if let Some((_, event)) = newest().as_ref().filter(|(at, _)| at.elapsed() < MAX_AGE) {
             return event.clone();
         }
+
         let event = event(&Sample::take(app, self.time_ms(), Timestamp::now().minus(RECENT)));
         *newest() = Some((Instant::now(), event.clone()));
         event

@@ -5,7 +5,7 @@ use crate::http::asset::{Asset, asset};
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// Name, media type and text.
+/// A file's name, media type and content.
 type File = (&'static str, &'static str, Asset);
 
 macro_rules! console_file {

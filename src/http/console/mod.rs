@@ -27,13 +27,13 @@ use super::{App, ErrorCode, Origin, Problem};
 use crate::api::feed::History;
 use crate::domain::Timestamp;
 
-/// Its links are relative to `/console`, so that a proxy can serve the node below any path.
+/// The console's page. Its links are relative to `/console`, so that a proxy can serve the node below any path.
 const HTML: Asset = asset!("console/index.html");
 
 /// The landing page at `/`.
 const HOME: Asset = asset!("console/home.html");
 
-/// Sent with every file. Without caching, browsers never mix files of two versions.
+/// The headers of every file. They disable caching, so that browsers never mix files of two versions.
 pub(super) const HEADERS: [(HeaderName, &str); 4] = [
     (CACHE_CONTROL, "no-cache"),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -71,6 +71,7 @@ async fn history(State(app): State<Arc<App>>, _: Admin) -> Json<History> {
 async fn page(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, Problem> {
     let text = HTML.read()?;
     let text = if uri.path().ends_with('/') { text.replace("\"./", "\"../") } else { text.into_owned() };
+
     // If the node requires tokens, this public page must not reveal the addresses of other nodes, and the token that
     // the user enters must not be sent to them.
     let is_open = app.options.auth.is_none();
@@ -78,7 +79,7 @@ async fn page(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, Problem
     Ok(html(text, nodes.into_iter().flatten()))
 }
 
-/// A page that may connect to these nodes.
+/// Responds with a page whose content security policy allows connections to these nodes.
 fn html(text: String, nodes: impl Iterator<Item = String>) -> Response {
     let policy = (CONTENT_SECURITY_POLICY, policy(nodes));
     (HEADERS, [policy], [(CONTENT_TYPE, "text/html; charset=utf-8")], text).into_response()

@@ -26,7 +26,7 @@ fn step_html(step: &Step<'_>) -> String {
     }
 }
 
-/// `tabindex` makes a wide block scrollable by keyboard.
+/// Renders one highlighted block. `tabindex` makes a wide block scrollable by keyboard.
 fn block(language: &str, code: &str) -> String {
     let code = match grammar(language) {
         Some(grammar) => highlight(grammar, code).into_iter().map(span_html).collect(),
@@ -36,7 +36,7 @@ fn block(language: &str, code: &str) -> String {
     format!("<pre tabindex=\"0\"><code>{code}</code></pre>\n")
 }
 
-/// `language` may be the extension of a file. One that the library lacks gets the rules of a similar one.
+/// The grammar for a language or a file extension. A language that the highlighter lacks gets a similar grammar.
 fn grammar(language: &str) -> Option<Lang> {
     Some(match language {
         "sh" | "env" | "nginx" | "haproxy" | "caddyfile" => Lang::Bash,
@@ -58,7 +58,7 @@ fn span_html(span: Span<'_>) -> String {
     }
 }
 
-/// The style sheet draws the marker, so that it isn't copied with the line.
+/// Renders a line of a diff. The style sheet draws the `+` or `-`, so that it isn't copied with the line.
 fn diff_line_html(line: &str) -> String {
     match line.split_at_checked(1) {
         Some(("+", text)) => format!("<ins>{}</ins>", escaped(text)),

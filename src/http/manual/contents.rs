@@ -135,7 +135,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
     },
 ];
 
-/// What the pages show. Each is served under the name of its file.
+/// The pictures in the pages. Each is served under its file name.
 static PICTURES: &[Picture] = &[
     picture!("docs/console/cluster-node-down.png"),
     picture!("docs/console/cluster-outage.png"),

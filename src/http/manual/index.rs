@@ -21,7 +21,7 @@ pub(super) struct Section {
     code: String,
 }
 
-/// Leaves out the first page, which only leads to the others, and headings that only group sections.
+/// Returns the searchable sections. It leaves out the first page, which only links to the others, and headings without text.
 pub(super) fn sections() -> Result<Vec<Section>, Problem> {
     let mut sections = Vec::new();
     for chapter in CHAPTERS {

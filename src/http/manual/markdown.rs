@@ -6,7 +6,7 @@ use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd, html::pu
 
 use super::contents::{Page, pages, picture_named};
 
-/// The level, the text, and the anchor for links.
+/// A heading's level, text and anchor.
 pub(super) type Heading = (HeadingLevel, String, String);
 
 /// The parsed text and its headings. `root` is the prefix of its links.
@@ -27,7 +27,7 @@ pub(super) fn relative(link: String, root: &str) -> String {
     }
 }
 
-/// The text as HTML.
+/// Escapes text for HTML.
 pub(super) fn escaped(text: &str) -> String {
     let mut html = String::new();
     push_html(&mut html, std::iter::once(Event::Text(text.into())));
@@ -67,10 +67,12 @@ fn target(file: &str, link: &str) -> Option<String> {
     if let Some(path) = link.strip_prefix("http://127.0.0.1:7375/") {
         return Some(format!("/{path}"));
     }
-    // Other servers, and anchors on the same page.
+    // Links to other servers, and to anchors on the same page, stay as they are.
     if link.contains(':') || link.starts_with('#') {
         return Some(link.to_owned());
     }
+
+    // Any other link is a path relative to this file.
     let (path, anchor) = link.split_at(link.find('#').unwrap_or(link.len()));
     let mut found = PathBuf::new();
     for part in Path::new(file).with_file_name(path).components() {
@@ -108,12 +110,14 @@ fn add_anchors(events: &mut [Event<'_>]) -> Vec<Heading> {
                 text.push_str(part);
             }
         }
+
         let kept = text.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
         let plain = kept.collect::<String>().to_lowercase().replace(' ', "-");
         let anchor = match headings.iter().filter(|(_, earlier, _)| *earlier == text).count() {
             0 => plain,
             repeats => format!("{plain}-{repeats}"),
         };
+
         *id = Some(anchor.clone().into());
         headings.push((*level, text, anchor));
     }

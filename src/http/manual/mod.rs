@@ -27,7 +27,7 @@ use super::asset::{Asset, asset};
 use super::console::HEADERS;
 use super::{App, ErrorCode, Problem};
 
-/// The name in its URL, the media type, and the text.
+/// Each asset's name in the URL, media type and content.
 const ASSETS: [(&str, &str, Asset); 4] = [
     ("manual.css", "text/css; charset=utf-8", asset!("src/http/manual/manual.css")),
     ("manual.js", "text/javascript; charset=utf-8", asset!("src/http/manual/manual.js")),
@@ -64,6 +64,7 @@ fn show(name: &str) -> Result<Response, Problem> {
         LazyLock::new(|| pages().map(|page| (page.name, (page, Html::new()))).collect());
     static INDEX_JSON: LazyLock<Result<Bytes, Problem>> =
         LazyLock::new(|| Ok(serde_json::json!(index::sections()?).to_string().into()));
+
     if let Some((_, media_type, text)) = ASSETS.iter().find(|(asset, ..)| *asset == name) {
         return Ok((HEADERS, [(CONTENT_TYPE, *media_type)], text.read()?).into_response());
     }
@@ -77,6 +78,7 @@ fn show(name: &str) -> Result<Response, Problem> {
     if let Some((page, html)) = PAGES.get(name) {
         return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(document);
     }
+
     let target = moved::page(name)?.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
     Ok(Redirect::to(&target).into_response())
 }

@@ -5,12 +5,12 @@ use crate::http::asset::{Asset, asset};
 
 const LIST: Asset = asset!("src/http/manual/moved.txt");
 
-/// Where a whole page is now, relative to `/docs/`.
+/// The new location of a page that has moved, relative to `/docs/`.
 pub(super) fn page(name: &str) -> Result<Option<String>, Problem> {
     Ok(entries(&LIST.read()?).find(|(old, _)| *old == name).map(|(_, new)| new.to_owned()))
 }
 
-/// The anchors that a page had, each with where its section is now.
+/// The former anchors of a page, each with the new location of its section.
 pub(super) fn sections(page: &str) -> Result<Vec<(String, String)>, Problem> {
     let list = LIST.read()?;
     let moved = entries(&list).filter_map(|(old, new)| Some((old.strip_prefix(page)?.strip_prefix('#')?, new)));

@@ -11,7 +11,7 @@ use super::markdown::{Heading, escaped, parsed, relative};
 pub(super) const ROOT_URL_FROM_INDEX_PAGE: &str = "./";
 pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 
-/// The whole page. `moved`: its former anchors, and their targets. `root` is the prefix of its links.
+/// Renders a whole page. `moved` has its former anchors and their targets, and `root` is the prefix of its links.
 pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root: &str) -> String {
     let (events, headings) = parsed(page, markdown, root);
     let mut text = String::new();
@@ -20,13 +20,14 @@ pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root
         // Makes a wide table scrollable by keyboard too.
         .replace("<table>", "<div class=\"table\" tabindex=\"0\"><table>")
         .replace("</table>", "</table></div>");
+
     format!(
         include_str!("page.html"),
         root = root,
         title = escaped(page.label),
         version = env!("CARGO_PKG_VERSION"),
         menu = CHAPTERS.iter().map(|chapter| menu(chapter, page, root)).collect::<String>(),
-        moved = moved.iter().map(|(anchor, target)| signpost(anchor, target, root)).collect::<String>(),
+        moved = moved.iter().map(|(anchor, target)| moved_section_link(anchor, target, root)).collect::<String>(),
         text = text,
         neighbours = neighbours(page, root),
         outline = outline(&headings),
@@ -38,6 +39,7 @@ fn with_code_blocks<'a>(mut events: impl Iterator<Item = Event<'a>>) -> impl Ite
         let event = events.next()?;
         let Event::Start(Tag::CodeBlock(kind)) = &event else { return Some(event) };
         let language: &str = if let CodeBlockKind::Fenced(language) = kind { language } else { "text" };
+
         // Within a list, the text comes line by line. The loop also consumes the end of the block.
         let mut text = String::new();
         while let Some(Event::Text(part)) = events.next() {
@@ -51,14 +53,22 @@ fn with_code_blocks<'a>(mut events: impl Iterator<Item = Event<'a>>) -> impl Ite
 /// security policy forbids `style` attributes.
 fn with_labelled_cells<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
     let mut columns: Vec<(Alignment, String)> = Vec::new();
-    let (mut column, mut is_head) = (0, false);
+    let mut column = 0;
+    let mut is_head = false;
+
     events.map(move |event| {
         match (&event, columns.get_mut(column)) {
             (Event::Start(Tag::Table(alignments)), _) => {
                 columns = alignments.iter().map(|alignment| (*alignment, String::new())).collect();
             }
-            (Event::Start(Tag::TableHead), _) => (column, is_head) = (0, true),
-            (Event::End(TagEnd::TableHead | TagEnd::TableRow), _) => (column, is_head) = (0, false),
+            (Event::Start(Tag::TableHead), _) => {
+                column = 0;
+                is_head = true;
+            }
+            (Event::End(TagEnd::TableHead | TagEnd::TableRow), _) => {
+                column = 0;
+                is_head = false;
+            }
             (Event::End(TagEnd::TableCell), _) => column += 1,
             (Event::Text(text) | Event::Code(text), Some((_, heading))) if is_head => heading.push_str(text),
             (Event::Start(Tag::TableCell), Some((alignment, heading))) => {
@@ -73,8 +83,8 @@ fn with_labelled_cells<'a>(events: impl Iterator<Item = Event<'a>>) -> impl Iter
     })
 }
 
-/// Shown only to who comes with the anchor. The script follows it.
-fn signpost(anchor: &str, target: &str, root: &str) -> String {
+/// A link to a section's new location. It is shown only if the URL has the old anchor, and the page's script follows it.
+fn moved_section_link(anchor: &str, target: &str, root: &str) -> String {
     format!("<a class=\"moved\" id=\"{anchor}\" href=\"{root}docs/{target}\">This section has moved.</a>\n")
 }
 

@@ -25,6 +25,7 @@ fn first_file(script: &str) -> Option<(&str, Step<'_>, &str)> {
     script.match_indices("cat >").find_map(|(at, command)| {
         let (before, after) = script.split_at(at);
         let before = if before.is_empty() || before.ends_with('\n') { before } else { before.strip_suffix(" && ")? };
+
         let (line, body) = after.strip_prefix(command)?.split_once('\n')?;
         let target = line.strip_suffix(" <<'END'")?;
         let (text, rest) = body.split_once("\nEND\n")?;
