@@ -1,13 +1,14 @@
 //! `compress=gzip`: responses that are compressed once for all subscribers.
 //!
-//! A stream is one gzip member (RFC 1952), made of *pieces*: deflate blocks that end at a byte boundary, so that they can follow
-//! each other in any order. A piece may refer to the text just before it, its *dictionary*. Streams that send the same text after
-//! the same dictionary share the [piece](pieces), and so none needs a compressor of its own.
+//! A stream is one gzip member (RFC 1952), made of *fragments*: deflate blocks that end at a byte boundary, so that they can follow
+//! each other in any order. A fragment may refer to the text just before it, its *dictionary*. Streams that send the same text after
+//! the same dictionary share the [fragment](fragments), and so none needs a compressor of its own.
 //!
-//! Compressed sizes can betray a text to somebody who can put words next to it. So only the events of one topic are compressed
-//! together, and not those of an inbox, to which users write who may not read it. Other events are compressed one by one.
+//! Compressed sizes can reveal a secret to an attacker who can place their own text next to it. So only the events of one
+//! topic are compressed together. Inboxes are excluded, because users may write to an inbox that they can't read. All other
+//! events are compressed one by one.
 
-mod pieces;
+mod fragments;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +27,7 @@ use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use self::pieces::Piece;
+use self::fragments::Fragment;
 use super::Problem;
 use super::query::{self, Parameters};
 use crate::broker::{Chunk, ChunkBuffer, Sink};
@@ -36,19 +37,19 @@ use crate::node::{Node, Payer};
 /// The headers of a compressed response.
 pub(super) const HEADERS: [(HeaderName, &str); 2] = [(CONTENT_ENCODING, "gzip"), (VARY, "accept-encoding")];
 
-/// Deflate, and no name, time or operating system.
+/// The gzip header: the method is deflate, and there is no file name, time or operating system.
 const MEMBER_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// An empty stored block. Without it, Go holds back what precedes it.
+/// An empty stored block. Go's decoder holds back the preceding text until it gets one.
 const SYNC_FLUSH: [u8; 5] = [0, 0, 0, 0xff, 0xff];
 
 /// An empty block that is marked as the last one.
 const LAST_BLOCK: [u8; 2] = [3, 0];
 
-/// On its own, a smaller event would hardly shrink.
+/// The smallest event that is compressed individually. A smaller event would hardly shrink.
 const EVENT_BYTES_MIN: usize = 1024;
 
-/// About how much is compressed in a microsecond.
+/// The approximate number of bytes that are compressed in a microsecond.
 pub(super) const BYTES_PER_MICRO: usize = 32;
 
 const STEP_BYTES: usize = 1_000 * BYTES_PER_MICRO;
@@ -91,37 +92,40 @@ pub(super) fn may_share_dictionary(topic: &TopicName) -> bool {
     !topic.is_inbox()
 }
 
-/// Compresses a whole body in steps, which are charged to its client. However many there are, a publish waits for one step.
+/// Compresses a whole body in steps, which are charged to its client. Only one step of any body runs at a time, so a publish
+/// waits for at most one step.
 pub(super) async fn compress(body: &[u8], node: &Node, payer: Payer) -> Vec<u8> {
     const IN_MEMORY: &str = "writing to memory doesn't fail";
-    static TURN: Semaphore = Semaphore::const_new(1);
+    static STEP_PERMIT: Semaphore = Semaphore::const_new(1);
+
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
     for step in body.chunks(STEP_BYTES) {
-        let turn = TURN.acquire().await;
+        let permit = STEP_PERMIT.acquire().await;
         yield_now().await;
         encoder.write_all(step).expect(IN_MEMORY);
-        drop(turn);
+        drop(permit);
         node.pace(payer, step.len() / BYTES_PER_MICRO).await;
     }
     encoder.finish().expect(IN_MEMORY)
 }
 
-/// Compresses the chunks of one stream. As a [`Sink`], it does so for the broker.
+/// Compresses the chunks of one stream. As a [`Sink`], it also compresses the chunks that the broker writes directly.
 #[derive(Default)]
 pub(super) struct Encoder {
     sent: Mutex<Sent>,
     connection: OnceLock<Arc<dyn Sink>>,
 }
 
-/// What the client has got so far.
+/// The state of the gzip member that the client has received so far.
 #[derive(Clone, Default)]
 struct Sent {
     stage: Stage,
     checksum: Hasher,
-    /// Modulo 2^32, as in the trailer.
+    /// The uncompressed size modulo 2^32, as the trailer requires.
     bytes: u32,
-    /// The last piece, and its topic, if nothing has followed it. A stream doesn't keep it in memory.
-    last: Option<(TopicName, Weak<Piece>)>,
+    /// The last fragment and its topic, if nothing has followed it. The reference is weak, so that the cache can free the
+    /// fragment.
+    last: Option<(TopicName, Weak<Fragment>)>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -135,17 +139,17 @@ enum Stage {
 /// A compressed chunk.
 pub(super) struct Encoded {
     pub(super) chunk: Chunk,
-    /// How much of its text no other stream had compressed before.
+    /// The number of bytes that had to be compressed because they weren't in the cache.
     pub(super) fresh_bytes: usize,
 }
 
 impl Encoder {
-    /// The result must be written, and before that of the next call.
+    /// Compresses a chunk. The caller must write every result, in the order of the calls.
     pub(super) fn encode(&self, chunk: &Chunk) -> Encoded {
         self.lock().encode(chunk)
     }
 
-    /// The end of the stream.
+    /// Returns the final block and the gzip trailer.
     pub(super) fn finish(&self) -> Chunk {
         let mut sent = self.lock();
         let mut out = sent.begin();
@@ -160,7 +164,7 @@ impl Encoder {
         self.lock().stage == Stage::Trailer
     }
 
-    /// A sink that compresses for this connection, which is the same in each call.
+    /// Returns a sink that compresses chunks and passes them to `connection`. Every call must pass the same connection.
     pub(super) fn sink(self: &Arc<Self>, connection: &Arc<dyn Sink>) -> Arc<dyn Sink> {
         self.connection.get_or_init(|| Arc::clone(connection));
         self.clone()
@@ -174,7 +178,8 @@ impl Encoder {
 impl Sink for Encoder {
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool {
         let mut sent = self.lock();
-        // A chunk that is refused must leave no trace.
+
+        // The state changes only if the connection accepts the chunk.
         let mut after = sent.clone();
         let encoded = after.encode(chunk).chunk;
         let is_sent = self.connection.get().is_some_and(|connection| connection.try_send(&encoded, position, now));
@@ -193,28 +198,34 @@ impl std::fmt::Debug for Encoder {
 
 impl Sent {
     fn encode(&mut self, chunk: &Chunk) -> Encoded {
-        let (text, last) = (chunk.as_ref(), self.last.take());
+        let text = chunk.as_ref();
+        let last = self.last.take();
         self.checksum.update(text);
         self.bytes = self.bytes.wrapping_add(u32::try_from(text.len()).expect("a chunk is far smaller than 4 GiB"));
+
         let Some(topic) = chunk.topic().filter(|topic| may_share_dictionary(topic) && self.stage == Stage::Header)
         else {
             return self.encode_each_event(text);
         };
-        let before = last.filter(|(before, _)| before == topic).and_then(|(_, piece)| piece.upgrade());
-        let (piece, fresh_bytes) = pieces::get(before.as_deref(), text);
-        self.last = Some((topic.clone(), Arc::downgrade(&piece)));
-        Encoded { chunk: piece.deflated.clone(), fresh_bytes }
+
+        // The previous fragment is the dictionary if it has the same topic and is still in memory.
+        let before = last.filter(|(before, _)| before == topic).and_then(|(_, fragment)| fragment.upgrade());
+        let (fragment, fresh_bytes) = fragments::get(before.as_deref(), text);
+        self.last = Some((topic.clone(), Arc::downgrade(&fragment)));
+        Encoded { chunk: fragment.deflated.clone(), fresh_bytes }
     }
 
     fn encode_each_event(&mut self, mut text: &[u8]) -> Encoded {
-        let (mut out, mut fresh_bytes) = (self.begin(), 0);
+        let mut out = self.begin();
+        let mut fresh_bytes = 0;
         while let Some((small, large, rest)) = split_at_large_event(text) {
             store(small, &mut out);
-            let (piece, fresh) = pieces::get(None, large);
-            out.push(piece.deflated.as_ref());
+            let (fragment, fresh) = fragments::get(None, large);
+            out.push(fragment.deflated.as_ref());
             fresh_bytes += fresh;
             text = rest;
         }
+
         if !text.is_empty() {
             store(text, &mut out);
             out.push(&SYNC_FLUSH);
@@ -222,7 +233,7 @@ impl Sent {
         Encoded { chunk: out.freeze(), fresh_bytes }
     }
 
-    /// A buffer for the next chunk.
+    /// Returns a buffer for the next chunk. The first buffer starts with the gzip header.
     fn begin(&mut self) -> ChunkBuffer {
         let mut out = ChunkBuffer::default();
         if self.stage == Stage::Nothing {
@@ -233,7 +244,8 @@ impl Sent {
     }
 }
 
-/// What precedes the first event that is worth compressing, that event, and the rest. An event ends with its only blank line.
+/// Finds the first event that is worth compressing, and returns the text before it, the event, and the rest. An event ends
+/// with its only blank line.
 fn split_at_large_event(text: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut start = 0;
     while text.len() - start >= EVENT_BYTES_MIN {

@@ -84,7 +84,7 @@ proptest! {
 }
 
 #[test]
-fn streams_share_pieces_once_they_have_the_same_dictionary() {
+fn streams_share_fragments_once_they_have_the_same_dictionary() {
     let (early, also_early, late) = (begun(), begun(), begun());
     let message = |number: u64| chunk(Some("shared"), &event(1_000 + number, 1_000));
     let mut fresh = Vec::new();
@@ -118,10 +118,10 @@ fn a_guess_shrinks_only_beside_a_secret_of_its_own_topic() {
 }
 
 #[test]
-fn texts_with_the_same_checksum_get_their_own_pieces() {
+fn texts_with_the_same_checksum_get_their_own_fragments() {
     let texts = [b"plumless", b"buckeroo"];
     assert_eq!(crc32fast::hash(texts[0]), crc32fast::hash(texts[1]));
-    assert_ne!(pieces::get(None, texts[0]).0.deflated, pieces::get(None, texts[1]).0.deflated);
+    assert_ne!(fragments::get(None, texts[0]).0.deflated, fragments::get(None, texts[1]).0.deflated);
 }
 
 #[test]
