@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
@@ -167,5 +167,9 @@ fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
         .with_protocol_versions(&[&TLS13])
         .and_then(|config| config.with_webpki_verifier(server_verifier).with_client_auth_cert(chain, private));
     let convert = |error| to_tls_error(error, certificate, key);
-    Ok(Configs { client: Arc::new(client.map_err(convert)?), server: Arc::new(server.map_err(convert)?), expires })
+    let mut client = client.map_err(convert)?;
+
+    // A resumed session skips the certificates, so an expired one would keep working until some node restarts.
+    client.resumption = Resumption::disabled();
+    Ok(Configs { client: Arc::new(client), server: Arc::new(server.map_err(convert)?), expires })
 }
