@@ -9,6 +9,7 @@
 //! | `cluster_state` | what a node knows at one moment, and which voters are a majority |
 //! | `timing` | the durations that depend on each other |
 //! | `failure_detector`, `report` | which peers respond, what they report, and when this node was paused |
+//! | `connection_checks` | between which nodes no new connection can be opened |
 //! | `join_problems` | why a node has not joined yet, and when to log that |
 //! | `readiness` | whether the node serves, and whether the next node may be stopped |
 //! | `capacity` | whether the disks have room for a publish, or for changes of topics |
@@ -22,6 +23,7 @@
 pub(crate) mod backup;
 pub(crate) mod capacity;
 mod cluster_state;
+pub(crate) mod connection_checks;
 pub(crate) mod failure_detector;
 pub(crate) mod grace;
 pub(crate) mod isolation;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::capacity::is_full;
+use super::connection_checks::connection_findings;
 use super::removals::Removals;
 use super::report::{HealthReport, LinkFailure};
 use super::{ClusterState, Member, NodeState};
@@ -111,12 +112,14 @@ impl Monitor {
     fn observations(&self, cluster: &ClusterState, clocks: &ClockOffsets) -> Observations {
         // The position of the newest message a few seconds ago.
         let lag_threshold = self.history.lag_threshold_position();
+        let connection_findings = connection_findings(cluster);
         let observe = |member: &Member| {
             let is_ephemeral = member.kind == NodeKind::Ephemeral;
             // Ephemeral nodes start all the time, and copying the data is a normal part of that.
             let is_copying = is_ephemeral && member.reports(|report| report.counters.is_none());
             let is_behind = member.status.as_ref().is_some_and(|status| status.position.get() < lag_threshold);
             let reported = member.report.iter().flat_map(|report| report.findings.clone());
+            let link = link_finding(cluster, member).or_else(|| connection_findings.get(&member.id).cloned());
             ObservedNode {
                 id: member.id,
                 url: member.addresses.client.clone(),
@@ -129,7 +132,7 @@ impl Monitor {
                 lag: (is_behind && member.lag > 0 && !is_copying).then_some(member.lag),
                 clock_offset: clocks.get(&member.id).copied(),
                 stream_connections: member.report.as_deref().and_then(HealthReport::stream_connections),
-                findings: reported.chain(link_finding(cluster, member)).collect(),
+                findings: reported.chain(link).collect(),
             }
         };
         Observations {

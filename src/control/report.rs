@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::capacity::Disk;
+use super::connection_checks::ConnectionFailures;
 use crate::domain::{NodeId, Position, Timestamp};
 use crate::health::{Counters, Finding, Growth, StreamConnections};
 
@@ -45,6 +46,8 @@ pub(crate) struct HealthReport {
     pub(crate) longest_user_wait: Option<Duration>,
     /// The peers that it can't call, by their ids.
     pub(crate) failed_links: BTreeMap<u64, LinkFailure>,
+    /// The voters that it can call only over connections that are already open.
+    pub(crate) connection_failures: ConnectionFailures,
     /// The term in which it is the leader without being able to commit.
     pub(crate) stalled_term: Option<u64>,
     /// Problems that it has detected.

@@ -15,6 +15,14 @@ impl Finding {
         Self { cause: Some(cause), ..Self::new(FindingCode::PeerUnreachable, Some(node), text, CHECK_PEER_ADDRESS) }
     }
 
+    /// `blamed` is the end of the connection that more likely causes the failure.
+    pub(crate) fn new_connections_fail(blamed: NodeId, caller: NodeId, peer: NodeId, cause: &str) -> Self {
+        let text =
+            format!("Node {caller} can't open new connections to node {peer}, although an older one still works.");
+        let advice = "Before you stop any node, check the peer certificates and CAs of both, the firewalls and DNS.";
+        Self { cause: Some(cause.to_owned()), ..Self::new(FindingCode::PeerUnreachable, Some(blamed), text, advice) }
+    }
+
     pub(super) fn leader_unreachable(node: NodeId, leader: NodeId, cause: String) -> Self {
         let text = format!("Node {leader} is the leader, but node {node} can't reach its peer address.");
         Self { cause: Some(cause), ..Self::new(FindingCode::NoLeader, None, text, CHECK_PEER_ADDRESS) }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info};
 
+use super::cluster::connection_checks::check_connections;
 use super::cluster::divergence::DIVERGED;
 use super::cluster::ephemeral::remove_absent_nodes;
 use super::cluster::initial_format;
@@ -52,6 +53,10 @@ impl Node {
         let seed_watcher = SeedWatcher { consensus: consensus.clone(), bootstrap, peers: unidentified };
         tasks.spawn("seed watcher", seed_watcher.run(settings.clone()));
         tasks.spawn("cluster observer", observer.clone().run(tasks.clone()));
+        tasks.spawn(
+            "connection checks",
+            check_connections(consensus.peers().clone(), observer.clone(), health_history.clone()),
+        );
         tasks.spawn("catch-up", self.clone().catch_up());
         tasks.spawn("divergence", self.clone().stop_if_diverged());
         tasks.spawn("announcements", self.clone().announce());

@@ -58,7 +58,7 @@ impl Observer<'_> {
     }
 
     /// Waits until the log and the console's history have an event, and three nodes are healthy.
-    async fn wait_for_recovery(&self, event: &str) {
+    pub(crate) async fn wait_for_recovery(&self, event: &str) {
         self.cluster.nodes[self.node].wait_for_log(event).await;
         assert!(self.get("/console/history").await.contains(event));
         let is_healthy = async || self.json("/cluster").await["health"]["summary"] == "Healthy. Can lose 1 more node.";

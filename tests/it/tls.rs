@@ -11,7 +11,8 @@ use repl::tls::{MutualTls, MutualTlsFiles};
 use rustix::process::Signal;
 
 use crate::ca::{Files, TestCa};
-use crate::cluster::{Cluster, DEADLINE, Node, wait_until};
+use crate::cluster::{Cluster, DEADLINE, Node, STABLE_LEADER, wait_until};
+use crate::health;
 
 /// A curl process that writes a stream to a file. Dropping it kills the process.
 struct Reader(Child);
@@ -169,6 +170,40 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     messages.extend(client.publish_all(cluster.url(other), "orders", 10..20).await);
     cluster.nodes[leader].start().await;
     cluster.wait_until_replicated("orders", &messages).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn health_reports_a_node_that_only_its_open_connections_keep_in_the_cluster() {
+    let mut cluster = Cluster::without_nodes(&STABLE_LEADER);
+    let ca = TestCa::new();
+    let directory = cluster.path("");
+    let issue = |ca: &TestCa, name: &str| peer_files(ca, &directory, name, "127.0.0.1");
+    cluster.add(&with_tls(&["--bootstrap"], &issue(&ca, "first"))).await;
+    let peer = cluster.nodes[0].startup_info().peer.clone();
+    for name in ["second", "third"] {
+        cluster.add(&with_tls(&["--join", &peer], &issue(&ca, name))).await;
+    }
+    cluster.wait_for_voters(3).await;
+    cluster.client.ensure_topic(cluster.url(1), "orders").await;
+
+    issue(&TestCa::new(), "second");
+    cluster.nodes[1].signal(Signal::HUP);
+    for node in 0..3 {
+        let observer = health::at(&cluster, node);
+        let health =
+            observer.wait_for_fault("peer_unreachable", "warning", "open new connections", "certificates").await;
+        assert_eq!(health["summary"], "Writes work. Can't lose another node.");
+        cluster.client.get(cluster.url(node), "/readyz").await.expect(200);
+    }
+
+    // The connections that were open before still carry a write in both directions.
+    let messages = cluster.client.publish_all(cluster.url(1), "orders", 0..1).await;
+    cluster.wait_until_replicated("orders", &messages).await;
+
+    issue(&ca, "second");
+    cluster.nodes[1].signal(Signal::HUP);
+    health::at(&cluster, 0).wait_for_recovery("can call the other nodes again").await;
 }
 
 #[tokio::test]

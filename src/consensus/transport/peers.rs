@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
+use super::call::AskError;
+use super::wire::Identify;
 use crate::domain::NodeId;
-use crate::rpc::{Channel, Endpoint, Peer, Target};
+use crate::rpc::{CallError, Channel, Endpoint, Peer, Target, Unanswered};
 
 /// Far more than a cluster needs. Beyond this the cache is cleared, which drops connections to stale addresses.
 const CONNECTIONS_MAX: usize = 256;
@@ -57,6 +60,22 @@ impl Peers {
             .entry((address.to_owned(), node, channel))
             .or_insert_with(|| Peer::new(self.local.clone(), Target::new(address.to_owned(), node, channel)));
         peer.clone()
+    }
+
+    /// Makes one call on a connection of its own, and closes that again. The shared connections are not affected.
+    pub(crate) async fn check_new_connection(
+        &self,
+        address: &str,
+        node: NodeId,
+        timeout: Duration,
+    ) -> Result<(), AskError> {
+        let target = self.connect(address, Some(node), Channel::Control).target().clone();
+        let peer = Peer::new(self.local.clone(), target);
+        match peer.ask(&Identify, timeout).await {
+            // A node that declines the call has received it.
+            Ok(_) | Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Sets the peer addresses from the Raft membership.

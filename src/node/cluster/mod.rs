@@ -10,6 +10,7 @@
 //! | `starting_members` | finds out which silent members are starting |
 //! | `admin_command` | sends an operator's commands to the leader |
 //! | `observer`, `cpu`, `status` | polls the other nodes, publishes the cluster state, and shows it |
+//! | `connection_checks` | checks that new connections to the voters can be opened |
 //! | `formats` | when a data format may begin, and who is too old for it |
 //! | `readiness` | whether this node serves, and whether the next one may be stopped |
 //! | `monitor` | the health of the cluster, its events and its load |
@@ -32,6 +33,7 @@ pub(super) mod balance;
 pub(super) mod balancer;
 pub(super) mod bootstrap;
 pub(super) mod capacity;
+pub(super) mod connection_checks;
 pub(super) mod cpu;
 pub(super) mod disaster_recovery;
 pub(super) mod divergence;

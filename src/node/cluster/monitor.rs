@@ -16,6 +16,7 @@ use super::wire::{Diverged, Failed, GetStatus, StatusReply};
 use crate::consensus::call::Call;
 use crate::consensus::{Consensus, Peers};
 use crate::control::ClusterState;
+use crate::control::connection_checks::ConnectionFailures;
 use crate::control::monitor::{Monitor, failed_links, settings_finding};
 use crate::control::readiness::readiness;
 use crate::control::report::HealthReport;
@@ -36,6 +37,7 @@ pub(crate) struct HealthHistory {
     consensus: Consensus,
     monitor: Mutex<Monitor>,
     server: Mutex<ServerSample>,
+    connection_failures: Mutex<ConnectionFailures>,
 }
 
 /// What only the server knows about this node.
@@ -49,7 +51,7 @@ struct ServerSample {
 
 impl HealthHistory {
     pub(in crate::node) fn new(consensus: Consensus) -> Self {
-        Self { consensus, monitor: Mutex::default(), server: Mutex::default() }
+        Self { consensus, monitor: Mutex::default(), server: Mutex::default(), connection_failures: Mutex::default() }
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&LoadHistory, &EventLog) -> T) -> T {
@@ -61,6 +63,10 @@ impl HealthHistory {
     pub(in crate::node) fn record_event(&self, text: String) {
         let event = self.monitor.lock().event_log.record(text, None, Timestamp::now());
         log(&event);
+    }
+
+    pub(super) fn set_connection_failures(&self, failures: ConnectionFailures) {
+        *self.connection_failures.lock() = failures;
     }
 
     /// Records that a node was notified of its removal from the cluster.
@@ -186,10 +192,12 @@ impl Node {
         let topics_max = cluster.is_leader().then_some(inner.settings.quotas.topics);
         findings.extend(inner.consensus.replica().read(|machine| state_findings(machine, topics_max, time)));
         let upgrade_times = inner.formats.upgrade_times(cluster);
+        let connection_failures = inner.health_history.connection_failures.lock().clone();
         HealthReport {
             leaderless: local.is_leaderless,
             ready: readiness(cluster).is_ok(),
             failed_links: failed_links(cluster),
+            connection_failures,
             stalled_term: cluster.stalled_term(),
             growth: inner.growth.explain(cluster, &mut findings),
             findings,
