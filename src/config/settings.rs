@@ -205,6 +205,10 @@ settings! {
         /// How long an --ephemeral node may be unreachable before it is removed. The cluster uses the value set on the
         /// leader.
         ephemeral_timeout: Duration = Value("5m"), from "1s";
+        /// Close a node's streams, except raw streams, once it has been cut off from a majority for 30 s. By default, it
+        /// only asks their clients to move, which a plain `EventSource` ignores. The other nodes may in fact be down, so
+        /// turn this on only if your proxy lets an `EventSource` retry while no node is ready.
+        close_streams_when_cut_off: bool = Unset("off");
         /// File with the secret that nodes use to authenticate each other. The secret must be at least 16 bytes long,
         /// and the same on every node. Instead of using a file, you can put the secret in the environment variable
         /// REPL_CLUSTER_SECRET.

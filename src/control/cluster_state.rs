@@ -48,6 +48,8 @@ pub(crate) struct LocalState {
     pub(crate) is_leaderless: bool,
     /// The node leads, and has had uncommitted entries for so long that their writes have timed out.
     pub(crate) are_commits_stalled: bool,
+    /// The node lacks messages that its leader has, and has applied nothing for much longer than a slow node would need.
+    pub(crate) is_replication_stalled: bool,
     /// The total time for which the process was suspended or got no CPU.
     pub(crate) paused: Duration,
 }
@@ -140,13 +142,18 @@ impl ClusterState {
     /// Whether this node can call a leader, and that leader can commit. Heartbeats alone show neither: a leader without a
     /// majority still sends them, and so does one that advertises a wrong address.
     pub(crate) fn is_writable(&self) -> bool {
+        let is_one_way = self.leader().is_some_and(|leader| matches!(leader.down_reason, Some(DownReason::OneWay(_))));
+        self.has_committing_leader() && !is_one_way && !self.local.has_second_cluster
+    }
+
+    /// Whether this node hears from a leader that can commit, or is that leader.
+    pub(super) fn has_committing_leader(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
-        let can_commit = match &leader.report {
+        match &leader.report {
             _ if leader.id == self.node => self.stalled_term().is_none(),
             Some(report) => report.stalled_term != Some(self.local.raft.term),
             None => self.has_majority(Member::responds),
-        };
-        can_commit && !self.local.has_second_cluster && !matches!(leader.down_reason, Some(DownReason::OneWay(_)))
+        }
     }
 
     /// The current term, if this node is its leader and can't commit.

@@ -22,6 +22,10 @@ pub(super) const LEADERLESS_AFTER: Duration = Duration::from_millis(1_500);
 /// A leader that has committed none of its entries for this long is stalled: by default, their writes have timed out.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
+/// A node that lags and has applied no entry for this long isn't merely slow. It may still get the leader's heartbeats, for
+/// example if it has no room for a snapshot.
+const REPLICATION_STALLED_AFTER: Duration = Duration::from_secs(15);
+
 #[derive(Debug)]
 pub(crate) struct FailureDetector {
     peers: BTreeMap<NodeId, Peer>,
@@ -31,6 +35,9 @@ pub(crate) struct FailureDetector {
     stalled_for: Duration,
     /// The commit index at the last tick.
     committed: Option<u64>,
+    replication_stalled_for: Duration,
+    /// The index of the last applied entry at the last tick.
+    applied: u64,
 }
 
 /// A successful poll.
@@ -71,6 +78,8 @@ impl FailureDetector {
             leaderless_for: zero,
             stalled_for: zero,
             committed: None,
+            replication_stalled_for: zero,
+            applied: 0,
         }
     }
 
@@ -101,6 +110,14 @@ impl FailureDetector {
         self.stalled_for = if is_stalled { self.stalled_for + running } else { Duration::ZERO };
         self.leaderless_for = if cluster.leader().is_none() { self.leaderless_for + running } else { Duration::ZERO };
         self.committed = raft.committed;
+
+        let makes_progress = cluster.local.applied != self.applied || cluster.local.is_loading;
+        if lags_behind_leader(cluster) && !makes_progress {
+            self.replication_stalled_for += running;
+        } else {
+            self.replication_stalled_for = Duration::ZERO;
+        }
+        self.applied = cluster.local.applied;
     }
 
     pub(crate) fn record_reply(&mut self, node: NodeId, reply: Reply, now: Instant) {
@@ -153,6 +170,8 @@ impl FailureDetector {
         cluster.local.is_leaderless = self.leaderless_for >= LEADERLESS_AFTER && cluster.leader().is_none();
         cluster.local.are_commits_stalled =
             self.stalled_for >= STALLED_AFTER && cluster.local.raft.committed == self.committed;
+        cluster.local.is_replication_stalled =
+            self.replication_stalled_for >= REPLICATION_STALLED_AFTER && cluster.local.applied == self.applied;
         let now = self.running_until(cluster.now);
         for member in &mut cluster.members {
             if let Some(peer) = self.peers.get(&member.id) {
@@ -219,11 +238,18 @@ impl Peer {
     }
 }
 
+/// Whether the last known leader has reported messages that this node hasn't applied.
+fn lags_behind_leader(cluster: &ClusterState) -> bool {
+    let position = |node: NodeId| Some(cluster.member(node)?.status.as_ref()?.position);
+    cluster.local.raft.leader.and_then(position) > position(cluster.node)
+}
+
 #[cfg(test)]
 mod tests {
     use NodeState::{Down, Draining, Suspect, Up};
 
     use super::*;
+    use crate::control::readiness::serves_streams;
     use crate::control::testing::{SECOND, cluster};
 
     const PEER: NodeId = NodeId::new(2);
@@ -294,6 +320,23 @@ mod tests {
             assert_eq!(scenario.run(0).down_reason, Some(expected));
             scenario.sends = false;
             assert!(scenario.run(30).has_exited());
+        }
+    }
+
+    #[test]
+    fn a_node_that_lags_opens_no_streams_after_fifteen_seconds_without_progress() {
+        let mut scenario = Scenario::new(false, true);
+        scenario.cluster.local.raft.leader = Some(PEER);
+        scenario.run(200);
+        assert!(serves_streams(&scenario.cluster).is_ok(), "the cluster is only idle");
+
+        let status = Arc::new(Status { position: Position::ZERO.next(), ..Status::default() });
+        let reply = Reply { status, report: None, newest: Position::ZERO, written_bytes: 0 };
+        scenario.detector.record_reply(PEER, reply, scenario.cluster.now);
+        for (tenths, applied, serves) in [(0, 0, true), (149, 0, true), (150, 1, true), (1, 1, false), (0, 2, true)] {
+            scenario.cluster.local.applied = applied;
+            scenario.run(tenths);
+            assert_eq!(serves_streams(&scenario.cluster).is_ok(), serves, "{tenths} {applied}");
         }
     }
 

@@ -1,78 +1,290 @@
-//! A node without a leader sends the members of topics to other nodes.
+//! Decides when a node that the cluster has left behind sends its streams to other nodes.
 //!
-//! If it is cut off from a majority, the leader there will [remove its members](super::grace). Their streams still get
-//! heartbeats, so nothing else would make their clients come back. Streams that are no members stay.
+//! The streams of such a node still get heartbeats, so nothing else would make their clients reconnect. The node first asks
+//! them to move, and later closes those that stay. Closing is safe only if another node is ready: otherwise many proxies
+//! respond with an error, after which an `EventSource` never reconnects.
+//!
+//! - Presence members move when the node can't write, because a leader elsewhere would [remove them](super::grace).
+//! - Raw streams stay, because their readers may be unable to resume.
+//! - All other streams move when the node can't deliver, and the rest of the cluster may have a leader.
 
+use std::mem;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::ClusterState;
 use super::failure_detector::LEADERLESS_AFTER;
-use super::timing::{CLIENT_SILENCE_MAX, RETURN_SHORT};
+use super::rebalancer::urls;
+use super::timing::{CLIENT_SILENCE_MAX, RETURN_SHORT, SUSPECT_AFTER};
+use super::{ClusterState, Member};
+use crate::health::DownReason;
 
-/// The time without a leader after which clients are asked to move.
+/// How long a problem must last before clients are asked to move.
 const ASK_AFTER: Duration = Duration::from_secs(5);
 
 /// Clients spread their moves over a third of this window.
-const ASK_WINDOW: Duration = Duration::from_secs(3);
+pub(crate) const ASK_WINDOW: Duration = Duration::from_secs(3);
 
-// An election moves nobody, and clients move in time even if a firewall makes this node look as if it had exited.
-const _: () = assert!(ASK_AFTER.as_millis() > LEADERLESS_AFTER.as_millis());
+/// When streams are closed if another node is known to be ready.
+const CLOSE_AFTER: Duration = Duration::from_secs(10);
+
+// Neither an election nor the last report of a dead node moves anybody.
+const _: () = assert!(ASK_AFTER.as_millis() > LEADERLESS_AFTER.as_millis() + SUSPECT_AFTER.as_millis());
+// Members move in time even if a firewall makes this node look as if it had exited.
 const _: () = assert!(ASK_AFTER.as_secs() + ASK_WINDOW.as_secs() < RETURN_SHORT.as_secs());
+const _: () = assert!(ASK_AFTER.as_secs() + ASK_WINDOW.as_secs() < CLOSE_AFTER.as_secs());
 
-/// Tells the streams of members to move to another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MoveMembers {
-    pub(crate) window: Duration,
-    /// Whether streams that stay are closed, for the clients that don't know `repl.move`.
-    pub(crate) closes: bool,
+/// What a node does with one kind of stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum StreamAction {
+    #[default]
+    Keep,
+    /// Sends `repl.move`, and leaves the stream open.
+    Ask,
+    /// Sends `repl.move`, and closes the stream for the clients that don't know that event.
+    Close,
+}
+
+/// What a node does with its streams. Each decision replaces the previous one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Evacuation {
+    pub(crate) members: StreamAction,
+    pub(crate) others: StreamAction,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
-    /// When the node lost its leader, and its total pauses at that time.
-    since: Option<(Instant, Duration)>,
-    /// Streams are told each move only once, since that wakes them all.
-    last_move: Option<MoveMembers>,
+    closes_when_cut_off: bool,
+    unwritable: Stopwatch,
+    /// Runs while this node can't deliver, and another node might.
+    possibly_left_behind: Stopwatch,
+    /// Runs while this node can't deliver, and another node is ready.
+    certainly_left_behind: Stopwatch,
+    /// The index of the last applied entry at the previous step.
+    applied: u64,
+    decision: Evacuation,
 }
 
 impl Isolation {
-    pub(crate) fn step(&mut self, cluster: &ClusterState) -> Option<MoveMembers> {
-        if cluster.is_writable() || cluster.local.is_stopping || cluster.others().next().is_none() {
-            *self = Self::default();
+    pub(crate) fn new(closes_when_cut_off: bool) -> Self {
+        Self { closes_when_cut_off, ..Self::default() }
+    }
+
+    /// Returns the decision only if it has changed, since announcing it wakes all streams.
+    pub(crate) fn step(&mut self, cluster: &ClusterState) -> Option<Evacuation> {
+        // A stopping node drains all of its streams, and no decision may replace that.
+        if cluster.local.is_stopping {
             return None;
         }
-        let (since, paused) = *self.since.get_or_insert((cluster.now, cluster.local.paused));
-        let isolated_for = (cluster.now - since).saturating_sub(cluster.local.paused - paused);
-        // Without a majority elsewhere, closing a stream gains nothing, and an `EventSource` may give up on a proxy's error.
-        let may_close = cluster.has_majority(|voter| voter.id != cluster.node && !voter.has_exited());
-        self.last_move = Some(match self.last_move {
-            None if isolated_for >= ASK_AFTER => MoveMembers { window: ASK_WINDOW, closes: false },
-            Some(last) if !last.closes && isolated_for >= CLIENT_SILENCE_MAX && may_close => {
-                MoveMembers { window: Duration::ZERO, closes: true }
-            }
-            None | Some(_) => return None,
-        });
-        self.last_move
+
+        let decision = Evacuation { members: self.decide_members(cluster), others: self.decide_others(cluster) };
+        let previous = mem::replace(&mut self.decision, decision);
+        (decision != previous).then_some(decision)
+    }
+
+    fn decide_members(&mut self, cluster: &ClusterState) -> StreamAction {
+        let has_peers = cluster.others().next().is_some();
+        let unwritable_for = self.unwritable.measure(cluster, has_peers && !cluster.is_writable());
+        let majority_may_run = cluster.has_majority(|voter| voter.id != cluster.node && !voter.has_exited());
+
+        if unwritable_for >= CLIENT_SILENCE_MAX && majority_may_run {
+            StreamAction::Close
+        } else if unwritable_for >= ASK_AFTER {
+            StreamAction::Ask
+        } else {
+            StreamAction::Keep
+        }
+    }
+
+    fn decide_others(&mut self, cluster: &ClusterState) -> StreamAction {
+        // A node that applies entries is delivering, however slow it is and however many heartbeats it misses.
+        let has_applied = mem::replace(&mut self.applied, cluster.local.applied) != cluster.local.applied;
+        let delivers = has_applied || cluster.has_committing_leader() && !cluster.local.is_replication_stalled;
+
+        let has_ready_peer = cluster.others().any(is_ready);
+        let is_cut_off = cluster.has_majority(is_out_of_reach);
+        let possible_for = self.possibly_left_behind.measure(cluster, !delivers && (has_ready_peer || is_cut_off));
+        let certain_for = self.certainly_left_behind.measure(cluster, !delivers && has_ready_peer);
+
+        if certain_for >= CLOSE_AFTER || self.closes_when_cut_off && possible_for >= CLIENT_SILENCE_MAX {
+            StreamAction::Close
+        } else if possible_for >= ASK_AFTER {
+            StreamAction::Ask
+        } else {
+            StreamAction::Keep
+        }
+    }
+}
+
+/// The URLs to which streams are sent: those of the nodes that are known to be ready, or else those of all other nodes.
+pub(crate) fn evacuation_targets(cluster: &ClusterState) -> Vec<String> {
+    let ready = urls(cluster.others().filter(|node| is_ready(node)));
+    if ready.is_empty() { urls(cluster.others()) } else { ready }
+}
+
+/// Whether a node serves clients, which implies that it has a leader that can commit.
+fn is_ready(node: &Member) -> bool {
+    node.responds() && node.reports(|report| report.ready)
+}
+
+/// Whether a node may be working normally although this node can't ask it.
+fn is_out_of_reach(node: &Member) -> bool {
+    matches!(node.down_reason, Some(DownReason::Unreachable(_) | DownReason::OneWay(_) | DownReason::Rejected(_)))
+}
+
+/// Measures how long a condition has held without interruption. Pauses of this process don't count.
+#[derive(Debug, Default)]
+struct Stopwatch {
+    /// When the condition began, and the node's total pauses at that time.
+    started: Option<(Instant, Duration)>,
+}
+
+impl Stopwatch {
+    fn measure(&mut self, cluster: &ClusterState, holds: bool) -> Duration {
+        if !holds {
+            self.started = None;
+            return Duration::ZERO;
+        }
+
+        let (since, paused) = *self.started.get_or_insert((cluster.now, cluster.local.paused));
+        (cluster.now - since).saturating_sub(cluster.local.paused - paused)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use StreamAction::{Ask, Close, Keep};
+
     use super::*;
-    use crate::control::testing::{SECOND, cluster};
+    use crate::consensus::Role;
+    use crate::control::testing::{SECOND, cluster, report};
+
+    type Timeline = Vec<(u32, StreamAction)>;
+
+    /// The cluster as node 1 sees it without contact to a leader. The extra letter `n` is a node that is up but not ready.
+    fn leaderless(nodes: &str) -> ClusterState {
+        let mut cluster = cluster(nodes);
+        cluster.members[0].role = Role::Follower;
+        cluster.local.raft.leader = None;
+        for (index, _) in nodes.match_indices('n') {
+            report(&mut cluster, index + 1).ready = false;
+        }
+        cluster
+    }
+
+    fn following_node_2() -> ClusterState {
+        let mut cluster = leaderless("uuu");
+        cluster.members[1].role = Role::Leader;
+        cluster
+    }
+
+    /// The seconds at which the action changes, for members and for other streams.
+    fn timelines(mut isolation: Isolation, state_at: impl Fn(u32) -> ClusterState) -> [Timeline; 2] {
+        let start = Instant::now();
+        let mut timelines = [Timeline::new(), Timeline::new()];
+        for second in 0..100 {
+            let cluster = ClusterState { now: start + second * SECOND, ..state_at(second) };
+            let Some(Evacuation { members, others }) = isolation.step(&cluster) else { continue };
+            for (timeline, action) in timelines.iter_mut().zip([members, others]) {
+                if action != timeline.last().map_or(Keep, |(_, last)| *last) {
+                    timeline.push((second, action));
+                }
+            }
+        }
+        timelines
+    }
+
+    /// The timeline of other streams on a node that has the option to close them.
+    fn others(state_at: impl Fn(u32) -> ClusterState) -> Timeline {
+        let [_, others] = timelines(Isolation::new(true), state_at);
+        others
+    }
 
     #[test]
     fn members_are_asked_to_move_once_and_closed_only_if_a_majority_may_run_elsewhere() {
-        for (nodes, expected) in [("uuq", &[][..]), ("uxq", &[(5, false)]), ("uqq", &[(5, false), (30, true)])] {
-            let mut cluster = cluster(nodes);
-            let mut isolation = Isolation::default();
-            let moves = (0..100).filter_map(|second| {
-                cluster.now += SECOND;
-                Some((second, isolation.step(&cluster)?.closes))
-            });
-            assert_eq!(moves.collect::<Vec<_>>(), expected, "{nodes}");
+        for (nodes, expected) in [("uuq", &[][..]), ("uxq", &[(5, Ask)]), ("uqq", &[(5, Ask), (30, Close)])] {
+            let [members, _] = timelines(Isolation::default(), |_| cluster(nodes));
+            assert_eq!(members, expected, "{nodes}");
         }
+    }
+
+    #[test]
+    fn other_streams_are_closed_if_another_node_is_ready() {
+        for nodes in ["uuu", "uqu", "uqqe", "unqqu"] {
+            let expected = [[(5, Ask), (30, Close)], [(5, Ask), (10, Close)]];
+            assert_eq!(timelines(Isolation::default(), |_| leaderless(nodes)), expected, "{nodes}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_cut_off_closes_other_streams_only_with_the_option() {
+        for nodes in ["uqq", "unqqq", "uxqqq"] {
+            let [_, by_default] = timelines(Isolation::default(), |_| leaderless(nodes));
+            assert_eq!(by_default, [(5, Ask)], "{nodes}");
+            assert_eq!(others(|_| leaderless(nodes)), [(5, Ask), (30, Close)], "{nodes}");
+        }
+    }
+
+    #[test]
+    fn other_streams_stay_during_an_election_among_slow_nodes_and_without_a_majority() {
+        for nodes in ["unn", "unq", "unx", "uss", "uxx", "uxq", "unxqq", "uq", "u"] {
+            assert_eq!(others(|_| leaderless(nodes)), [], "{nodes}");
+        }
+    }
+
+    #[test]
+    fn other_streams_stay_if_their_node_is_the_last_to_recover_from_an_outage() {
+        let recovery = |second| match second {
+            0..60 => leaderless("uxx"),
+            60..64 => leaderless("uuu"),
+            _ => following_node_2(),
+        };
+        assert_eq!(others(recovery), []);
+    }
+
+    #[test]
+    fn other_streams_stay_on_a_node_that_is_slow_or_paused_or_cannot_call_its_leader() {
+        let slow = |second: u32| {
+            let mut cluster = leaderless("uuu");
+            cluster.local.applied = (second / 4).into();
+            cluster
+        };
+        assert_eq!(others(slow), []);
+
+        let paused = |second: u32| {
+            let mut cluster = leaderless("uuu");
+            cluster.local.paused = second * SECOND;
+            cluster
+        };
+        assert_eq!(others(paused), []);
+
+        let mut one_way = following_node_2();
+        one_way.members[1].down_reason = Some(DownReason::OneWay(String::new()));
+        assert_eq!(others(|_| one_way.clone()), []);
+    }
+
+    #[test]
+    fn heartbeats_without_entries_keep_no_streams() {
+        let mut stalled = following_node_2();
+        stalled.local.is_replication_stalled = true;
+        assert_eq!(others(|_| stalled.clone()), [(5, Ask), (10, Close)]);
+
+        let mut outdated_leader = following_node_2();
+        report(&mut outdated_leader, 2).stalled_term = Some(1);
+        assert_eq!(others(|_| outdated_leader.clone()), [(5, Ask), (10, Close)]);
+    }
+
+    #[test]
+    fn nothing_is_closed_if_the_node_recovers_or_the_majority_fails_after_it_has_asked() {
+        for later in [following_node_2(), leaderless("uxx")] {
+            let state_at = |second| if second < 8 { leaderless("uuu") } else { later.clone() };
+            assert_eq!(others(state_at), [(5, Ask), (8, Keep)]);
+        }
+    }
+
+    #[test]
+    fn streams_are_sent_to_ready_nodes_if_any_are_known() {
+        assert_eq!(evacuation_targets(&leaderless("unuq")), ["3"]);
+        assert_eq!(evacuation_targets(&leaderless("uqq")), ["2", "3"]);
     }
 }

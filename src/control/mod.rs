@@ -14,7 +14,7 @@
 //! | `readiness` | whether the node serves, and whether the next node may be stopped |
 //! | `capacity` | whether the disks have room for a publish, or for changes of topics |
 //! | `monitor`, `removals` | the health of the cluster, its events and its load |
-//! | `grace`, `isolation` | when absent users leave, and when a node without a leader sends its users away |
+//! | `grace`, `isolation` | when absent users leave, and when a node that can't write or deliver sends its streams away |
 //! | `rebalancer` | how many streams move, and where to |
 //! | `upgrade` | when a data format may begin automatically |
 //! | `policies` | when the declared policies are set |

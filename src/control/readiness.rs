@@ -65,15 +65,17 @@ pub(crate) fn readiness(cluster: &ClusterState) -> Result<(), NotReady> {
         () if !local.has_started_serving => Err(NotReady::Starting),
         () if local.is_disk_full => Err(NotReady::NoRoom),
         () if !is_writable || local.is_disk_stalled => Err(NotReady::NoLeader),
+        // The commit index that a stalled node knows may be outdated too.
+        () if local.is_replication_stalled => Err(NotReady::CatchingUp { behind: behind.max(1) }),
         () if behind > READY_LAG => Err(NotReady::CatchingUp { behind }),
         () => Ok(()),
     }
 }
 
-/// Whether this node opens streams. Its data is correct even if it lags behind the leader.
+/// Whether this node opens streams. Its data is correct even if it lags behind the leader, so making progress is enough.
 pub(crate) fn serves_streams(cluster: &ClusterState) -> Result<(), NotReady> {
     match readiness(cluster) {
-        Err(NotReady::CatchingUp { .. }) => Ok(()),
+        Err(NotReady::CatchingUp { .. }) if !cluster.local.is_replication_stalled => Ok(()),
         readiness => readiness,
     }
 }

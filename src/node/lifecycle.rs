@@ -77,7 +77,7 @@ impl Node {
         }
         tasks.spawn("migration pacing", balancer.clone().pace_migrations());
         tasks.spawn("rebalancer", balancer.clone().rebalance_to_new_nodes());
-        tasks.spawn("isolation", balancer.clone().move_members_when_isolated());
+        tasks.spawn("isolation", balancer.clone().evacuate_when_isolated());
         tasks.spawn("capacity", capacity.clone().run(dir.path().to_owned(), dir.ballast()));
         tasks.spawn("stalled backups", inner.backups.clone().end_stalled(observer.clone(), capacity.clone()));
         tasks.spawn("scrub", self.clone().scrub());

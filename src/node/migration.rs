@@ -1,5 +1,5 @@
-//! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer, and those
-//! of members when this node is [isolated](crate::control::isolation).
+//! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer, and most
+//! of them when this node is [isolated](crate::control::isolation).
 //!
 //! Each stream gets a `repl.move` event with the target nodes, which begins its window. A client that supports it reconnects
 //! in the first third. Streams that are still open in the second half are closed one by one, and their clients reconnect
@@ -8,6 +8,7 @@
 //! About [`STREAMS_AT_ONCE`] are on the move at a time. The rest follow in *groups* as those close, which a client does once
 //! it has its next stream. So they go no faster than the target nodes take them.
 
+use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,6 +19,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::control::isolation::{Evacuation, StreamAction};
 
 /// How many streams may be moving to other nodes at the same time.
 const STREAMS_AT_ONCE: u32 = 10_000;
@@ -51,10 +54,8 @@ pub(super) enum Streams {
         count: u64,
         opened_by: Option<Generation>,
     },
-    /// The streams that make somebody a member of a topic, and whether those that stay are closed.
-    Members {
-        closes: bool,
-    },
+    /// The streams that an isolated node sends away.
+    Isolated(Evacuation),
 }
 
 impl Streams {
@@ -84,9 +85,8 @@ impl StreamMigration {
     }
 
     /// When to close a stream that is told now, if it is still open.
-    pub(super) fn end(&self) -> Option<Instant> {
-        let closes = self.streams != Streams::Members { closes: false };
-        closes.then(|| Instant::now() + self.window.mul_f64(0.5 + 0.5 * fastrand::f64()))
+    pub(super) fn end(&self) -> Instant {
+        Instant::now() + self.window.mul_f64(0.5 + 0.5 * fastrand::f64())
     }
 
     fn has_room(&self) -> bool {
@@ -185,7 +185,16 @@ impl StreamMigrations {
     pub(super) fn listen(&self) -> MigrationListener {
         let (opened, group) = (self.generation(), self.next_group.fetch_add(1, Ordering::Relaxed));
         let (begun, open) = (self.told(group), self.streams.token());
-        MigrationListener { begun, group, opened, seen: opened, _open: open, pinned: None, moving: None }
+        MigrationListener {
+            begun,
+            group,
+            opened,
+            seen: opened,
+            action: StreamAction::Keep,
+            _open: open,
+            pinned: None,
+            moving: None,
+        }
     }
 
     fn told(&self, group: u8) -> Pin<Box<OwnedNotified>> {
@@ -230,6 +239,8 @@ pub(super) struct MigrationListener {
     opened: Generation,
     /// It has seen the migrations before this one.
     seen: Generation,
+    /// What the last evacuation has decided for this stream.
+    action: StreamAction,
     _open: TaskTrackerToken,
     pinned: Option<TaskTrackerToken>,
     moving: Option<TaskTrackerToken>,
@@ -257,7 +268,7 @@ impl MigrationListener {
             Streams::Surplus { count, opened_by } => {
                 migration.asked() < count && opened_by.is_none_or(|opened_by| self.opened <= opened_by)
             }
-            Streams::All | Streams::Members { .. } => true,
+            Streams::All | Streams::Isolated(_) => true,
         })
     }
 
@@ -269,6 +280,11 @@ impl MigrationListener {
             self.moving = Some(migration.moving.token());
         }
         is_needed
+    }
+
+    /// Records what an evacuation decides for this stream. Returns whether that differs from the previous decision.
+    pub(super) fn update_action(&mut self, action: StreamAction) -> bool {
+        mem::replace(&mut self.action, action) != action
     }
 
     /// Counts the stream as one that no rebalancing moves.
@@ -393,7 +409,7 @@ mod tests {
     async fn streams_are_closed_in_the_second_half_of_the_window() {
         let migration = StreamMigrations::default().begin(Vec::new(), Streams::All, WINDOW);
         for _ in 0..100 {
-            let end = migration.end().expect("it closes") - migration.begun;
+            let end = migration.end() - migration.begun;
             assert!((WINDOW / 2..=WINDOW).contains(&end), "{end:?}");
         }
     }

@@ -75,6 +75,8 @@ pub(crate) struct NodeSettings {
     pub(crate) move_window: Duration,
     /// By when all streams have moved, if there are too many for one window.
     pub(crate) move_window_max: Duration,
+    /// Whether streams are closed even if the node can't tell that another node is ready for them.
+    pub(crate) close_streams_when_cut_off: bool,
     /// Counts client connections, for load balancing between nodes.
     pub(crate) connections: Connections,
     /// The runtime on which subscribers are woken, and should run.

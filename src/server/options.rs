@@ -129,6 +129,7 @@ pub(super) fn node_settings(
         // How long streams have to move to another node.
         move_window: config.drain_window,
         move_window_max: config.drain_window_max,
+        close_streams_when_cut_off: config.close_streams_when_cut_off,
         connections: Connections::new(move || metrics.connections()),
         fan_out,
         tracer: parts.tracer.clone(),

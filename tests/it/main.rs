@@ -52,6 +52,7 @@ mod guards;
 mod hangup;
 mod health;
 mod hostile_input;
+mod isolation;
 mod lifecycle;
 mod limits;
 mod log;

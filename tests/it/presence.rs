@@ -344,6 +344,7 @@ async fn a_node_that_is_cut_off_sends_its_members_away_before_they_would_leave()
     ada.wait_for_streams(2).await;
     assert_members_outlast_a_visit(&client, other, &["ada"]).await;
     assert!(!MemberList::of(&watcher.seen()).left.contains_key("ada"));
+    nobody.wait_for_event("repl.move").await;
     assert_eq!(nobody.streams(), 1, "a stream that is no member stays");
 }
 

@@ -164,6 +164,7 @@ impl Settings {
             keep_alive: self.keep_alive,
             move_window: self.move_window,
             move_window_max: self.move_window,
+            close_streams_when_cut_off: false,
             connections: self.connections.clone(),
             fan_out: self.fan_out.clone(),
             tracer: self.tracer.clone(),

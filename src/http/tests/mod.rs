@@ -98,6 +98,7 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         // How long SSE streams have to move to another node.
         move_window: Duration::from_secs(1),
         move_window_max: Duration::from_secs(1),
+        close_streams_when_cut_off: false,
         connections: Connections::new(|| 0),
         fan_out: Handle::current(),
         tracer: Tracer::default(),

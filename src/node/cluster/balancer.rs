@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 
 use super::wire::Rebalance;
 use crate::consensus::call::AskError;
-use crate::control::isolation::{Isolation, MoveMembers};
-use crate::control::rebalancer::{Action, Rebalancer, Transfer, drain_targets_with_room, rebalance, urls};
+use crate::control::isolation::{ASK_WINDOW, Isolation, evacuation_targets};
+use crate::control::rebalancer::{Action, Rebalancer, Transfer, drain_targets_with_room, rebalance};
 use crate::control::timing::POLL_INTERVAL;
 use crate::domain::NodeId;
 use crate::node::migration::{StreamMigration, StreamMigrations, Streams};
@@ -52,13 +52,13 @@ impl Balancer {
         }
     }
 
-    /// Sends the members of topics to other nodes when this one has no leader. Never completes.
-    pub(in crate::node) async fn move_members_when_isolated(self: Arc<Self>) {
-        let mut isolation = Isolation::default();
+    /// Sends streams to other nodes when this one can't write or deliver. Never completes.
+    pub(in crate::node) async fn evacuate_when_isolated(self: Arc<Self>) {
+        let mut isolation = Isolation::new(self.settings.close_streams_when_cut_off);
         loop {
             let cluster = self.observer.next_state().await;
-            if let Some(MoveMembers { window, closes }) = isolation.step(&cluster) {
-                self.migrations.begin(urls(cluster.others()), Streams::Members { closes }, window);
+            if let Some(evacuation) = isolation.step(&cluster) {
+                self.migrations.begin(evacuation_targets(&cluster), Streams::Isolated(evacuation), ASK_WINDOW);
             }
         }
     }

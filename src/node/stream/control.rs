@@ -2,13 +2,16 @@
 //!
 //! A cursor is a position plus an epoch, which changes when a cluster is restored.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::{Ending, Hub, Kind, KnownVersions, Phase, Stream, raw};
 use crate::broker::frame::{self, AuthReason, Control, GapReason};
+use crate::control::isolation::{Evacuation, StreamAction};
 use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
-use crate::node::migration::Streams;
+use crate::node::migration::{StreamMigration, Streams};
 use crate::state::{Gap, Machine, Missed};
 
 /// The most gaps that a stream remembers. Beyond that, it may report one twice.
@@ -137,7 +140,7 @@ impl Stream {
         let Some(migration) = self.migration.take(&self.node.inner.migrations) else { return false };
         let is_eligible = match migration.streams {
             Streams::All => true,
-            Streams::Members { .. } => !self.is_raw() && self.is_member(),
+            Streams::Isolated(evacuation) => return self.announce_evacuation(&migration, evacuation),
             // Nobody has asked for an automatic rebalancing, so it must cost no client its stream.
             Streams::Surplus { opened_by, .. } => !self.is_pinned() && (opened_by.is_none() || self.can_be_reopened()),
         };
@@ -149,16 +152,42 @@ impl Stream {
             poll.end_within(migration.window);
             return false;
         }
-        let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
-        self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
-        self.ending = Ending::Moving { deadline: migration.end() };
-        if let (Some(presence), Some(end)) = (&mut self.presence, self.ending.deadline())
+
+        let end = migration.end();
+        self.begin_move(&migration, migration.window, Some(end));
+        if let Some(presence) = &mut self.presence
             && matches!(migration.streams, Streams::Surplus { .. })
         {
             presence.await_return_from(end);
         }
-        self.reset_timer();
         true
+    }
+
+    /// Sends a move event if an isolated node has a new decision for this kind of stream. Returns whether it did.
+    fn announce_evacuation(&mut self, migration: &StreamMigration, evacuation: Evacuation) -> bool {
+        if self.is_raw() {
+            return false;
+        }
+        let action = if self.is_member() { evacuation.members } else { evacuation.others };
+        if !self.migration.update_action(action) {
+            return false;
+        }
+
+        match action {
+            StreamAction::Keep => return false,
+            StreamAction::Ask => self.begin_move(migration, migration.window, None),
+            StreamAction::Close => self.begin_move(migration, Duration::ZERO, Some(Instant::now())),
+        }
+        self.migration.follow(migration);
+        true
+    }
+
+    /// Asks the client to move within `window`. The stream is closed at the deadline, if there is one.
+    fn begin_move(&mut self, migration: &StreamMigration, window: Duration, deadline: Option<Instant>) {
+        let within_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
+        self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
+        self.ending = Ending::Moving { deadline };
+        self.reset_timer();
     }
 
     /// Whether a rebalancing leaves this stream alone. The reader of a raw stream may not be able to resume, and the hub would
