@@ -1,7 +1,9 @@
 //! Coverage points: the situations that the invariants are about. An invariant proves nothing in a run that never
 //! reached its situation.
 
+use super::delivery::DeliveryCheck;
 use super::fault::Fault;
+use super::late_commands;
 use super::scenario::{Feature, Protocol, Scenario};
 use super::stalls::{Activity, STALL_LIMIT};
 
@@ -31,6 +33,10 @@ pub(super) enum CoveragePoint {
     Resume,
     /// A subscriber gave up a stream that had been silent for 30 s.
     SilentStream,
+    /// A node that couldn't deliver asked a subscriber to move.
+    MovedDuringFault,
+    /// A topic was created and deleted just after the leader was cut off.
+    DeletedDuringFailover,
     GapByCount,
     GapBySize,
     GapByAge,
@@ -91,6 +97,8 @@ impl CoveragePoint {
             Self::SpaceFreedDespiteDamage,
             Self::Resume,
             Self::SilentStream,
+            Self::MovedDuringFault,
+            Self::DeletedDuringFailover,
             Self::GapByCount,
             Self::GapBySize,
             Self::GapByAge,
@@ -135,6 +143,12 @@ impl CoveragePoint {
             Self::ReportedStall(Activity::Publishes) => lasts(Fault::KillMajority),
             Self::ReportedStall(Activity::Outbox) => lasts(Fault::DatabaseDown),
             Self::ReportedStall(Activity::Webhook) => lasts(Fault::ReceiverDown),
+            Self::MovedDuringFault => {
+                scenario.phases.iter().any(|phase| DeliveryCheck::applies_to(phase, scenario.nodes))
+            }
+            Self::DeletedDuringFailover => {
+                scenario.phases.iter().any(|phase| late_commands::applies_to(phase, scenario.nodes))
+            }
             Self::RestartAfterSweep => scenario.key_limit.is_some() && scenario.erase_within.is_some(),
             Self::PatternFanout | Self::IdlePatternFanout => scenario.pattern_fanout,
             Self::CompetingWriterRefusedWithoutKey => scenario.competing_writers,

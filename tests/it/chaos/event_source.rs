@@ -59,6 +59,11 @@ impl EventSource {
         Self { client, streams: 0, path: path.to_owned(), turn, failures: 0, last_id: None, stream: None }
     }
 
+    /// Makes the first attempt go to the node with this index.
+    pub(super) fn starting_at(self, node: usize) -> Self {
+        Self { turn: node, ..self }
+    }
+
     /// Returns the next event, reconnecting as often as necessary. An error holds the status of a refusal. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Event, u16> {
         loop {

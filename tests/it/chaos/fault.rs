@@ -206,6 +206,19 @@ impl Fault {
         matches!(self, Self::SlowDisks | Self::HungDisk)
     }
 
+    /// Whether the fault can leave a node without new messages while its streams still get heartbeats.
+    pub(super) fn strands_subscribers(self) -> bool {
+        matches!(
+            self,
+            Self::IsolateLeader
+                | Self::IsolateFollower
+                | Self::DropLeaderInbound
+                | Self::PartialPartition
+                | Self::FullDisk
+                | Self::HungDisk
+        )
+    }
+
     pub(super) fn destroys_data(self) -> bool {
         matches!(
             self,
@@ -262,6 +275,10 @@ impl FaultPhase {
         let others = one_of(rng, &[Fault::DamageSegment, Fault::DamageMessage, Fault::DamageCheckpoint]);
         let damage = if nodes == 1 || rng.bool() { Fault::DamageTopics } else { others };
         Self { faults: vec![Fault::DiskWatermark, damage], duration: Duration::ZERO, burst: false }
+    }
+
+    pub(super) fn leaves_majority(&self, nodes: usize) -> bool {
+        2 * self.nodes_lost(nodes) < nodes
     }
 
     /// The most nodes that can't write during this phase.

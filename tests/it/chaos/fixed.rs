@@ -51,6 +51,13 @@ fn the_fixed_scenarios_pause_and_partition_a_cluster_for_seconds() {
     }
 }
 
+#[test]
+fn the_fixed_scenarios_check_delivery_and_deletions_during_a_fault() {
+    for point in [CoveragePoint::MovedDuringFault, CoveragePoint::DeletedDuringFailover] {
+        assert!(any_scenario(|scenario| point.is_reachable_in(scenario)), "{point:?}");
+    }
+}
+
 fn any_scenario(predicate: impl Fn(&Scenario) -> bool) -> bool {
     SEEDS.into_iter().any(|seed| predicate(&Scenario::draw(seed)))
 }

@@ -9,8 +9,8 @@
 //! | Generating and running scenarios | [scenario], [fixed], [runner], [run], [testbed], [coverage] |
 //! | Faults | [fault], [nemesis], [ephemerals], [small_topics] |
 //! | The main workload | [load], [publisher], [subscribers], [topics] |
-//! | Workloads of single features | [backup], [churn], [competing_writers], [hub], [keys], [limits], [many_topics], [outbox], [pattern_fanout], [presence], [revocations], [streamed_responses], [webhook] |
-//! | Checks | [violation] lists them all. [checker], [pattern_reader], [stalls], [quiescence], [logs] |
+//! | Workloads of single features | [backup], [churn], [competing_writers], [hub], [keys], [late_commands], [limits], [many_topics], [outbox], [pattern_fanout], [presence], [revocations], [streamed_responses], [webhook] |
+//! | Checks | [violation] lists them all. [checker], [delivery], [pattern_reader], [stalls], [quiescence], [logs] |
 //! | Tests of the checks | [checker_tests], [injected_bugs] |
 //! | Support | [client], [event_source], [context], [recorder], [worker] |
 //!
@@ -32,6 +32,7 @@ mod client;
 mod competing_writers;
 mod context;
 mod coverage;
+mod delivery;
 mod ephemerals;
 mod event_source;
 mod fault;
@@ -40,6 +41,7 @@ pub(crate) mod history;
 mod hub;
 mod injected_bugs;
 mod keys;
+mod late_commands;
 mod limits;
 mod load;
 mod logs;

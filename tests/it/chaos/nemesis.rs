@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::client::WorkloadClient;
 use super::coverage::CoveragePoint;
+use super::delivery::DeliveryCheck;
 use super::fault::{Fault, FaultPhase, Target};
 use super::history::{FaultWindow, History, LogicalTime};
 use super::load::Load;
@@ -21,7 +22,7 @@ use super::stalls::Activity;
 use super::testbed::{NODES_MAX, Testbed};
 use super::topics::Topics;
 use super::violation::Violation;
-use super::{backup, outbox, quiescence, small_topics};
+use super::{backup, late_commands, outbox, quiescence, small_topics};
 use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, copy_dir, wait_until, with_timeout, within};
 use crate::damage::{Damage, files_by_kind};
 use crate::ext4::Ext4;
@@ -81,6 +82,9 @@ impl<'a> Nemesis<'a> {
         let (leader, mut begun) = (self.cluster().leader().await, Vec::new());
         self.load.burst(phase.burst);
         self.load.wait_for_acks(ACKS).await;
+        let checks_delivery = DeliveryCheck::applies_to(phase, nodes);
+        let delivery = if checks_delivery { Some(DeliveryCheck::start(&self.client.context).await) } else { None };
+
         let mut unaffected: Vec<usize> = (0..nodes).collect();
         for fault in &faults {
             let node = self.choose(fault.target(), leader, &mut unaffected);
@@ -99,16 +103,27 @@ impl<'a> Nemesis<'a> {
         self.load.burst(false);
 
         let duration = sleep(phase.duration);
-        if 2 * nodes_lost < nodes {
+        let has_late_commands = late_commands::applies_to(phase, nodes);
+        if has_late_commands {
+            self.history.deleted.extend(late_commands::create_and_delete_topics(&self.client.context, leader).await);
+        }
+        if phase.leaves_majority(nodes) {
             tokio::join!(duration, self.load.wait_for_acks(ACKS));
         } else {
             duration.await;
         }
+        if let Some(delivery) = delivery {
+            delivery.finish().await;
+        }
+
         for (fault, node, since) in begun.into_iter().rev() {
             recorder.log(format_args!("{fault:?} ends"));
             self.end(fault, node, since).await;
         }
         self.recover().await;
+        if has_late_commands {
+            self.return_leadership(leader).await;
+        }
         self.load.wait_for_acks(ACKS).await;
         recorder.log("all nodes have recovered");
     }
@@ -251,6 +266,13 @@ impl<'a> Nemesis<'a> {
         if let Some(Damaged { node, .. }) = damaged {
             self.wait_for_repair(node).await;
         }
+    }
+
+    /// Lets a former leader lead again. A failed transfer violates nothing, since the node may still be catching up.
+    async fn return_leadership(&mut self, node: usize) {
+        let id = self.cluster().id(node).to_string();
+        self.node(node).try_admin(&["transfer-leader", &id]).await;
+        self.testbed.wait_for_recovery().await;
     }
 
     /// A single node has no peer to repair a message from, and the checker would report the message as lost. So a copy

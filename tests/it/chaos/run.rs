@@ -158,7 +158,7 @@ impl Run {
             history.hub = hub.stop().await;
         }
         let deleted = if let Some(churn) = self.churn { churn.stop(testbed).await } else { Deletions::new() };
-        history.deleted = deleted.keys().cloned().collect();
+        history.deleted.extend(deleted.keys().cloned());
         for (what, worker) in self.others {
             worker.stop(what).await;
         }

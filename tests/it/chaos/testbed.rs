@@ -14,13 +14,13 @@ use super::churn::DELETED_PATTERN;
 use super::context::{Context, TOKEN_SECRET, backend_token};
 use super::fault::Fault;
 use super::history::{self, Clock, StoredState};
-use super::outbox;
 use super::recorder::Recorder;
 use super::scenario::{Feature, Retention, Scenario};
 use super::stalls::ProgressTracker;
 use super::topics::{self, Topics, position, text};
 use super::violation::Violation;
 use super::webhook::Webhook;
+use super::{late_commands, outbox};
 use crate::ca::TestCa;
 use crate::cluster::{Client, Cluster, ClusterView, FsyncFaults, Message, Network, Node, Postgres, hub, wait_until};
 use crate::ext4::{Ext4, PowerSwitch};
@@ -205,10 +205,12 @@ impl Testbed {
         }
     }
 
-    /// The messages of a node. Topics of the churn workload appear by name only.
+    /// The messages of a node. Topics that the workloads delete appear by name only.
     async fn stored(&self, url: &str, topics: &Topics) -> BTreeMap<String, Vec<history::Message>> {
-        let mut stored: BTreeMap<_, _> =
-            self.topics(url, DELETED_PATTERN).await.into_iter().map(|name| (name, vec![])).collect();
+        let mut stored = BTreeMap::new();
+        for pattern in [DELETED_PATTERN, late_commands::PATTERN] {
+            stored.extend(self.topics(url, pattern).await.into_iter().map(|name| (name, vec![])));
+        }
         for topic in topics.all() {
             let ages = matches!(topics.retention(&topic), Some(Retention::Seconds(_)));
             let is_final = |messages: &Vec<Message>| !ages || messages.is_empty();

@@ -69,6 +69,8 @@ pub(super) enum Violation {
     // Liveness and quiescence.
     /// A condition that the scenario waited for was not met in time, which aborts the scenario.
     Timeout(String),
+    /// A subscriber of this node got no new messages during a fault, although a majority accepted publishes.
+    StrandedSubscriber { node: usize },
     /// The webhook keeps retrying a request that is too large for its receiver, without splitting it.
     WebhookNeverShrinks,
     /// A node can't read all its messages 30 s after the damage.
