@@ -1,4 +1,4 @@
-//! Opening a file that the node can't do without, when the process has run out of descriptors.
+//! Retries opening an essential file while the process has run out of file descriptors.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,29 +10,33 @@ use tracing::error;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The threads that wait. Descriptors belong to the process, and so does this.
-static WAITING: AtomicUsize = AtomicUsize::new(0);
+/// The number of threads that are waiting for a descriptor. It is global because the descriptor limit applies to the
+/// whole process.
+static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
-/// Calls `open` until it fails for another reason than a lack of descriptors, or succeeds. To callers it looks like a slow disk.
-pub(super) fn when_available<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+/// Calls `open` until it succeeds, or fails for a reason other than a lack of descriptors. To callers, the wait looks
+/// like a slow disk.
+pub(super) fn retry_while_exhausted<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut opened = open();
-    if let Some(error) = opened.as_ref().err().filter(|error| is_lack(error)) {
+    if let Err(error) = &opened
+        && is_exhausted(error)
+    {
         error!(error = error as &dyn std::error::Error, "waiting for a file descriptor (LimitNOFILE, ulimit -n)");
-        WAITING.fetch_add(1, Ordering::Relaxed);
-        while opened.as_ref().is_err_and(is_lack) {
+        WAITING_THREADS.fetch_add(1, Ordering::Relaxed);
+        while opened.as_ref().is_err_and(is_exhausted) {
             thread::park_timeout(RETRY_INTERVAL);
             opened = open();
         }
-        WAITING.fetch_sub(1, Ordering::Relaxed);
+        WAITING_THREADS.fetch_sub(1, Ordering::Relaxed);
     }
     opened
 }
 
 /// Whether the log or the store waits for a descriptor.
 pub(crate) fn lacks_descriptors() -> bool {
-    WAITING.load(Ordering::Relaxed) > 0
+    WAITING_THREADS.load(Ordering::Relaxed) > 0
 }
 
-pub(super) fn is_lack(error: &io::Error) -> bool {
+pub(super) fn is_exhausted(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

@@ -14,7 +14,7 @@ pub(super) struct DirectoryLock(File);
 impl DirectoryLock {
     pub(super) const FILE: &str = "lock";
 
-    /// `None` if another process, or another part of this one, has the lock.
+    /// Locks `dir`. Returns `None` if another process, or another part of this process, holds the lock.
     pub(super) fn acquire(dir: &Path) -> io::Result<Option<Self>> {
         let file = File::create(dir.join(Self::FILE))?;
         match file.try_lock() {
@@ -26,7 +26,8 @@ impl DirectoryLock {
 }
 
 impl Drop for DirectoryLock {
-    /// Closing the file isn't enough: a child process that is being started shares it until it calls `exec`.
+    /// Unlocks explicitly. Closing the file isn't enough, because a newly forked child process shares the descriptor
+    /// until it calls `exec`.
     fn drop(&mut self) {
         // If this fails, closing the file unlocks it.
         let _ = self.0.unlock();
@@ -35,7 +36,7 @@ impl Drop for DirectoryLock {
 
 /// Fsyncs a directory, so that file creations, renames and removals in it are durable.
 pub(super) fn sync_directory(dir: &Path) -> io::Result<()> {
-    descriptors::when_available(|| File::open(dir))?.sync_all()
+    descriptors::retry_while_exhausted(|| File::open(dir))?.sync_all()
 }
 
 /// Creates a directory and its missing parents, durably. Only the owner has access to them.
@@ -43,10 +44,11 @@ pub(super) fn create_directory(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
+
     let parent = parent(dir);
     create_directory(parent)?;
     match private_directory().create(dir) {
-        // Another process has created it in the meantime.
+        // Another process has created the directory in the meantime.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             let what = format!("{} is not a directory", dir.display());
@@ -54,6 +56,7 @@ pub(super) fn create_directory(dir: &Path) -> io::Result<()> {
         }
         result => result?,
     }
+
     sync_directory(parent)
 }
 
@@ -64,14 +67,16 @@ pub(super) fn write_atomically<T, E: From<io::Error>>(
 ) -> Result<T, E> {
     let temp = temp_path(file);
     let mut out = File::create(&temp)?;
+
     let written = write(&mut out).and_then(|result| {
         out.sync_all()?;
         fs::rename(&temp, file)?;
         sync_directory(parent(file))?;
         Ok(result)
     });
+
     if written.is_err() {
-        // The first error is reported. If this fails, the next attempt overwrites the file.
+        // A failed cleanup is ignored, because the next attempt overwrites the temporary file.
         let _ = fs::remove_file(&temp);
     }
     written
@@ -81,7 +86,7 @@ pub(super) fn write_atomically<T, E: From<io::Error>>(
 pub(crate) fn move_into(path: &Path, dir: &Path) -> io::Result<()> {
     create_directory(dir)?;
     match fs::rename(path, dir.join(path.file_name().unwrap_or_default())) {
-        // The log may have a volume of its own.
+        // The log may be on a separate volume, and a rename can't cross file systems.
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices && path.is_file() => {
             link_into(path, dir).and_then(|()| fs::remove_file(path))?;
         }
@@ -90,16 +95,20 @@ pub(crate) fn move_into(path: &Path, dir: &Path) -> io::Result<()> {
     sync_directory(dir).and_then(|()| sync_directory(parent(path)))
 }
 
-/// As [`move_into`], but leaves the original. Files become hard links, or copies if the file system has none.
+/// Like [`move_into`], but keeps the original. Files are hard-linked, or copied if linking fails.
 pub(crate) fn link_into(path: &Path, dir: &Path) -> io::Result<()> {
     create_directory(dir)?;
+
     let target = dir.join(path.file_name().unwrap_or_default());
     if path.is_dir() {
-        fs::read_dir(path)?.try_for_each(|entry| link_into(&entry?.path(), &target))?;
+        for entry in fs::read_dir(path)? {
+            link_into(&entry?.path(), &target)?;
+        }
     } else if fs::hard_link(path, &target).is_err() {
         fs::copy(path, &target)?;
         File::open(&target)?.sync_all()?;
     }
+
     sync_directory(dir)
 }
 
@@ -112,7 +121,7 @@ pub(super) fn parent(path: &Path) -> &Path {
     }
 }
 
-/// A time of a file, on the clock that doesn't jump. One in the future counts as now.
+/// Converts a file's timestamp to the monotonic clock. A timestamp in the future counts as now.
 pub(super) fn as_instant(time: SystemTime) -> Instant {
     let now = Instant::now();
     time.elapsed().ok().and_then(|age| now.checked_sub(age)).unwrap_or(now)

@@ -1,8 +1,8 @@
 //! What a node keeps on disk: its identity, the Raft log, and the checkpoint store.
 //!
-//! Storage handles bytes and [`LogIndex`](crate::domain::LogIndex). It knows neither the types of Raft nor the content of
-//! entries. About rows (the store's key-value pairs) it asks [`crate::state`] which are packed or numbered, what their summaries are, and
-//! which part of one is evicted.
+//! Storage handles only bytes and [`LogIndex`](crate::domain::LogIndex) values. It knows neither Raft's types nor the
+//! content of log entries. It relies on [`crate::state`] to interpret rows (the store's key-value pairs): to tell
+//! packed rows from metadata rows, to summarize a row, and to find a row's evicted records.
 
 mod data_dir;
 mod descriptors;
@@ -12,7 +12,6 @@ mod set_aside;
 mod space;
 mod store;
 
-// The bootstrap plan lists the initial members of a new cluster.
 pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
 pub(crate) use descriptors::lacks_descriptors;
 pub(crate) use durable::{link_into, move_into};

@@ -1,8 +1,8 @@
 //! Files that were moved out of the way, in numbered directories beside the store, so that an operator can examine them.
 //!
 //! ```text
-//! state-damaged-<n>   a store that a start has replaced
-//! log-damaged-<n>     a damaged log from which a start has taken all that it needs
+//! state-damaged-<n>   a damaged store that the node replaced at startup
+//! log-damaged-<n>     a damaged log that the node rebuilt at startup
 //! set-aside-<n>       what `repl recover` couldn't use; it may be the only copy, so no node deletes it
 //! ```
 
@@ -20,22 +20,22 @@ use super::durable::{parent, sync_directory};
 const DAMAGED_LOG: &str = "log-damaged-";
 const UNRECOVERED: &str = "set-aside-";
 
-/// The directories in `dir` whose names are one of the prefixes and a number. All methods block.
+/// The directories in `dir` whose names consist of one of the `prefixes` and a number. All methods do blocking I/O.
 #[derive(Clone, Debug)]
 pub(crate) struct SetAside {
     dir: PathBuf,
-    /// New directories get the first one.
+    /// New directories are named with the first prefix.
     prefixes: Vec<String>,
 }
 
 impl SetAside {
-    /// The stores and logs that starts have replaced, beside the store with this directory.
+    /// The damaged stores and logs that were replaced at startup. `store` is the directory of the current store.
     pub(crate) fn of(store: &Path) -> Self {
         let name = store.file_name().unwrap_or(OsStr::new("state")).display();
         Self { dir: parent(store).to_owned(), prefixes: vec![format!("{name}-damaged-"), DAMAGED_LOG.to_owned()] }
     }
 
-    /// The logs that starts have replaced.
+    /// The damaged logs that were replaced at startup.
     pub(crate) fn logs(data_dir: &Path) -> Self {
         Self { dir: data_dir.to_owned(), prefixes: vec![DAMAGED_LOG.to_owned()] }
     }
@@ -45,7 +45,7 @@ impl SetAside {
         Self { dir: data_dir.to_owned(), prefixes: vec![UNRECOVERED.to_owned()] }
     }
 
-    /// Whether a name in a data directory is that of a replaced log, or of unrecovered files.
+    /// Whether `name` is the name of a directory with a replaced log, or with files that `repl recover` couldn't use.
     pub(super) fn is_known_name(name: &str) -> bool {
         name.starts_with(DAMAGED_LOG) || name.starts_with(UNRECOVERED)
     }
@@ -57,24 +57,26 @@ impl SetAside {
         paths.find(|path| !path.exists()).expect("there are enough numbers")
     }
 
-    /// Renames a directory. Returns its new path.
+    /// Sets `dir` aside by renaming it, and returns its new path.
     pub(super) fn add(&self, dir: &Path) -> io::Result<PathBuf> {
         let target = self.next_path();
         fs::rename(dir, &target)?;
-        sync_directory(&self.dir).map(|()| target)
+        sync_directory(&self.dir)?;
+        Ok(target)
     }
 
-    /// The disk space of all of it. `None` if there is nothing.
+    /// The total disk space of the set-aside directories, or `None` if there are no such directories.
     pub(crate) fn bytes(&self) -> Option<u64> {
         self.paths().map(|path| disk_bytes(&path)).reduce(|sum, bytes| sum + bytes)
     }
 
-    /// Removes what was set aside at least this long ago, because of `why`.
+    /// Deletes the directories that were set aside at least `age` ago, and logs `why` as the reason.
     pub(crate) fn remove(&self, age: Duration, why: &str) {
-        // A rename is a change of the status.
+        // rename(2) updates ctime, so ctime is when the directory was set aside.
         let moved = |metadata: fs::Metadata| Duration::from_secs(metadata.ctime().cast_unsigned());
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let is_old = |path: &PathBuf| path.metadata().is_ok_and(|metadata| now.abs_diff(moved(metadata)) >= age);
+
         for path in self.paths().filter(is_old) {
             match fs::remove_dir_all(&path) {
                 Ok(()) => info!("removed {}: {why}", path.display()),
@@ -90,6 +92,7 @@ impl SetAside {
                 self.prefixes.iter().find_map(|prefix| name.as_encoded_bytes().strip_prefix(prefix.as_bytes()));
             number.is_some_and(|number| !number.is_empty() && number.iter().all(u8::is_ascii_digit))
         };
+
         fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(is_numbered).map(|entry| entry.path())
     }
 }

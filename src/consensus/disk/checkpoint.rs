@@ -87,7 +87,7 @@ async fn write(replica: &Replica, beginning: oneshot::Sender<()>) -> Result<(), 
     replica.failure().map_or(Ok(()), Err)?;
     // Before the state is read: an installation that a stop has left to itself may replace both at any time.
     let store = replica.store();
-    let damaged = store.damaged_numbered_rows(REPAIRED_ROWS_MAX);
+    let damaged = store.damaged_metadata_rows(REPAIRED_ROWS_MAX);
     let damage = store.damage().filter(|_| !damaged.is_empty());
     let taken = replica.write_state(|state| {
         let metadata = state.metadata();

@@ -43,7 +43,7 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
     let mut rows = store.all();
     while let Some((key, value)) = rows.next_with_key() {
         match value {
-            Err(StoreError::Damaged { .. }) if salvage.add_damaged(&key, &store.remains(&key)) => {}
+            Err(StoreError::Damaged { .. }) if salvage.add_damaged(&key, &store.corrupt_values(&key)) => {}
             value => salvage.add(&key, &value?).map_err(snapshot_error)?,
         }
     }

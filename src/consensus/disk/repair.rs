@@ -29,23 +29,23 @@ const SCRUBBED_AT_STOP_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Looks for damage in the numbered rows while memory still has them, and repairs it.
 pub(super) async fn before_stop(replica: &Replica) -> Result<(), CheckpointError> {
-    attempt(replica, |store| store.scrub_numbered(SCRUBBED_AT_STOP_BYTES)).await;
+    attempt(replica, |store| store.scrub_metadata(SCRUBBED_AT_STOP_BYTES)).await;
     from_memory(replica).await
 }
 
 /// If some numbered rows are known to be damaged, finds and repairs all that are. Returns whether it did.
 pub(super) async fn all_numbered_rows(replica: &Replica) -> bool {
-    if replica.store().damaged_numbered_rows(1).is_empty() {
+    if replica.store().damaged_metadata_rows(1).is_empty() {
         return false;
     }
-    attempt(replica, |store| store.scrub_numbered(u64::MAX)).await;
+    attempt(replica, |store| store.scrub_metadata(u64::MAX)).await;
     from_memory(replica).await.is_ok()
 }
 
 /// Writes the numbered rows that are known to be damaged anew, as far as there is room. Only a checkpoint can: memory has them as of
 /// the last entry.
 async fn from_memory(replica: &Replica) -> Result<(), CheckpointError> {
-    while !replica.store().damaged_numbered_rows(1).is_empty() && checkpoint::has_room(replica).await {
+    while !replica.store().damaged_metadata_rows(1).is_empty() && checkpoint::has_room(replica).await {
         checkpoint::take(replica).await?;
     }
     Ok(())

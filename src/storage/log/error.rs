@@ -44,14 +44,14 @@ impl LogError {
         }
     }
 
-    /// Whether a write failed because the disk is full, so that it can be retried. A failed fsync can't: what it has left on
-    /// disk is unknown.
+    /// Whether a write failed because the disk is full, and can therefore be retried. A failed fsync is never retried,
+    /// because it is unknown what it has left on disk.
     pub(super) fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { action, source, .. }
             if *action != "sync" && matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
 
-    /// For `map_err`: adds the path.
+    /// Returns a closure for `map_err` that adds the failed action and the path to an I/O error.
     pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io { action, path, source }
@@ -70,8 +70,8 @@ impl From<LogError> for io::Error {
     }
 }
 
-/// A write or fsync has failed, and the log accepts nothing more. The node must stop. After a failed fsync it is unknown what
-/// is on disk, and another one may report success for pages that the kernel has dropped.
+/// A write or fsync has failed, and the log accepts no more changes. The node must stop. After a failed fsync it is
+/// unknown what is on disk, and a second fsync may report success for pages that the kernel has dropped.
 #[derive(Clone, Debug, Error)]
 #[error("the log has failed")]
 pub struct LogFailure(#[source] Arc<io::Error>);

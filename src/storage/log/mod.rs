@@ -11,8 +11,8 @@
 //!                            Writer  ──►  Segment 7 │ 8 │ 9      one write, one fdatasync, then all `done`s
 //! ```
 //!
-//! It does *not* know the content of entries and votes, decide what may be purged, or lock its directory: the caller must
-//! open it only once.
+//! The log does *not* interpret entries and votes, decide what may be purged, or lock its directory. The caller must
+//! make sure that a directory is opened only once.
 //!
 //! Invariants:
 //!
@@ -23,17 +23,17 @@
 //!   nothing else.
 //! - A segment is complete on disk before the next one begins. Segments are deleted oldest first, after the purge record
 //!   that covers them is on disk.
-//! - After a failed write or fsync nothing more is written, and all callers get the error. Only a lack of space or
-//!   descriptors is waited out: to callers it looks like a slow disk. The log also fails within two seconds if its newest
-//!   segment is deleted or unmounted.
+//! - After a failed write or fsync nothing more is written, and all callers get the error. The exceptions are a lack of
+//!   disk space or of descriptors: the log retries, which looks like a slow disk to callers. The log also fails within
+//!   two seconds if its newest segment is deleted or unmounted.
 //! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
 //!   other damage, and names the file and the offset. Nothing is skipped. The caller can then examine the [`LogRemains`].
 //!
 //! Later records and the [watermark] (the last fsynced offset) distinguish damage from a torn write. After a power cut
 //! the watermark may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
 //!
-//! Limits: about 1 MiB for a write ([`Writer`]), [`LogOptions::cache_bytes`] for the cache, plus what isn't durable yet. The
-//! queue has no limit of its own: consensus limits the appends in flight.
+//! A write is limited to about 1 MiB (see [`Writer`]). The cache holds [`LogOptions::cache_bytes`], or more if the
+//! entries aren't durable yet. The queue has no limit of its own, because consensus limits the appends in flight.
 
 mod error;
 #[cfg(test)]
@@ -74,18 +74,20 @@ use writer::Writer;
 /// Limits for disk and memory.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// When a segment reaches this length, a new one begins. It may get longer by about 1 MiB, or by one record.
+    /// The length at which a new segment begins. A segment may exceed it by one write: about 1 MiB, or one larger
+    /// record.
     pub segment_bytes: u64,
-    /// For payloads of the newest entries in memory. Those that aren't durable yet are always kept.
+    /// The size of the in-memory cache of the newest entries' payloads. Entries that aren't durable yet are never
+    /// evicted.
     pub cache_bytes: u64,
-    /// Makes a segment's content durable. Tests replace it, to show that they would detect a missing fsync, and to make it
-    /// fail.
+    /// The function that makes a segment's content durable. Tests replace it to inject failures, and to show that they
+    /// would detect a missing fsync.
     #[doc(hidden)]
     pub sync: fn(&File) -> io::Result<()>,
 }
 
 impl Default for LogOptions {
-    /// 32 MiB each. Recovery holds one segment in memory at a time.
+    /// Segments and the cache both default to 32 MiB. Recovery holds one segment in memory at a time.
     fn default() -> Self {
         Self { segment_bytes: 32 * 1024 * 1024, cache_bytes: 32 * 1024 * 1024, sync: File::sync_data }
     }
@@ -94,9 +96,9 @@ impl Default for LogOptions {
 /// Counters since the log was opened, and current sizes. Entries per fsync show how well group commit works.
 #[derive(Clone, Debug, Default)]
 pub struct LogMetrics {
-    /// Written entries.
+    /// The number of entries written.
     pub entries: u64,
-    /// Written bytes, including overhead and other records.
+    /// The number of bytes written, including record headers and records that aren't entries.
     pub bytes: u64,
     pub fsyncs: DurationHistogram,
     /// Current number of segments.
@@ -109,11 +111,12 @@ pub struct LogMetrics {
     pub queued_records: u64,
 }
 
-/// A handle to an open log. Cheap to clone. Dropping the last one waits until the queue is written.
+/// A handle to an open log. It is cheap to clone. Dropping the last handle blocks until all queued records are written.
 ///
-/// Each `done` is called once, on any thread, in the order of the calls: with `Ok` when the change and all earlier ones are
-/// durable, or with an error when the log has [failed](Self::failed). If the change is invalid, it has no effect, and `done`
-/// is called immediately with an error. It must not block the writer.
+/// Each `done` callback is called once, on any thread, in the order of the changes. It gets `Ok` when its change and
+/// all earlier ones are durable, or an error when the log has [failed](Self::failed). An invalid change has no effect,
+/// and its `done` is called immediately with an error. A callback must not block, because it may run on the writer
+/// thread.
 #[derive(Clone)]
 pub struct Log {
     handle: Arc<Handle>,
@@ -130,10 +133,11 @@ impl Log {
     /// # Errors
     /// An I/O error, or the log is damaged.
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
-        let (found, watermark) = recovery::recover(dir, &options)?;
-        let end = found.end;
-        let segment = found.segments.values().next_back().map(Arc::clone).expect("a log has a segment");
-        let shared = Arc::new(Shared::new(found, &options));
+        let (recovered, watermark) = recovery::recover(dir, &options)?;
+        let end = recovered.end;
+        let segment = recovered.segments.values().next_back().map(Arc::clone).expect("a log has a segment");
+        let shared = Arc::new(Shared::new(recovered, &options));
+
         let writer = Writer {
             shared: Arc::clone(&shared),
             dir: dir.to_path_buf(),
@@ -145,15 +149,16 @@ impl Log {
             allocated: end,
             watermark,
             buffer: Vec::new(),
-            waiting: VecDeque::new(),
-            looked_up: Instant::now(),
+            callbacks: VecDeque::new(),
+            last_link_check: Instant::now(),
         };
+
         let writer = thread::Builder::new().name("repl-log".into()).spawn(move || writer.run());
         let writer = Some(writer.map_err(LogError::io("start the writer of", dir))?);
         Ok(Self { handle: Arc::new(Handle { shared, writer }) })
     }
 
-    /// Whether a directory has a log, or a part of one.
+    /// Whether a directory contains any file of a log.
     pub(crate) fn exists(dir: &Path) -> bool {
         recovery::exists(dir)
     }
@@ -181,9 +186,9 @@ impl Log {
         self.handle.shared.enqueue(vec![Record::Truncate { from }], Some(Box::new(done)));
     }
 
-    /// Removes the entries up to an index. `log_id` identifies the last one and is returned in [`LogState::purged`].
-    /// Segments that contain nothing else are deleted soon after. If the index is beyond the last entry, the log continues
-    /// after it. If it was purged before, nothing changes.
+    /// Removes the entries up to and including `upto`. `log_id` identifies the last removed entry, and is returned in
+    /// [`LogState::purged`]. Segments that contain only purged entries are deleted soon after. If `upto` is beyond the
+    /// last entry, the log continues after `upto`. Purging an index that is already purged changes nothing.
     pub fn purge(&self, upto: LogIndex, log_id: Bytes, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         self.handle.shared.enqueue(vec![Record::Purge { upto, log_id }], Some(Box::new(done)));
     }
@@ -202,7 +207,7 @@ impl Log {
         self.handle.shared.read(from, to_exclusive, max_bytes)
     }
 
-    /// As [`Self::read`], but doesn't block. `None` if not all of the entries are in memory.
+    /// Like [`Self::read`], but never blocks. Returns `None` unless all of the entries are in memory.
     #[must_use]
     pub fn read_cached(
         &self,
@@ -219,40 +224,42 @@ impl Log {
         self.handle.shared.log_state()
     }
 
-    /// The newest entry that is older than the newest `segments` segments: purge up to it to keep about `segments` times
-    /// [`LogOptions::segment_bytes`].
+    /// The index of the last entry before the newest `segments` segments. Purging up to this index keeps about
+    /// `segments` times [`LogOptions::segment_bytes`] of the log.
     #[must_use]
     pub fn last_before(&self, segments: u64) -> Option<LogIndex> {
         self.handle.shared.last_index_before_newest(segments)
     }
 
-    /// For how long the newest segment has had a record, if it has one.
+    /// The time since the first record was written to the newest segment, or `None` if that segment is empty.
     pub(crate) fn newest_segment_age(&self) -> Option<Duration> {
-        self.handle.shared.written_since().map(|since| since.elapsed())
+        self.handle.shared.first_record_at().map(|since| since.elapsed())
     }
 
-    /// Closes the newest segment soon: only closed ones can be deleted.
+    /// Asks the writer to close the newest segment and begin a new one. Only closed segments can be deleted.
     pub(crate) fn roll(&self) {
         self.handle.shared.roll();
     }
 
-    /// The entry to purge up to, to delete the segments that were closed before this time.
+    /// The index of the last entry in the segments that were closed before `time`. Purging up to this index deletes
+    /// those segments.
     pub(crate) fn last_closed_before(&self, time: Instant) -> Option<LogIndex> {
         self.handle.shared.last_index_closed_before(time)
     }
 
-    /// When the oldest segment was closed, if it is.
+    /// When the oldest segment was closed, or `None` if it is still being written.
     pub(crate) fn oldest_closed_at(&self) -> Option<Instant> {
         self.handle.shared.oldest_closed_at()
     }
 
-    /// Becomes `Some` when a write or fsync has failed. Then the node must stop.
+    /// A channel whose value becomes `Some` when a write or fsync has failed. The node must then stop.
     #[must_use]
     pub fn failed(&self) -> watch::Receiver<Option<LogFailure>> {
         self.handle.shared.failed()
     }
 
-    /// `Some` with the error while the disk is full. The log keeps retrying; queued changes are not durable, but not lost.
+    /// A channel that holds the error message while the disk is full. Meanwhile, the log keeps its queued changes and
+    /// retries the write.
     #[must_use]
     pub fn full(&self) -> watch::Receiver<Option<String>> {
         self.handle.shared.full()
@@ -263,12 +270,13 @@ impl Log {
         self.handle.shared.fail_on_full_disk();
     }
 
-    /// For how long the current write has been under way, if there is one. The retries on a full disk count singly.
+    /// How long the current write has been running, or zero if the writer is idle. Each retry on a full disk counts as
+    /// a new write.
     pub(crate) fn write_age(&self) -> Duration {
         self.handle.shared.write_age()
     }
 
-    /// [`LogMetrics::bytes`] alone.
+    /// Returns [`LogMetrics::bytes`] without collecting the other metrics.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.handle.shared.written_bytes()
     }
@@ -293,8 +301,11 @@ impl fmt::Debug for Log {
 impl Drop for Handle {
     fn drop(&mut self) {
         self.shared.close();
-        // If a `done` has dropped the last handle, this is the writer's own thread, which ends by itself.
-        if let Some(writer) = self.writer.take().filter(|writer| writer.thread().id() != thread::current().id()) {
+
+        // If a callback has dropped the last handle, this runs on the writer thread, which must not join itself.
+        if let Some(writer) = self.writer.take()
+            && writer.thread().id() != thread::current().id()
+        {
             // If the writer panicked, `failed` has already reported it.
             let _ = writer.join();
         }

@@ -47,10 +47,11 @@ const PURGE: u8 = 5;
 pub(super) const HEADER_BYTES: usize = 4 + 4 + 8 + 1;
 
 impl Record {
-    /// Far more than any entry needs. A longer body is a bug or damage.
+    /// The maximum length of a record's body. It is far more than any entry needs, so a longer body means a bug or
+    /// damage.
     pub(super) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-    /// What an entry takes on disk in addition to its payload.
+    /// The bytes that an entry takes on disk in addition to its payload.
     pub(super) const ENTRY_OVERHEAD_BYTES: usize = HEADER_BYTES + 8;
 
     /// The length of the record on disk.
@@ -93,7 +94,8 @@ impl Record {
     }
 }
 
-/// Whether damaged bytes are the record of this entry and nothing else, since their length, kind and index all agree with that.
+/// Whether `bytes`, which fail their checksum, are exactly the record of the entry `index`. This is assumed if the
+/// length, kind and index fields all match.
 pub(super) fn is_damaged_entry(bytes: &[u8], index: LogIndex) -> bool {
     let Some((&[_, _, _, _, l0, l1, l2, l3, .., kind], body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return false;
@@ -106,7 +108,7 @@ pub(super) fn is_damaged_entry(bytes: &[u8], index: LogIndex) -> bool {
 /// A record with a valid checksum that is not decoded yet.
 #[derive(Debug)]
 pub(super) struct Frame<'a> {
-    /// See the [module](self).
+    /// The length up to which the segment had been fsynced when this record was written.
     pub(super) synced_len: u64,
     /// The length of the record on disk.
     pub(super) bytes: usize,
@@ -140,18 +142,18 @@ impl<'a> Frame<'a> {
         if !(ENTRY..=PURGE).contains(&kind) || !synced_lens.contains(&synced_len) {
             return None;
         }
+
         let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
         let body = rest.get(..length)?;
         let covered = covered.get(..HEADER_BYTES - 4 + length)?;
-        (crc32c::crc32c_append(salt, covered) == u32::from_le_bytes(*crc)).then_some(Self {
-            synced_len,
-            bytes: HEADER_BYTES + length,
-            kind,
-            body,
-        })
+        if crc32c::crc32c_append(salt, covered) != u32::from_le_bytes(*crc) {
+            return None;
+        }
+
+        Some(Self { synced_len, bytes: HEADER_BYTES + length, kind, body })
     }
 
-    /// Decodes the record. `None` if it is malformed.
+    /// Decodes the record. Returns `None` if it is malformed.
     pub(super) fn read(&self) -> Option<Record> {
         let indexed = || {
             let (index, rest) = self.body.split_first_chunk()?;

@@ -25,8 +25,8 @@ pub(super) struct Recovered {
     pub(super) disk_bytes: u64,
     /// The length of the last segment. All of it is on disk.
     pub(super) end: u64,
-    /// The last segment has no record from before this time. `None` if it has none of its own.
-    pub(super) written_since: Option<Instant>,
+    /// A lower bound on when the last segment got its first record, or `None` if it has only its preamble.
+    pub(super) first_record_at: Option<Instant>,
     /// The number of the first segment.
     first_segment: u64,
 }
@@ -34,19 +34,24 @@ pub(super) struct Recovered {
 /// Reads the log in `dir`, or creates one. Everything that is returned is durable.
 pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, WatermarkFile), LogError> {
     fs::create_dir_all(dir).map_err(LogError::io("create", dir))?;
-    if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+    if let Some(parent) = dir.parent()
+        && !parent.as_os_str().is_empty()
+    {
         segment::sync_dir(parent)?;
     }
+
     let numbers = segment::list(dir)?;
     let watermark = WatermarkFile::open(dir)?;
     let recorded = watermark.as_ref().map(|(_, recorded)| *recorded);
-    let found = match (numbers.last(), recorded) {
+    let recovered = match (numbers.last(), recorded) {
         (Some(&last), _) => read(dir, options, &numbers, last, recorded)?,
         (None, None) => create(dir)?,
         (None, Some(recorded)) => return Err(LogError::Missing { file: segment::path(dir, recorded.segment) }),
     };
-    let segment = *found.segments.keys().next_back().expect("a log has a segment");
-    let end = LogOffset { segment, bytes: found.end };
+
+    // Everything that was recovered is durable now, so the watermark can advance to the end of the log.
+    let segment = *recovered.segments.keys().next_back().expect("a log has a segment");
+    let end = LogOffset { segment, bytes: recovered.end };
     let watermark = match watermark {
         Some((mut watermark, _)) => {
             watermark.record(end)?;
@@ -54,7 +59,7 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, Wa
         }
         None => WatermarkFile::create(dir, end)?,
     };
-    Ok((found, watermark))
+    Ok((recovered, watermark))
 }
 
 /// Whether `dir` has any file of a log.
@@ -71,7 +76,7 @@ fn create(dir: &Path) -> Result<Recovered, LogError> {
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
         end,
-        written_since: None,
+        first_record_at: None,
         first_segment: 1,
     })
 }
@@ -84,47 +89,56 @@ fn read(
     last: u64,
     recorded: Option<LogOffset>,
 ) -> Result<Recovered, LogError> {
-    if let Some(recorded) = recorded.filter(|recorded| recorded.segment > last) {
+    if let Some(recorded) = recorded
+        && recorded.segment > last
+    {
         return Err(LogError::Missing { file: segment::path(dir, recorded.segment) });
     }
+
     let mut log: Option<Recovered> = None;
     for &number in numbers {
         let (segment, header, bytes) = Segment::load(dir, number)?;
-        let mut so_far = match log.take() {
+        let mut recovered = match log.take() {
             None => Recovered::from_header(&header),
-            Some(so_far) => so_far.followed_by(dir, &segment, &header)?,
+            Some(recovered) => recovered.followed_by(dir, &segment, &header)?,
         };
-        let scan = so_far.replay(&segment, &header, &bytes)?;
+
+        // Only the last segment may end in a torn write: a segment is synced before the next one begins.
+        let scan = recovered.replay(&segment, &header, &bytes)?;
         let acceptable = scan.is_whole(&bytes) || (number == last && scan.is_torn(&segment, &bytes));
         if !acceptable {
             return Err(segment.damaged(scan.end as u64, "no intact record begins here"));
         }
+
         let metadata = fs::metadata(&segment.path).map_err(LogError::io("inspect", &segment.path))?;
-        // What the file system doesn't know counts as old.
-        let [created, modified] =
-            [metadata.created(), metadata.modified()].map(|time| as_instant(time.unwrap_or(SystemTime::UNIX_EPOCH)));
+        // If the file system doesn't provide a timestamp, the segment counts as old.
+        let created = as_instant(metadata.created().unwrap_or(SystemTime::UNIX_EPOCH));
+        let modified = as_instant(metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH));
+
         if number == last {
             match recorded {
                 Some(recorded) if recorded > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
                     return Err(segment.damaged(scan.end as u64, "data that was already synced is missing or corrupt"));
                 }
                 // A crash may leave the first segment without a watermark, but only before anything was written.
-                None if number > 1 || bytes.len() > scan.body => {
+                None if number > 1 || bytes.len() > scan.body_offset => {
                     return Err(LogError::Missing { file: WatermarkFile::path(dir) });
                 }
                 Some(_) | None => {}
             }
-            so_far.check_no_entries_missing(dir)?;
+
+            recovered.check_no_entries_missing(dir)?;
             segment::sync_dir(dir)?;
             truncate_and_sync(&segment, &bytes, &scan, options)?;
-            so_far.written_since = (scan.end > scan.body).then_some(created.min(modified));
+            recovered.first_record_at = (scan.end > scan.body_offset).then_some(created.min(modified));
         } else {
             segment.closed.get_or_init(|| Closed { bytes: scan.end as u64, at: modified });
         }
-        so_far.end = scan.end as u64;
-        so_far.disk_bytes += so_far.end;
-        so_far.segments.insert(number, Arc::new(segment));
-        log = Some(so_far);
+
+        recovered.end = scan.end as u64;
+        recovered.disk_bytes += recovered.end;
+        recovered.segments.insert(number, Arc::new(segment));
+        log = Some(recovered);
     }
     Ok(log.expect("there is at least one segment"))
 }
@@ -135,20 +149,20 @@ struct Scan {
     end: usize,
     /// How much of the segment is known to have been on disk.
     synced_len: usize,
-    /// Where new records begin, after those that repeat the state of earlier segments.
-    body: usize,
+    /// The offset at which new records begin, after the preamble that repeats the state of earlier segments.
+    body_offset: usize,
 }
 
 impl Scan {
     fn is_whole(&self, bytes: &[u8]) -> bool {
-        self.end == bytes.len() && self.end >= self.body
+        self.end == bytes.len() && self.end >= self.body_offset
     }
 
-    /// Whether what follows the last intact record may be a torn write that was never acknowledged: no later record proves
-    /// that it was on disk. Intact records of the same write may follow, since the disk may have kept any part of it. They
-    /// were not acknowledged either.
+    /// Whether the bytes after the last intact record may be a torn write that was never acknowledged. That is possible
+    /// unless a later record proves that these bytes had been synced. Intact records of the torn write may follow,
+    /// since the disk may have kept any part of the write, but they were not acknowledged either.
     fn is_torn(&self, segment: &Segment, bytes: &[u8]) -> bool {
-        self.end >= self.body && Frame::search(bytes, segment.salt, self.end, self.end as u64 + 1).is_none()
+        self.end >= self.body_offset && Frame::search(bytes, segment.salt, self.end, self.end as u64 + 1).is_none()
     }
 }
 
@@ -160,7 +174,7 @@ impl Recovered {
             segments: BTreeMap::new(),
             disk_bytes: 0,
             end: 0,
-            written_since: None,
+            first_record_at: None,
             first_segment: header.number,
         }
     }
@@ -179,14 +193,16 @@ impl Recovered {
 
     /// Applies the intact records of a segment.
     fn replay(&mut self, segment: &Segment, header: &Header, bytes: &[u8]) -> Result<Scan, LogError> {
-        let body = usize::try_from(header.body).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
-        let mut scan = Scan { end: Header::BYTES, synced_len: body, body };
+        let body_offset =
+            usize::try_from(header.body).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
+        let mut scan = Scan { end: Header::BYTES, synced_len: body_offset, body_offset };
         while let Some(frame) = bytes.get(scan.end..).and_then(|rest| Frame::find(rest, segment.salt)) {
             let offset = scan.end as u64;
             let record = frame.read().ok_or_else(|| segment.damaged(offset, "a malformed record"))?;
             if let Some(what) = self.written.state.validation_error(&record) {
                 return Err(segment.damaged(offset, what));
             }
+
             let location = Location { segment: segment.number, offset, bytes: frame.bytes };
             self.written.apply(&record, |_| location);
             scan.end += frame.bytes;
@@ -195,7 +211,8 @@ impl Recovered {
         Ok(scan)
     }
 
-    /// Entries are purged before their segments are deleted, so all others must exist.
+    /// Checks that every unpurged entry was found. Entries are purged before their segment is deleted, so a missing
+    /// entry means a lost segment.
     fn check_no_entries_missing(&self, dir: &Path) -> Result<(), LogError> {
         if self.written.first_index() <= self.written.state.first {
             return Ok(());
@@ -208,7 +225,9 @@ impl Recovered {
 /// though it can be read: after a kill it may be only in the page cache, and after a failed fsync the kernel may consider its
 /// pages clean. So it is written again before it is synced.
 fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &LogOptions) -> Result<(), LogError> {
-    let (file, rest) = (segment.open()?, bytes.get(scan.end..).unwrap_or_default());
+    let file = segment.open()?;
+
+    let rest = bytes.get(scan.end..).unwrap_or_default();
     if !rest.is_empty() {
         if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
             warn!(
@@ -220,6 +239,7 @@ fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &Log
         }
         file.set_len(scan.end as u64).map_err(LogError::io("truncate", &segment.path))?;
     }
+
     let unsynced = bytes.get(scan.synced_len..scan.end).unwrap_or_default();
     file.write_all_at(unsynced, scan.synced_len as u64).map_err(LogError::io("write", &segment.path))?;
     (options.sync)(&file).map_err(LogError::io("sync", &segment.path))

@@ -19,7 +19,7 @@ use super::watermark::{LogOffset, WatermarkFile};
 use crate::domain::LogIndex;
 use crate::storage::durable;
 
-/// All intact records of a log that is not open. All methods block.
+/// All intact records of a log that is not open. Its methods may do blocking I/O.
 #[derive(Debug, Default)]
 pub(crate) struct LogRemains {
     dir: PathBuf,
@@ -30,41 +30,46 @@ pub(crate) struct LogRemains {
     next: u64,
     purged: Option<(LogIndex, Bytes)>,
     vote: Option<Bytes>,
-    /// Whether no hole follows the vote.
+    /// Whether `vote` is certainly the latest vote, because no unreadable part of the log follows it.
     is_vote_certain: bool,
-    /// The entries from this index on were written after the last hole. `None` if the end of the log may be missing.
+    /// The entries from this index on were written after the last unreadable part of the log. It is `None` if the end
+    /// of the log may be missing.
     certain_from: Option<u64>,
     /// The highest number that a segment is known to have had.
     last_segment: u64,
 }
 
 impl LogRemains {
-    /// Reads a directory, which may be missing. Changes nothing.
+    /// Reads the intact records of the log in `dir`, without changing any file. The directory may be missing.
     ///
     /// # Errors
-    /// Any that is not [damage](LogError::is_damage).
+    /// Any error other than [damage](LogError::is_damage).
     pub(crate) fn read(dir: &Path) -> Result<Self, LogError> {
         let numbers = if dir.exists() { segment::list(dir)? } else { Vec::new() };
         let watermark = match WatermarkFile::open(dir) {
             Err(error) if error.is_damage() => None,
             opened => opened?.map(|(_, offset)| offset),
         };
+
         let last_segment = watermark.map_or(0, |watermark| watermark.segment);
         let mut remains = Self { dir: dir.to_owned(), last_segment, ..Self::default() };
         let mut end = LogOffset { segment: 0, bytes: 0 };
-        let mut has_stray = false;
+        let mut has_stray_segment = false;
         for &number in &numbers {
             let (segment, header, bytes) = Segment::load_remains(dir, number)?;
-            if let Some(header) = header.as_ref().filter(|header| !follows(header, end))
+            if let Some(header) = &header
+                && !follows(header, end)
                 && watermark.is_some_and(|watermark| number > watermark.segment)
             {
-                // Nothing shows that this segment belongs to the log, unless an interrupted `rewrite` has left it.
-                has_stray = header.previous_bytes != 0 || number != remains.last_segment + 1;
-                if has_stray && header.next.get() < remains.next {
+                // This segment neither continues the log nor is covered by the watermark. It is a stray file, unless an
+                // interrupted `rewrite` has left it.
+                has_stray_segment = header.previous_bytes != 0 || number != remains.last_segment + 1;
+                if has_stray_segment && header.next.get() < remains.next {
                     remains.add_segment(segment);
                     continue;
                 }
             }
+
             remains.begin_segment(header.as_ref(), end);
             let synced_len = match watermark {
                 Some(watermark) if watermark.segment == number && numbers.last() == Some(&number) => watermark.bytes,
@@ -73,7 +78,9 @@ impl LogRemains {
             end = LogOffset { segment: number, bytes: remains.read_records(&segment, &bytes, synced_len) };
             remains.add_segment(segment);
         }
-        if has_stray || watermark.is_none_or(|watermark| watermark > end) {
+
+        // Only the watermark can prove that nothing is missing at the end of the log.
+        if has_stray_segment || watermark.is_none_or(|watermark| watermark > end) {
             remains.note_hole();
         }
         Ok(remains)
@@ -94,12 +101,12 @@ impl LogRemains {
         self.next
     }
 
-    /// See [`LogState::purged`].
+    /// The last purged index and its log id, as in [`LogState::purged`].
     pub(crate) fn purged(&self) -> Option<&(LogIndex, Bytes)> {
         self.purged.as_ref()
     }
 
-    /// The consecutive readable entries that begin at this index. There may be none.
+    /// The range of consecutive readable entries that begins at `start`. It may be empty.
     pub(crate) fn run_from(&self, start: u64) -> Range<u64> {
         start..(start..u64::MAX).find(|index| !self.entries.contains_key(index)).unwrap_or(start)
     }
@@ -118,10 +125,11 @@ impl LogRemains {
         })
     }
 
-    /// Replaces the log by one with the same vote, in which these entries follow `purged`. Moves the old segments to `aside`.
+    /// Replaces the log with a new one that has the same vote, and `payloads` as the entries after `purged`. Moves the
+    /// old segments to the directory `aside`.
     ///
-    /// The new segment appears atomically and supersedes all others. After a crash the log may not open, but its remains are
-    /// either the old log or the new one.
+    /// The new segment appears atomically and supersedes all others. After a crash the log may fail to open, but
+    /// [`Self::read`] then finds either the old log or the new one.
     pub(crate) fn rewrite(
         &self,
         purged: Option<(LogIndex, Bytes)>,
@@ -132,9 +140,11 @@ impl LogRemains {
         let state = LogState { first, next: first, purged, vote: self.vote.clone(), committed: None };
         let entries = (first.get()..).map(LogIndex::new).zip(payloads);
         let entries = entries.map(|(index, payload)| Record::Entry { index, payload }).collect();
+
         fs::create_dir_all(&self.dir).map_err(LogError::io("create", &self.dir))?;
         let (new, _, bytes) = Segment::create(&self.dir, self.last_segment + 1, 0, &state, entries)?;
         WatermarkFile::create(&self.dir, LogOffset { segment: new.number, bytes })?;
+
         for old in self.segments.values() {
             durable::move_into(&old.path, aside).map_err(LogError::io("move", &old.path))?;
         }
@@ -146,18 +156,21 @@ impl LogRemains {
         self.segments.insert(segment.number, segment);
     }
 
-    /// `previous` is where the readable part of the previous segment ends.
+    /// Applies a segment's header, which is `None` if it is damaged. `previous` is where the readable part of the
+    /// previous segment ends.
     fn begin_segment(&mut self, header: Option<&Header>, previous: LogOffset) {
         let Some(header) = header else { return self.note_hole() };
         if !follows(header, previous) {
             self.note_hole();
         }
+
         self.continue_at(header.next.get());
-        // The segment repeats the purge if it still holds.
+        // Forget a purge that contradicts this header. The segment's preamble repeats the purge that is in effect.
         self.purged.take_if(|(upto, _)| *upto >= header.first);
     }
 
-    /// Reads around the holes of a segment that was on disk up to `synced_len`. Returns the offset after its last record.
+    /// Applies the intact records of a segment that was synced up to `synced_len`, and skips damaged bytes. Returns the
+    /// offset at which reading stopped.
     fn read_records(&mut self, segment: &Segment, bytes: &[u8], synced_len: u64) -> u64 {
         let mut offset = Header::BYTES;
         while let Some(rest @ [_, ..]) = bytes.get(offset..) {
@@ -168,11 +181,14 @@ impl LogRemains {
                 offset += frame.bytes;
                 continue;
             }
+
             let search = |synced_len_min| Frame::search(bytes, segment.salt, offset + 1, synced_len_min);
             if offset as u64 >= synced_len && search(offset as u64 + 1).is_none() {
                 // The rest is a torn write that was never acknowledged, or preallocated space.
                 break;
             }
+
+            // Skip to the next intact record. Damage that covers exactly one entry can't hide a vote or a truncation.
             let end = search(0).unwrap_or_else(|| usize::try_from(synced_len).unwrap_or(usize::MAX));
             if bytes.get(offset..end).is_some_and(|damaged| record::is_damaged_entry(damaged, LogIndex::new(self.next)))
             {
@@ -192,7 +208,10 @@ impl LogRemains {
                 self.entries.insert(index.get(), location);
                 self.next += 1;
             }
-            Record::Vote(vote) => (self.vote, self.is_vote_certain) = (Some(vote), true),
+            Record::Vote(vote) => {
+                self.vote = Some(vote);
+                self.is_vote_certain = true;
+            }
             Record::Truncate { from } if from.get() < self.next => self.continue_at(from.get()),
             Record::Truncate { .. } | Record::Committed(_) => {}
             Record::Purge { upto, log_id } => {
@@ -202,7 +221,8 @@ impl LogRemains {
         }
     }
 
-    /// Notes that the log has no entry from this index on, whatever the holes so far have held.
+    /// Records that the next entry has this index. Any entries from `index` on are discarded, so earlier damage can't
+    /// affect that part of the log.
     fn continue_at(&mut self, index: u64) {
         if index < self.next {
             self.entries.split_off(&index);

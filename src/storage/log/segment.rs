@@ -6,8 +6,9 @@
 //! body: new records
 //! ```
 //!
-//! Segments are numbered without gaps. Each begins with everything that recovery needs from earlier ones, so that those can
-//! be deleted. A segment gets its final name only after this preamble is synced, so a missing one means corruption.
+//! Segments are numbered without gaps. Each begins with a *preamble* that holds everything that recovery needs from
+//! earlier segments, so that those can be deleted. A segment gets its final name only after its preamble is synced, so
+//! a missing preamble means corruption.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -30,10 +31,10 @@ pub(super) const FORMAT_VERSION: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"repl-log";
 const SUFFIX: &str = ".seg";
-/// For a segment that is being created. Ignored if a crash has left one.
+/// The extension of a segment that is still being created. Recovery ignores such files.
 const TEMP_EXTENSION: &str = "new";
 
-/// Where the record of an entry is.
+/// The location of an entry's record on disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Location {
     pub(super) segment: u64,
@@ -42,13 +43,14 @@ pub(super) struct Location {
     pub(super) bytes: usize,
 }
 
-/// Only the writer keeps a file open, so that a long log takes no descriptors from clients.
+/// One file of the log. Only the writer keeps a file open, so that a long log doesn't use up the descriptors that
+/// clients need.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) path: PathBuf,
     pub(super) salt: u32,
-    /// Set when the next segment begins.
+    /// The segment's final length and closing time, which are set when the next segment begins.
     pub(super) closed: OnceLock<Closed>,
 }
 
@@ -62,12 +64,13 @@ pub(super) struct Closed {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) number: u64,
-    /// The length of the previous segment, or 0. It reveals that the end of that segment is missing.
+    /// The length of the previous segment, or 0 if there is none. Recovery uses it to detect that the previous segment
+    /// was truncated.
     pub(super) previous_bytes: u64,
     /// [`LogState::first`] and [`LogState::next`] at the beginning of this segment.
     pub(super) first: LogIndex,
     pub(super) next: LogIndex,
-    /// Where the body begins. Everything before it was on disk before the segment got its name.
+    /// The offset at which the preamble ends. Everything before it was synced before the file got its final name.
     pub(super) body: u64,
     pub(super) salt: u32,
 }
@@ -88,7 +91,8 @@ impl Header {
         bytes
     }
 
-    /// Checks the version first, since others may have a different layout.
+    /// Decodes a header. The version is checked before the checksum, because other versions may have a different
+    /// layout.
     fn decode(bytes: &[u8]) -> Result<Self, BadHeader> {
         let mut rest = bytes;
         if take(&mut rest)? != MAGIC {
@@ -98,6 +102,7 @@ impl Header {
         if version != FORMAT_VERSION {
             return Err(BadHeader::Version(version));
         }
+
         let header = Self {
             number: u64::from_le_bytes(take(&mut rest)?),
             previous_bytes: u64::from_le_bytes(take(&mut rest)?),
@@ -106,6 +111,7 @@ impl Header {
             body: u64::from_le_bytes(take(&mut rest)?),
             salt: u32::from_le_bytes(take(&mut rest)?),
         };
+
         let covered = bytes.get(..Self::BYTES - 4).ok_or(BadHeader::Damaged)?;
         let crc = u32::from_le_bytes(take(&mut rest)?);
         if crc32c::crc32c(covered) == crc { Ok(header) } else { Err(BadHeader::Damaged) }
@@ -135,34 +141,36 @@ impl Segment {
         entries: Vec<Record>,
     ) -> Result<(Self, File, u64), LogError> {
         let salt = fastrand::u32(..);
-        let mut repeated = Vec::new();
+        let mut preamble = Vec::new();
         for record in state.records().into_iter().chain(entries) {
-            record.encode(salt, 0, &mut repeated);
+            record.encode(salt, 0, &mut preamble);
         }
-        let body = (Header::BYTES + repeated.len()) as u64;
+        let body = (Header::BYTES + preamble.len()) as u64;
         let header = Header { number, previous_bytes, first: state.first, next: state.next, body, salt };
 
         let path = path(dir, number);
         let temp = path.with_extension(TEMP_EXTENSION);
-        // Overwrites one that a crash has left.
+        // This overwrites any temporary file that a crash has left.
         let create = || OpenOptions::new().write(true).create(true).truncate(true).open(&temp);
-        let file = descriptors::when_available(create).map_err(LogError::io("create", &temp))?;
-        file.write_all_at(&[header.encode(), repeated].concat(), 0).map_err(LogError::io("write", &temp))?;
+        let file = descriptors::retry_while_exhausted(create).map_err(LogError::io("create", &temp))?;
+        file.write_all_at(&[header.encode(), preamble].concat(), 0).map_err(LogError::io("write", &temp))?;
         file.sync_all().map_err(LogError::io("sync", &temp))?;
+
         fs::rename(&temp, &path).map_err(LogError::io("rename", &path))?;
         sync_dir(dir)?;
         Ok((Self { number, path, salt, closed: OnceLock::new() }, file, body))
     }
 
-    /// Fails if its path no longer leads to `file`. Writes and fsyncs go on succeeding in a directory that was deleted or
-    /// lazily unmounted, but the next start would not find them.
-    pub(super) fn look_up(&self, file: &File) -> Result<(), LogError> {
+    /// Fails if the segment's path no longer leads to `file`. Writes and fsyncs keep succeeding in a directory that was
+    /// deleted or lazily unmounted, but the data would be gone after a restart.
+    pub(super) fn check_still_linked(&self, file: &File) -> Result<(), LogError> {
         let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let is_gone = match (file.metadata().map(id), fs::metadata(&self.path).map(id)) {
             (Ok(open), Ok(found)) => open != found,
-            // Other errors may pass. If they concern the file, a write reports them.
+            // Errors other than `NotFound` may be transient. If they affect the open file, a write reports them.
             (_, found) => found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
         };
+
         if is_gone {
             let gone = io::Error::new(io::ErrorKind::NotFound, "it was deleted, moved or unmounted while in use");
             return Err(LogError::io("find", &self.path)(gone));
@@ -183,8 +191,9 @@ impl Segment {
         Ok((Self { number, path, salt: header.salt, closed: OnceLock::new() }, header, bytes))
     }
 
-    /// As [`Self::load`], but returns no header if that is damaged. The salt is then taken on trust: with a wrong one, no record
-    /// is valid. A file that the disk can't read, or that is another segment, counts as empty.
+    /// Like [`Self::load`], but returns `None` for a damaged header. The salt is then used unverified, which is safe
+    /// because no record is valid under a wrong salt. A file counts as empty if the disk can't read it, or if its
+    /// header belongs to another segment.
     pub(super) fn load_remains(dir: &Path, number: u64) -> Result<(Self, Option<Header>, Vec<u8>), LogError> {
         let path = path(dir, number);
         let bytes = match Self::load(dir, number) {
@@ -192,6 +201,7 @@ impl Segment {
             Err(error) if !error.is_damage() => return Err(error),
             Err(_) => fs::read(&path).ok().filter(|bytes| Header::decode(bytes).is_err()).unwrap_or_default(),
         };
+
         let salt =
             bytes.get(Header::SALT_OFFSET..).and_then(<[u8]>::first_chunk).copied().map_or(0, u32::from_le_bytes);
         Ok((Self { number, path, salt, closed: OnceLock::new() }, None, bytes))
@@ -199,7 +209,7 @@ impl Segment {
 
     pub(super) fn open(&self) -> Result<File, LogError> {
         let open = || OpenOptions::new().read(true).write(true).open(&self.path);
-        descriptors::when_available(open).map_err(LogError::io("open", &self.path))
+        descriptors::retry_while_exhausted(open).map_err(LogError::io("open", &self.path))
     }
 
     /// Reads the payload of the entry `index`, whose record is at `location`.
@@ -227,10 +237,10 @@ pub(super) fn path(dir: &Path, number: u64) -> PathBuf {
 
 /// The numbers of the segments in a directory, sorted. Ignores other files.
 pub(super) fn list(dir: &Path) -> Result<Vec<u64>, LogError> {
-    let listed = |error| LogError::io("list", dir)(error);
+    let cannot_list = |error| LogError::io("list", dir)(error);
     let mut numbers = Vec::new();
-    for entry in fs::read_dir(dir).map_err(listed)? {
-        let name = entry.map_err(listed)?.file_name();
+    for entry in fs::read_dir(dir).map_err(cannot_list)? {
+        let name = entry.map_err(cannot_list)?.file_name();
         let number = name.to_str().and_then(|name| name.strip_suffix(SUFFIX)?.parse().ok());
         numbers.extend(number.filter(|number| path(dir, *number).file_name() == Some(&name)));
     }
@@ -245,7 +255,7 @@ pub(super) fn delete(dir: &Path, number: u64) -> Result<(), LogError> {
     sync_dir(dir)
 }
 
-/// As [`sync_directory`], with the error of the log.
+/// Calls [`sync_directory`], and converts its error to a [`LogError`].
 pub(super) fn sync_dir(dir: &Path) -> Result<(), LogError> {
     sync_directory(dir).map_err(LogError::io("sync", dir))
 }

@@ -18,10 +18,10 @@ use super::view::{LogState, LogView, TailCache};
 use super::{LogMetrics, LogOptions};
 use crate::domain::LogIndex;
 
-/// Called once with whether everything queued before it is durable.
+/// A callback that is called once: when everything queued before it is durable, or with an error.
 pub(super) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Shared by callers and the writer. Its lock is never held during I/O or a callback.
+/// The state that callers share with the writer thread. Its lock is never held during I/O or a callback.
 pub(super) struct Shared {
     state: Mutex<State>,
     /// Wakes the writer when something is queued, or the last handle is dropped.
@@ -40,15 +40,15 @@ struct State {
     segments: BTreeMap<u64, Arc<Segment>>,
     queue: VecDeque<Work>,
     /// The number of callbacks in the queue.
-    callbacks: usize,
-    /// Records queued since the log was opened. Also the sequence number of the newest record.
-    queued: u64,
+    queued_callbacks: usize,
+    /// The number of records queued since the log was opened, which is also the sequence number of the newest record.
+    records_queued: u64,
     /// Records written since the log was opened.
     records_written: u64,
     /// When the newest segment got its first record.
-    written_since: Option<Instant>,
-    /// Whether the writer is to begin a new segment.
-    rolls: bool,
+    first_record_at: Option<Instant>,
+    /// Whether a caller has asked the writer to begin a new segment.
+    roll_requested: bool,
     closing: bool,
     /// Whether a full disk fails the log instead of being retried.
     fail_when_full: bool,
@@ -70,10 +70,10 @@ enum Work {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<Record>,
-    /// To be called when the records are durable. If it is empty, no fsync is needed yet.
-    pub(super) waiting: VecDeque<Done>,
-    /// Whether a new segment begins after them.
-    pub(super) rolls: bool,
+    /// The callbacks to call when the records are durable. Without callbacks, no fsync is needed yet.
+    pub(super) callbacks: VecDeque<Done>,
+    /// Whether to begin a new segment after these records.
+    pub(super) roll_requested: bool,
 }
 
 /// A written batch.
@@ -91,20 +91,21 @@ enum Source {
 }
 
 impl Shared {
-    pub(super) fn new(found: Recovered, options: &LogOptions) -> Self {
-        let metrics = LogMetrics { disk_bytes: found.disk_bytes, ..LogMetrics::default() };
+    pub(super) fn new(recovered: Recovered, options: &LogOptions) -> Self {
+        let metrics = LogMetrics { disk_bytes: recovered.disk_bytes, ..LogMetrics::default() };
         Self {
             state: Mutex::new(State {
-                // Empty: a checkpoint has most of the entries that a start finds, so nobody reads them.
-                tail: TailCache::new(found.written.state.clone()),
-                written: found.written,
-                segments: found.segments,
+                // The cache starts empty. The checkpoint already covers most recovered entries, so they are rarely
+                // read.
+                tail: TailCache::new(recovered.written.state.clone()),
+                written: recovered.written,
+                segments: recovered.segments,
                 queue: VecDeque::new(),
-                callbacks: 0,
-                queued: 0,
+                queued_callbacks: 0,
+                records_queued: 0,
                 records_written: 0,
-                written_since: found.written_since,
-                rolls: false,
+                first_record_at: recovered.first_record_at,
+                roll_requested: false,
                 closing: false,
                 fail_when_full: false,
                 writing_since: None,
@@ -123,34 +124,32 @@ impl Shared {
         self.state.lock().expect("nothing panics while holding the lock")
     }
 
-    /// Makes the records visible to readers and queues them for the writer. `done`, if given, is always called.
-    /// Without a callback the writer is not woken: the records wait for the next ones that have one, or for `close`.
+    /// Makes the records visible to readers and queues them for the writer. `done`, if given, is always called. Records
+    /// without a callback don't wake the writer: they are written with the next batch, or when the log closes.
     pub(super) fn enqueue(&self, records: Vec<Record>, done: Option<Done>) {
-        let has_callback = done.is_some();
-        let refused = {
-            let mut state = self.lock();
-            let refused =
-                self.failed.borrow().as_ref().map(LogFailure::to_io).or_else(|| state.validation_error(&records));
-            match refused {
-                Some(error) => Some((error, done)),
-                None => {
-                    for record in records {
-                        state.queued += 1;
-                        let seq = state.queued;
-                        state.tail.apply_and_cache(&record, seq);
-                        state.queue.push_back(Work::Write(record));
-                    }
-                    state.callbacks += usize::from(has_callback);
-                    state.queue.extend(done.map(Work::Notify));
-                    None
-                }
+        let mut state = self.lock();
+
+        let failure = self.failed.borrow().as_ref().map(LogFailure::to_io);
+        if let Some(error) = failure.or_else(|| state.validation_error(&records)) {
+            drop(state);
+            if let Some(done) = done {
+                done(Err(error));
             }
-        };
-        match refused {
-            None if has_callback => self.wake.notify_one(),
-            None => {}
-            Some((error, Some(done))) => done(Err(error)),
-            Some((_, None)) => {}
+            return;
+        }
+
+        for record in records {
+            state.records_queued += 1;
+            let seq = state.records_queued;
+            state.tail.apply_and_cache(&record, seq);
+            state.queue.push_back(Work::Write(record));
+        }
+
+        if let Some(done) = done {
+            state.queued_callbacks += 1;
+            state.queue.push_back(Work::Notify(done));
+            drop(state);
+            self.wake.notify_one();
         }
     }
 
@@ -166,32 +165,35 @@ impl Shared {
         self.full.subscribe()
     }
 
-    /// Records whether the disk is full. If so, waits a moment and returns whether to retry: `false` when the log is closing
-    /// or [`Self::fail_on_full_disk`] was called.
+    /// Publishes whether the disk is full, and returns whether to retry the write. If the disk is full, this first
+    /// waits for the retry interval. Retries end when the log is closing or [`Self::fail_on_full_disk`] was called.
     pub(super) fn wait_for_space(&self, disk_full: Option<&LogError>) -> bool {
         let was_full = self.full.borrow().is_some();
-        match disk_full {
-            None if was_full => drop(self.full.send_replace(None)),
-            Some(error) if !was_full => drop(self.full.send_replace(Some(error.to_string()))),
-            None | Some(_) => {}
+        let Some(error) = disk_full else {
+            if was_full {
+                self.full.send_replace(None);
+            }
+            return false;
+        };
+        if !was_full {
+            self.full.send_replace(Some(error.to_string()));
         }
-        let ends = |state: &State| state.closing || state.fail_when_full;
-        disk_full.is_some() && {
-            let still_waits = |state: &mut State| !ends(state);
-            let waited = self.wake.wait_timeout_while(self.lock(), DISK_FULL_RETRY_INTERVAL, still_waits);
-            let (mut state, _) = waited.expect("nothing panics while holding the lock");
-            state.writing_since = Some(Instant::now());
-            !ends(&state)
-        }
+
+        let should_retry = |state: &mut State| !state.closing && !state.fail_when_full;
+        let waited = self.wake.wait_timeout_while(self.lock(), DISK_FULL_RETRY_INTERVAL, should_retry);
+        let (mut state, _) = waited.expect("nothing panics while holding the lock");
+        state.writing_since = Some(Instant::now());
+        should_retry(&mut state)
     }
 
-    /// From now on a full disk is an error like any other.
+    /// Stops retrying on a full disk, which from now on fails the log like any other error.
     pub(super) fn fail_on_full_disk(&self) {
         self.lock().fail_when_full = true;
         self.wake.notify_one();
     }
 
-    /// Begins the next step of a write that has several flushes, so that a slow disk is not taken for one that hangs.
+    /// Resets [`Self::write_age`] between the fsyncs of one operation, so that a slow disk is not mistaken for a hung
+    /// disk.
     pub(super) fn record_progress(&self) {
         self.lock().writing_since = Some(Instant::now());
     }
@@ -213,7 +215,7 @@ impl Shared {
         LogMetrics {
             segments: state.segments.len() as u64,
             cached_bytes: state.tail.cached_bytes(),
-            queued_records: state.queued - state.records_written,
+            queued_records: state.records_queued - state.records_written,
             ..state.metrics.clone()
         }
     }
@@ -226,24 +228,24 @@ impl Shared {
         max_bytes: Option<u64>,
     ) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
         loop {
-            let plan = self.lock().plan(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
+            let plan = self.lock().plan_read(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
             let first = plan.first().map(|(index, _)| *index);
             match read_planned(plan) {
-                // A purge may have deleted its file.
+                // A concurrent purge may have deleted a segment of the plan, so plan the read again.
                 Err(_) if first.is_some_and(|first| first < self.lock().tail.state.first) => {}
                 read => return read,
             }
         }
     }
 
-    /// As [`Self::read`], if all of them are in memory.
+    /// Like [`Self::read`], but returns `None` unless all of the entries are in memory.
     pub(super) fn read_cached(
         &self,
         from: LogIndex,
         to_exclusive: LogIndex,
         max_bytes: Option<u64>,
     ) -> Option<Vec<(LogIndex, Bytes)>> {
-        let plan = self.lock().plan(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
+        let plan = self.lock().plan_read(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
         plan.into_iter()
             .map(|(index, source)| match source {
                 Source::Memory(payload) => Some((index, payload)),
@@ -252,36 +254,37 @@ impl Shared {
             .collect()
     }
 
-    pub(super) fn written_since(&self) -> Option<Instant> {
-        self.lock().written_since
+    pub(super) fn first_record_at(&self) -> Option<Instant> {
+        self.lock().first_record_at
     }
 
-    /// Has the writer begin a new segment.
+    /// Asks the writer to begin a new segment.
     pub(super) fn roll(&self) {
-        self.lock().rolls = true;
+        self.lock().roll_requested = true;
         self.wake.notify_one();
     }
 
-    /// Ends the writer when the queue is empty.
+    /// Tells the writer to exit once the queue is empty.
     pub(super) fn close(&self) {
         self.lock().closing = true;
         self.wake.notify_one();
     }
 
-    /// Waits for records with a callback; the batch is empty after `wait_max`. `None` when the log is closed and the queue is
-    /// empty.
+    /// Waits until a callback is queued, a new segment is requested or the log closes, and takes the next batch.
+    /// Returns an empty batch after `wait_max`, and `None` when the log is closed and the queue is empty.
     pub(super) fn next_batch(&self, bytes_max: usize, wait_max: Duration) -> Option<Batch> {
-        let waits = |state: &mut State| {
+        let is_idle = |state: &mut State| {
             state.writing_since = None;
-            state.callbacks == 0 && !state.rolls && !state.closing
+            state.queued_callbacks == 0 && !state.roll_requested && !state.closing
         };
-        let waited = self.wake.wait_timeout_while(self.lock(), wait_max, waits);
+        let waited = self.wake.wait_timeout_while(self.lock(), wait_max, is_idle);
         let (mut state, waited) = waited.expect("nothing panics while holding the lock");
         state.writing_since = Some(Instant::now());
         if waited.timed_out() {
             return Some(Batch::default());
         }
-        let mut batch = Batch { rolls: std::mem::take(&mut state.rolls), ..Batch::default() };
+
+        let mut batch = Batch { roll_requested: std::mem::take(&mut state.roll_requested), ..Batch::default() };
         let mut bytes = 0;
         while let Some(work) = state.queue.pop_front() {
             match work {
@@ -294,12 +297,14 @@ impl Shared {
                     batch.records.push(record);
                 }
                 Work::Notify(done) => {
-                    state.callbacks -= 1;
-                    batch.waiting.push_back(done);
+                    state.queued_callbacks -= 1;
+                    batch.callbacks.push_back(done);
                 }
             }
         }
-        (!batch.records.is_empty() || !batch.waiting.is_empty() || batch.rolls).then_some(batch)
+
+        let is_empty = batch.records.is_empty() && batch.callbacks.is_empty() && !batch.roll_requested;
+        if is_empty { None } else { Some(batch) }
     }
 
     pub(super) fn record_written(&self, written: &Written<'_>) {
@@ -311,19 +316,22 @@ impl Shared {
             state.metrics.bytes += location.bytes as u64;
             state.metrics.disk_bytes += location.bytes as u64;
         }
+
         state.records_written += written.records.len() as u64;
-        if state.written_since.is_none() && !written.records.is_empty() {
-            state.written_since = Some(Instant::now());
+        if state.first_record_at.is_none() && !written.records.is_empty() {
+            state.first_record_at = Some(Instant::now());
         }
+
         if let Some(took) = written.fsync {
             state.metrics.fsyncs.record(took);
-            (state.last_fsync, state.writing_since) = (took, Some(Instant::now()));
+            state.last_fsync = took;
+            state.writing_since = Some(Instant::now());
             // An fsync covers all that was written before it.
             state.tail.evict(state.records_written, self.cache_bytes);
         }
     }
 
-    /// The state including everything written, for the beginning of a new segment.
+    /// The log's state after the last written record. A new segment repeats this state in its preamble.
     pub(super) fn written_state(&self) -> LogState {
         self.lock().written.state.clone()
     }
@@ -331,11 +339,12 @@ impl Shared {
     pub(super) fn add_segment(&self, segment: Arc<Segment>, bytes: u64) {
         let mut state = self.lock();
         state.metrics.disk_bytes += bytes;
-        (state.written_since, state.rolls) = (None, false);
+        state.first_record_at = None;
+        state.roll_requested = false;
         state.segments.insert(segment.number, segment);
     }
 
-    /// The oldest segment, if all its entries are purged. Never the newest one.
+    /// Returns the oldest segment if all of its entries are purged, unless it is the only segment.
     pub(super) fn purged_segment(&self) -> Option<Arc<Segment>> {
         let state = self.lock();
         let (newest, _) = state.segments.last_key_value()?;
@@ -345,15 +354,22 @@ impl Shared {
         (oldest < needed).then(|| Arc::clone(segment))
     }
 
-    /// The last entry that precedes the newest `segments` segments. One that was closed early counts as a part of one.
+    /// The last entry that precedes the newest `segments` segments. A segment that was closed before it was full counts
+    /// in proportion to its length.
     pub(super) fn last_index_before_newest(&self, segments: u64) -> Option<LogIndex> {
-        let (state, mut wanted) = (self.lock(), segments.saturating_mul(self.segment_bytes));
-        let is_older = |segment: &&Arc<Segment>| {
-            let bytes = segment.closed.get().map_or(u64::MAX, |closed| closed.bytes).min(self.segment_bytes);
-            let left = wanted.saturating_sub(bytes);
-            std::mem::replace(&mut wanted, left) == 0
-        };
-        state.last_index_up_to(state.segments.values().rev().find(is_older)?)
+        let state = self.lock();
+        let mut bytes_to_keep = segments.saturating_mul(self.segment_bytes);
+
+        for segment in state.segments.values().rev() {
+            if bytes_to_keep == 0 {
+                return state.last_index_up_to(segment);
+            }
+
+            // The open segment counts as full.
+            let bytes = segment.closed.get().map_or(self.segment_bytes, |closed| closed.bytes);
+            bytes_to_keep = bytes_to_keep.saturating_sub(bytes.min(self.segment_bytes));
+        }
+        None
     }
 
     /// The last entry in the segments that were closed before this time.
@@ -373,27 +389,29 @@ impl Shared {
         state.metrics.disk_bytes -= segment.closed.get().map_or(0, |closed| closed.bytes);
     }
 
-    /// Accepts nothing from now on, and calls all callbacks with the error.
-    pub(super) fn fail(&self, error: io::Error, waiting: VecDeque<Done>) {
+    /// Marks the log as failed, so that it rejects further records, and calls all pending callbacks with the error.
+    pub(super) fn fail(&self, error: io::Error, callbacks: VecDeque<Done>) {
         error!(error = &error as &dyn std::error::Error, "the log has failed");
         let failure = LogFailure::new(error);
         let queue = {
             let mut state = self.lock();
             self.failed.send_replace(Some(failure.clone()));
-            (state.callbacks, state.writing_since) = (0, None);
+            state.queued_callbacks = 0;
+            state.writing_since = None;
             std::mem::take(&mut state.queue)
         };
+
         let queued = queue.into_iter().filter_map(|work| match work {
             Work::Notify(done) => Some(done),
             Work::Write(_) => None,
         });
-        for done in waiting.into_iter().chain(queued) {
+        for done in callbacks.into_iter().chain(queued) {
             done(Err(failure.to_io()));
         }
     }
 }
 
-/// Has one file open at a time.
+/// Reads the entries of a plan from memory or from disk. At most one file is open at a time.
 fn read_planned(plan: Vec<(LogIndex, Source)>) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
     let mut open: Option<(u64, File)> = None;
     let read = |(index, source)| match source {
@@ -419,20 +437,28 @@ impl State {
         if records.iter().any(|record| record.body_bytes() > Record::BODY_BYTES_MAX) {
             return Some(io::Error::new(io::ErrorKind::InvalidInput, "the record is too long"));
         }
-        let first = records.first().and_then(|first| self.tail.state.validation_error(first));
-        let hole = || {
-            let holes = records.windows(2).any(|pair| match pair {
-                [Record::Entry { index, .. }, Record::Entry { index: following, .. }] => *following != index.next(),
-                _ => false,
-            });
-            holes.then_some("entries that are not consecutive")
-        };
-        first.or_else(hole).map(|what| io::Error::new(io::ErrorKind::InvalidInput, what))
+
+        if let Some(first) = records.first()
+            && let Some(what) = self.tail.state.validation_error(first)
+        {
+            return Some(io::Error::new(io::ErrorKind::InvalidInput, what));
+        }
+
+        let has_gap = records.windows(2).any(|pair| match pair {
+            [Record::Entry { index, .. }, Record::Entry { index: following, .. }] => *following != index.next(),
+            _ => false,
+        });
+        if has_gap {
+            return Some(io::Error::new(io::ErrorKind::InvalidInput, "entries that are not consecutive"));
+        }
+        None
     }
 
-    fn plan(&self, from: LogIndex, to_exclusive: LogIndex, max_bytes: u64) -> Vec<(LogIndex, Source)> {
+    /// Locates the existing entries of a range: at least one, and otherwise at most `max_bytes` of payload.
+    fn plan_read(&self, from: LogIndex, to_exclusive: LogIndex, max_bytes: u64) -> Vec<(LogIndex, Source)> {
         let from = from.max(self.tail.state.first);
         let to_exclusive = to_exclusive.min(self.tail.state.next);
+
         let mut plan = Vec::new();
         let mut bytes: u64 = 0;
         for index in (from.get()..to_exclusive.get()).map(LogIndex::new) {
@@ -446,10 +472,12 @@ impl State {
         plan
     }
 
+    /// Returns where to read an entry from, and the length of its payload.
     fn source(&self, index: LogIndex) -> (Source, usize) {
         if let Some(cached) = self.tail.get(index) {
             return (Source::Memory(cached.payload.clone()), cached.payload.len());
         }
+
         let location = *self.written.get(index).expect("entries leave the tail only after they are written");
         let segment = self.segments.get(&location.segment).expect("segments with entries are not deleted");
         (Source::Disk(Arc::clone(segment), location), location.bytes - Record::ENTRY_OVERHEAD_BYTES)

@@ -33,13 +33,17 @@ impl LogState {
         (self.first < self.next).then(|| LogIndex::new(self.next.get() - 1))
     }
 
-    /// Why `record` can't come next. An empty log that was never purged may begin at any index; after that there are no
-    /// holes.
+    /// Returns the reason why `record` can't be appended, if there is one. An empty log that was never purged may begin
+    /// at any index. After that, indexes must be consecutive.
     pub(super) fn validation_error(&self, record: &Record) -> Option<&'static str> {
         match record {
             Record::Entry { index, .. } => {
-                let begins = self.first == self.next && self.purged.is_none();
-                (*index != self.next && !begins).then_some("an entry that doesn't follow the previous one")
+                let may_start_anywhere = self.first == self.next && self.purged.is_none();
+                if *index == self.next || may_start_anywhere {
+                    None
+                } else {
+                    Some("an entry that doesn't follow the previous one")
+                }
             }
             Record::Truncate { from } => {
                 let purged = self.purged.as_ref().is_some_and(|(upto, _)| from <= upto);
@@ -58,12 +62,13 @@ impl LogState {
     }
 }
 
-/// The state of a log with an `E` for each of the newest entries. There are two: one of everything *queued*, with the newest
-/// payloads, and one of everything *written*, with the locations of entries. Recovery builds the second from the segments.
+/// The state of a log, with an item of type `E` for each of the newest entries. An open log has two views. One covers
+/// all *queued* records, and its items are the newest payloads. The other covers all *written* records, and its items
+/// are the entries' locations on disk. Recovery builds the written view from the segments.
 #[derive(Debug)]
 pub(super) struct LogView<E> {
     pub(super) state: LogState,
-    /// Ends at `state.next`, and may begin after `state.first`.
+    /// The items of consecutive entries. They end just before `state.next`, and may begin after `state.first`.
     pub(super) entries: VecDeque<E>,
 }
 
@@ -112,8 +117,10 @@ impl<E> LogView<E> {
         if self.state.purged.as_ref().is_some_and(|(purged, _)| upto <= *purged) {
             return;
         }
+
         self.state.purged = Some((upto, log_id.clone()));
         self.state.first = self.state.first.max(upto.next());
+
         // A snapshot may be ahead of the log: then the log continues after it.
         if self.state.next < self.state.first {
             self.state.next = self.state.first;
@@ -129,10 +136,10 @@ impl<E> LogView<E> {
 #[derive(Debug)]
 pub(super) struct Cached {
     pub(super) payload: Bytes,
-    /// The number of its record, counted since the log was opened. Unlike an index it is never reused, so it shows whether
-    /// *this* entry is durable.
+    /// The sequence number of the entry's record, counted since the log was opened. Unlike a log index, it is not
+    /// reused after a truncation, so it can show whether *this* entry is durable.
     seq: u64,
-    /// Running total of payload bytes, including this one.
+    /// The running total of payload bytes, up to and including this entry.
     total_bytes: u64,
 }
 
@@ -157,8 +164,8 @@ impl TailCache {
         }
     }
 
-    /// Drops the oldest payloads until at most `limit_bytes` are left, but keeps those that are not durable: whose
-    /// sequence number is greater than `durable`.
+    /// Evicts the oldest payloads until at most `limit_bytes` are left. Entries with a sequence number greater than
+    /// `durable` are not synced yet, and are always kept.
     pub(super) fn evict(&mut self, durable: u64, limit_bytes: u64) {
         while self.cached_bytes() > limit_bytes && self.entries.front().is_some_and(|oldest| oldest.seq <= durable) {
             self.entries.pop_front();

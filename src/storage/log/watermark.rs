@@ -4,11 +4,12 @@
 //! segment number │ its length │ crc32c        (hexadecimal, one line)
 //! ```
 //!
-//! It reveals that the end of a segment, or the newest segment, is missing. It is written after each fsync of the log, but
-//! only synced itself for a new segment. So it is never ahead of the log, and lags behind it by at most one write after a
-//! process crash, and a few seconds after a power cut.
+//! The watermark reveals that the end of a segment, or the newest segment, is missing. It is written after each fsync
+//! of the log, but its own file is synced only when a new segment begins. The watermark is therefore never ahead of the
+//! log. It lags behind by at most one write after a process crash, and by a few seconds after a power cut.
 //!
-//! It has two lines, which are overwritten in turn: a crash can damage only one of them, and writing needs no disk space.
+//! The file has two lines, which are overwritten in turn. A crash can damage only one of them, and an update needs no
+//! additional disk space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -54,7 +55,7 @@ impl WatermarkFile {
         dir.join("end")
     }
 
-    /// Opens the file and reads the offset. `None` if there is no file.
+    /// Opens the file and reads the offset. Returns `None` if there is no file.
     pub(super) fn open(dir: &Path) -> Result<Option<(Self, LogOffset)>, LogError> {
         let path = Self::path(dir);
         let file = match OpenOptions::new().read(true).write(true).open(&path) {
@@ -62,6 +63,8 @@ impl WatermarkFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(LogError::io("open", &path)(error)),
         };
+
+        // The valid line with the higher offset is the newer one. The other line is overwritten next.
         let bytes = fs::read(&path).map_err(LogError::io("read", &path))?;
         let lines = bytes.chunks(LINE_BYTES).take(2).enumerate();
         let offsets = lines.filter_map(|(number, line)| Some((LogOffset::parse(line)?, number)));
@@ -88,7 +91,7 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// As [`Self::record`], durably.
+    /// Like [`Self::record`], but also syncs the file.
     pub(super) fn record_durably(&mut self, offset: LogOffset) -> Result<(), LogError> {
         self.record(offset)?;
         self.file.sync_data().map_err(LogError::io("sync", &self.path))

@@ -27,23 +27,25 @@ pub(super) struct Writer {
     pub(super) synced_len: u64,
     /// The length of the file. After `end` it consists of preallocated zeros.
     pub(super) allocated: u64,
-    /// Stores `synced_len` for the next start.
+    /// The file that stores `synced_len` for recovery.
     pub(super) watermark: WatermarkFile,
-    /// Reused for each write.
+    /// The buffer in which records are encoded. It is reused for each write.
     pub(super) buffer: Vec<u8>,
     /// The callbacks of the current write.
-    pub(super) waiting: VecDeque<Done>,
-    /// When the segment was last found at its path.
-    pub(super) looked_up: Instant,
+    pub(super) callbacks: VecDeque<Done>,
+    /// When the writer last checked that the segment's file still exists at its path.
+    pub(super) last_link_check: Instant,
 }
 
-/// How often the segment is [looked up](Segment::look_up), also while nothing is written.
-const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the writer [checks](Segment::check_still_linked) that its file still exists, even while it is idle.
+const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The preallocated bytes. Few, since they are synced together with records that callers are waiting for.
+/// The zeros that one preallocation writes. The amount is small, because they are synced together with records that
+/// callers are waiting for.
 static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 
-/// After larger writes nothing is preallocated: it would cost as much as it saves.
+/// The largest write after which space is preallocated. After a larger write, preallocation would cost as much as it
+/// saves.
 const PREALLOCATE_AFTER_BYTES_MAX: usize = ZEROS.len() / 4;
 
 impl Writer {
@@ -54,42 +56,48 @@ impl Writer {
     /// Runs until the log is closed or fails. Everything that was queued during a write goes into the next one, so a slower
     /// disk gets larger batches without a timer.
     pub(super) fn run(mut self) {
-        while let Some(batch) = self.shared.next_batch(Self::BATCH_BYTES_MAX, LOOKUP_INTERVAL) {
-            if let Err(error) = self.store(batch) {
+        while let Some(batch) = self.shared.next_batch(Self::BATCH_BYTES_MAX, LINK_CHECK_INTERVAL) {
+            if let Err(error) = self.process_batch(batch) {
                 return self.fail(error.into());
             }
         }
-        if let Err(error) = self.trim() {
+
+        if let Err(error) = self.trim_preallocation() {
             self.fail(error.into());
         }
     }
 
-    fn store(&mut self, Batch { records, waiting, rolls }: Batch) -> Result<(), LogError> {
-        self.waiting = waiting;
-        if self.looked_up.elapsed() >= LOOKUP_INTERVAL {
-            self.looked_up = Instant::now();
-            self.segment.look_up(&self.file)?;
+    /// Writes a batch and calls its callbacks. Then begins a new segment if requested, and deletes purged segments.
+    fn process_batch(&mut self, Batch { records, callbacks, roll_requested }: Batch) -> Result<(), LogError> {
+        self.callbacks = callbacks;
+
+        if self.last_link_check.elapsed() >= LINK_CHECK_INTERVAL {
+            self.last_link_check = Instant::now();
+            self.segment.check_still_linked(&self.file)?;
         }
-        if records.is_empty() && self.waiting.is_empty() && !rolls {
+
+        if records.is_empty() && self.callbacks.is_empty() && !roll_requested {
             return Ok(());
         }
-        self.when_there_is_space(|writer| writer.write(&records))?;
-        while let Some(done) = self.waiting.pop_front() {
+        self.retry_while_disk_full(|writer| writer.write(&records))?;
+        while let Some(done) = self.callbacks.pop_front() {
             done(Ok(()));
         }
-        if rolls {
+
+        if roll_requested {
             self.delete_purged()?;
-            self.when_there_is_space(Self::roll)?;
+            self.retry_while_disk_full(Self::roll)?;
         }
         self.delete_purged()
     }
 
     fn fail(&mut self, error: io::Error) {
-        self.shared.fail(error, std::mem::take(&mut self.waiting));
+        self.shared.fail(error, std::mem::take(&mut self.callbacks));
     }
 
-    /// Retries while the disk is full, with the same bytes at the same offset. To callers it looks like a slow disk.
-    fn when_there_is_space(&mut self, write: impl Fn(&mut Self) -> Result<(), LogError>) -> Result<(), LogError> {
+    /// Retries `write` while the disk is full, with the same bytes at the same offset. To callers, this looks like a
+    /// slow disk.
+    fn retry_while_disk_full(&mut self, write: impl Fn(&mut Self) -> Result<(), LogError>) -> Result<(), LogError> {
         loop {
             let written = write(self);
             let disk_full = written.as_ref().err().filter(|error| error.is_disk_full());
@@ -103,6 +111,7 @@ impl Writer {
         if self.end >= self.options.segment_bytes {
             self.roll()?;
         }
+
         self.buffer.clear();
         let mut locations = Vec::with_capacity(records.len());
         for record in records {
@@ -114,11 +123,14 @@ impl Writer {
                 bytes: self.buffer.len() - start,
             });
         }
+
         self.file.write_all_at(&self.buffer, self.end).map_err(LogError::io("write", &self.segment.path))?;
         self.end += self.buffer.len() as u64;
         self.preallocate();
         self.buffer.shrink_to(Self::BATCH_BYTES_MAX);
-        let fsync = if self.waiting.is_empty() { None } else { self.sync()? };
+
+        // Records that no callback waits for are synced with a later write.
+        let fsync = if self.callbacks.is_empty() { None } else { self.sync()? };
         self.shared.record_written(&Written { records, locations: &locations, fsync });
         Ok(())
     }
@@ -130,19 +142,21 @@ impl Writer {
         if self.end <= self.allocated {
             return;
         }
+
         self.allocated = self.end;
         let wanted = self.options.segment_bytes.saturating_sub(self.end);
         let zeros = ZEROS.get(..usize::try_from(wanted).unwrap_or(usize::MAX)).unwrap_or(&ZEROS);
         if zeros.is_empty() || self.buffer.len() > PREALLOCATE_AFTER_BYTES_MAX {
             return;
         }
+
         self.allocated += zeros.len() as u64;
-        // This is optional. If there is a real problem, the next write reports it.
+        // Preallocation is only an optimization. If the disk has a real problem, the next write reports it.
         let _ = self.file.write_all_at(zeros, self.end);
     }
 
     /// Removes the preallocated zeros, durably.
-    fn trim(&mut self) -> Result<(), LogError> {
+    fn trim_preallocation(&mut self) -> Result<(), LogError> {
         if self.allocated > self.end {
             self.file.set_len(self.end).map_err(LogError::io("truncate", &self.segment.path))?;
             self.allocated = self.end;
@@ -151,15 +165,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns how long it took, or `None` if there was nothing to sync. Must not be retried after an error.
+    /// Fsyncs the segment and advances the watermark. Returns the duration of the fsync, or `None` if there was nothing
+    /// to sync. It must not be retried after an error.
     fn sync(&mut self) -> Result<Option<Duration>, LogError> {
         if self.synced_len == self.end {
             return Ok(None);
         }
+
         let start = Instant::now();
         (self.options.sync)(&self.file).map_err(LogError::io("sync", &self.segment.path))?;
         self.synced_len = self.end;
         let took = start.elapsed();
+
         match self.watermark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
             // Ignore a full disk: the old watermark is still valid, and a retry would duplicate the synced records.
             Err(error) if !error.is_disk_full() => Err(error),
@@ -172,16 +189,19 @@ impl Writer {
         if let Some(took) = self.sync()? {
             self.shared.record_written(&Written { records: &[], locations: &[], fsync: Some(took) });
         }
-        self.trim()?;
+        self.trim_preallocation()?;
         self.shared.record_progress();
+
         let state = self.shared.written_state();
         let (segment, file, body_offset) =
             Segment::create(&self.dir, self.segment.number + 1, self.end, &state, Vec::new())?;
         self.shared.record_progress();
         self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
         self.shared.record_progress();
+
         self.segment.closed.get_or_init(|| Closed { bytes: self.end, at: Instant::now() });
-        (self.segment, self.file) = (Arc::new(segment), file);
+        self.segment = Arc::new(segment);
+        self.file = file;
         self.end = body_offset;
         self.synced_len = body_offset;
         self.allocated = body_offset;

@@ -6,32 +6,43 @@ use super::StoreError;
 use super::key::Key;
 use super::segments::RowRef;
 
-/// How far [`read`] reads ahead.
+/// How many bytes of rows [`read`] reads ahead.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// A key, and its verified value or why it can't be read.
+/// A row's key, with either its verified value or the read error.
 type ReadRow = (Key, Result<Vec<u8>, StoreError>);
 
-/// As [`RowRef::read`] for each row, in the same order.
+/// Reads and verifies rows in batches of bounded size, and yields them in the given order.
 pub(super) fn read(rows: impl IntoIterator<Item = RowRef>) -> impl Iterator<Item = ReadRow> {
-    let mut rows = rows.into_iter().peekable();
-    let batches = iter::repeat_with(move || {
+    let mut rows = rows.into_iter().fuse();
+    let batches = iter::from_fn(move || {
+        let mut batch = Vec::new();
         let mut bytes = 0;
-        let next = || rows.next_if(|_| bytes < BATCH_BYTES).inspect(|row| bytes += row.memory_bytes());
-        iter::from_fn(next).collect::<Vec<_>>()
+        while bytes < BATCH_BYTES
+            && let Some(row) = rows.next()
+        {
+            bytes += row.memory_bytes();
+            batch.push(row);
+        }
+        if batch.is_empty() { None } else { Some(batch) }
     });
-    batches.take_while(|batch| !batch.is_empty()).flat_map(|batch| read_batch(&batch))
+    batches.flat_map(|batch| read_batch(&batch))
 }
 
-/// As [`read`], all at once. It goes through each segment once, in the order of the file.
+/// Like [`read`], but reads all rows at once. Each segment is read in a single pass, in file order.
 pub(super) fn read_batch(rows: &[RowRef]) -> Vec<ReadRow> {
     let mut read: Vec<ReadRow> = rows.iter().map(|row| (row.key, Ok(Vec::new()))).collect();
+
+    // Each row is paired with its slot in the result, so that sorting doesn't change the order of the result.
     let mut slots: Vec<_> = rows.iter().zip(&mut read).collect();
     slots.sort_unstable_by_key(|(row, _)| (row.segment.number(), row.row));
+
     for slots in slots.chunk_by_mut(|(one, _), (next, _)| one.segment.number() == next.segment.number()) {
         let wanted: Vec<_> = slots.iter().map(|(row, _)| (row.row, row.key)).collect();
         let values = slots.first().map(|(row, _)| row.segment.read_many(&wanted)).unwrap_or_default();
-        slots.iter_mut().zip(values).for_each(|((_, (_, slot)), value)| *slot = value);
+        for ((_, (_, slot)), value) in slots.iter_mut().zip(values) {
+            *slot = value;
+        }
     }
     read
 }

@@ -1,4 +1,5 @@
-//! Commits: new segments first, then one sled batch with the other rows and the manifest.
+//! Commits to the store. A commit first writes new segments, and then one sled batch with the manifest and the rows
+//! that sled stores.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -11,16 +12,19 @@ use super::key::Key;
 use super::segments::{Edit, Update};
 use super::{Change, Store, StoreError, layout};
 
-/// What only the one writer uses.
+/// The state that is needed only for writing. Its mutex serializes commits.
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) state: WriteState,
-    /// The number of sled's directory.
+    /// The number `n` of the current database's directory, `state-<n>`.
     pub(super) generation: u64,
-    /// `None` while that is from before the start: sled can open a damaged file whole, and then append where it won't look again.
+    /// The database for commits, or `None` until this process has created one. A database from an earlier process is
+    /// never written to: sled can open a damaged file without losing a row, and then append at an offset that it won't
+    /// read again.
     pub(super) database: Option<Database>,
     pub(super) flush: Flush,
-    /// The numbers of segments that the manifest doesn't name. They are kept while one that it names is unreadable.
+    /// The numbers of the segments that are on disk but not in the manifest. They are kept as long as any segment of
+    /// the manifest is unreadable.
     pub(super) leftovers: Vec<u64>,
 }
 
@@ -30,6 +34,7 @@ pub(super) enum WriteState {
     Open,
     /// A commit has failed in sled. What is on disk is unknown until the store is opened again.
     Failed,
+    /// An import has replaced this store.
     Replaced,
 }
 
@@ -40,38 +45,40 @@ impl Store {
     /// [`StoreError::TooLarge`]: nothing has changed. [`StoreError::Replaced`]. After [`StoreError::Io`], or any error of sled,
     /// further commits may be refused.
     pub fn commit(&self, changes: impl IntoIterator<Item = Change>) -> Result<(), StoreError> {
-        let mut writer = self.write()?;
+        let mut writer = self.lock_writer()?;
         let (update, rows) = self.prepare(changes)?;
-        self.complete(&mut writer, update, &rows)
+        self.commit_update(&mut writer, update, &rows)
     }
 
-    /// Whether a commit has failed halfway. If not, one that returned an error has changed nothing.
+    /// Whether a commit has failed with an unknown outcome. If this is false, failed commits have changed nothing.
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(self.write(), Err(StoreError::Io { .. }))
+        matches!(self.lock_writer(), Err(StoreError::Io { .. }))
     }
 
-    /// Reserves disk space for sled's part of the next commits, so that they don't fail halfway if something else fills the disk.
-    /// `false` if there isn't enough. Reservations are not cumulative. Segments need none: if they don't fit, the commit fails
-    /// before it has changed anything, and can be repeated.
+    /// Reserves disk space for sled's part of the next commits, so that they don't fail halfway if another program
+    /// fills the disk. Returns `false` if there isn't enough space. Reservations are not cumulative. Segments need no
+    /// reservation: if they don't fit, the commit fails before it has changed anything, and can be retried.
     ///
     /// # Errors
     /// [`StoreError::Io`], [`StoreError::Replaced`].
     pub fn reserve(&self, bytes: u64) -> Result<bool, StoreError> {
-        match self.database(&mut *self.write()?).and_then(|database| database.reserve(bytes)) {
+        match self.database(&mut *self.lock_writer()?).and_then(|database| database.reserve(bytes)) {
             Err(error) if error.is_disk_full() => Ok(false),
             reserved => reserved.map(|()| true),
         }
     }
 
-    /// Whether a commit that writes this much is likely to fit. [Reserves](Self::reserve) what sled needs for any commit.
+    /// Whether a commit that writes `bytes` is likely to fit on the disk. This also [reserves](Self::reserve) the
+    /// minimum space that sled needs for a commit.
     ///
     /// # Errors
-    /// As that.
+    /// As [`Self::reserve`].
     pub(crate) fn has_room_for(&self, bytes: u64) -> Result<bool, StoreError> {
         Ok(self.reserve(BATCH_BYTES_MIN)? && self.space()?.free >= bytes)
     }
 
-    /// About what sled and its copy write if all segments lose rows. Does no I/O.
+    /// Estimates how much a commit writes to sled and its backup copy if every segment's manifest record changes. Does
+    /// no I/O.
     pub(crate) fn manifest_bytes(&self) -> u64 {
         self.segments().all().map(|usage| 1024 + usage.segment.rows() as u64 / 2).sum()
     }
@@ -81,13 +88,15 @@ impl Store {
     /// # Errors
     /// As [`Self::commit`].
     pub(crate) fn renew_database(&self) -> Result<(), StoreError> {
-        self.renew(&mut *self.write()?)
+        self.renew(&mut *self.lock_writer()?)
     }
 
     /// Writes new segments, and collects the changes of sled's rows.
     fn prepare(&self, changes: impl IntoIterator<Item = Change>) -> Result<(Update, SledChanges), StoreError> {
         let contents = self.contents();
-        let (mut edit, mut rows) = (Edit::new(&contents.segments, &self.inner.directory), SledChanges::new());
+        let mut edit = Edit::new(&contents.segments, &self.inner.directory);
+        let mut rows = SledChanges::new();
+
         for change in changes {
             match change {
                 Change::Put { key, value } => {
@@ -102,43 +111,61 @@ impl Store {
                     None => drop(rows.insert(key, None)),
                 },
                 Change::DeleteRange { keys, keep_last } => {
-                    let (end, keys) = (keys.end(), half_open(&keys));
+                    let end = keys.end();
+                    let keys = half_open(&keys);
                     let mut in_sled: Vec<_> = contents.range_in_sled(&keys).map(|(key, _)| key).collect();
                     let mut in_segments: Vec<_> = contents.segments.index.range(&keys).collect();
+
+                    // The last row of the range may be either in a segment or in sled.
                     let is_last = |(key, _): &mut (Key, _)| in_sled.last().is_none_or(|other| ***other < **key);
-                    if keep_last && let Some((kept, place)) = in_segments.pop_if(is_last) {
-                        // It is kept for the record at the end of the range, and begins with earlier ones.
+                    if keep_last && let Some((kept, location)) = in_segments.pop_if(is_last) {
+                        // The row is kept because it holds the record at `end`. Any records before that one are
+                        // evicted.
                         if *kept != **end {
-                            edit.shorten(place);
+                            edit.note_eviction(location);
                         }
                     } else if keep_last {
                         in_sled.pop();
                     }
+
                     rows.extend(in_sled.into_iter().map(|key| (key.clone(), None)));
-                    in_segments.into_iter().for_each(|(key, _)| edit.delete(key));
+                    for (key, _) in in_segments {
+                        edit.delete(key);
+                    }
                 }
             }
         }
+
         Ok((edit.finish()?, rows))
     }
 
-    /// Commits an update whose segments are written, together with rows in sled.
-    pub(super) fn complete(&self, writer: &mut Writer, update: Update, rows: &SledChanges) -> Result<(), StoreError> {
+    /// Commits an update whose segment files are already written, together with changes to the rows in sled.
+    pub(super) fn commit_update(
+        &self,
+        writer: &mut Writer,
+        update: Update,
+        rows: &SledChanges,
+    ) -> Result<(), StoreError> {
         let manifest = update.manifest();
         if rows.is_empty() && manifest.is_empty() {
             return Ok(());
         }
+
         let commit = |writer: &mut Writer| {
             let database = self.database(writer)?;
             let batch = database.prepare(rows, &manifest)?;
+            // Even a failed commit may reach the disk, so the new segment files must be kept from here on.
             update.keep();
             database.commit(batch).inspect_err(|_| writer.state = WriteState::Failed)
         };
+
         let in_sled = match commit(writer) {
-            // sled has met damage in its file. The new database supersedes whatever it has written.
+            // sled has found damage in its file. A new database supersedes whatever the failed commit has written.
             Err(StoreError::Damaged { .. }) => self.renew(writer).and_then(|()| commit(writer)),
             committed => committed,
         }?;
+
+        // Dropping the old index and the emptied segments is slow, so the lock is released first.
         let mut contents = self.inner.contents.write();
         contents.in_sled = in_sled;
         let replaced = contents.segments.apply(update);
@@ -147,7 +174,8 @@ impl Store {
         Ok(())
     }
 
-    /// The database for the next commit.
+    /// Returns the database for the next commit. Creates a new one if this process has none yet, or if the current one
+    /// is oversized.
     pub(super) fn database<'a>(&self, writer: &'a mut Writer) -> Result<&'a mut Database, StoreError> {
         if writer.database.as_ref().is_none_or(Database::is_oversized) {
             match self.renew(writer) {
@@ -171,16 +199,21 @@ impl Store {
     /// Makes a new database the current one.
     pub(super) fn install(&self, writer: &mut Writer, new: Database) -> Result<(), StoreError> {
         let directory = &self.inner.directory;
-        (writer.state, writer.generation) = (WriteState::Failed, writer.generation + 1);
+
+        // If the rename fails, it is unknown which database a restart would find, so the state stays `Failed`.
+        writer.state = WriteState::Failed;
+        writer.generation += 1;
         let new = new.install(&directory.database_path(writer.generation))?;
-        (writer.state, writer.database) = (WriteState::Open, Some(new));
-        // What can't be removed now is removed when the store is opened again.
+        writer.state = WriteState::Open;
+        writer.database = Some(new);
+
+        // An old database that can't be removed now is removed when the store is opened again.
         let _ = directory.remove_old_databases(writer.generation);
         Ok(())
     }
 
-    /// Waits for other commits.
-    pub(super) fn write(&self) -> Result<MutexGuard<'_, Writer>, StoreError> {
+    /// Takes the writer lock, which waits for other commits. Fails if the store no longer accepts commits.
+    pub(super) fn lock_writer(&self) -> Result<MutexGuard<'_, Writer>, StoreError> {
         let writer = self.inner.writer.lock().unwrap_or_else(PoisonError::into_inner);
         match writer.state {
             WriteState::Open => Ok(writer),
@@ -193,7 +226,7 @@ impl Store {
     }
 }
 
-/// The same keys, with an exclusive end.
+/// Converts an inclusive range of keys to the equivalent half-open range.
 pub(super) fn half_open(keys: &RangeInclusive<Vec<u8>>) -> Range<Vec<u8>> {
     keys.start().clone()..layout::key_after(keys.end())
 }

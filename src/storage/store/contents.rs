@@ -1,4 +1,4 @@
-//! All rows of a store as of one commit: those of sled themselves, and where the others are.
+//! The contents of a store as of one commit: the rows in sled, and the locations of the rows in segments.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,20 +9,20 @@ use super::key::Key;
 use super::segments::{Edit, RowRef, Segments};
 use super::{Row, StoreError, bulk};
 
-/// A key, and its verified value or why it can't be read.
+/// A row's key, with either its verified value or the read error.
 pub(super) type ReadRow = (Vec<u8>, Result<Vec<u8>, StoreError>);
 
 /// The rows that aren't in segments.
 pub(super) type SledRows = BTreeMap<Vec<u8>, Arc<[u8]>>;
 
-/// A clone keeps all of its rows readable, whatever is committed meanwhile.
+/// All rows of a store. A clone is a snapshot: its rows stay readable regardless of later commits.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contents {
     pub(super) in_sled: Arc<SledRows>,
     pub(super) segments: Segments,
 }
 
-/// Neighbouring rows, which can be read without a lock.
+/// Consecutive rows that can be read without holding the store's lock.
 #[derive(Debug)]
 pub(super) struct Chunk {
     in_sled: Vec<Row>,
@@ -31,9 +31,11 @@ pub(super) struct Chunk {
 }
 
 impl Contents {
-    /// The first rows of a range, or the last ones, until they have about this size. Empty only if the range is.
+    /// Selects about `bytes` of rows from the start of a range, or from its end if `reverse` is set. The chunk is empty
+    /// only if the range has no rows.
     pub(super) fn chunk(&self, keys: &Range<Vec<u8>>, reverse: bool, bytes: usize) -> Chunk {
-        let (in_sled, in_segments) = (self.range_in_sled(keys), self.segments.range(keys));
+        let in_sled = self.range_in_sled(keys);
+        let in_segments = self.segments.range(keys);
         if reverse {
             Chunk::merge(in_sled.rev(), in_segments.rev(), reverse, bytes)
         } else {
@@ -45,24 +47,31 @@ impl Contents {
         &self,
         keys: &Range<Vec<u8>>,
     ) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Arc<[u8]>)> + use<'_> {
-        (!keys.is_empty()).then(|| self.in_sled.range::<Vec<u8>, _>(&keys.start..&keys.end)).into_iter().flatten()
+        // `BTreeMap::range` panics if the start is greater than the end.
+        let rows = if keys.is_empty() { None } else { Some(self.in_sled.range::<Vec<u8>, _>(&keys.start..&keys.end)) };
+        rows.into_iter().flatten()
     }
 
-    /// Adds rows, in bounded memory. The new segments go with this value, unless they are [kept](Segments::keep).
+    /// Adds rows one segment at a time, to bound memory use. Dropping `self` deletes the new segments' files, unless
+    /// [`Segments::keep`] was called.
     pub(super) fn fill(
         &mut self,
         directory: &Arc<Directory>,
         rows: impl Iterator<Item = Result<Row, StoreError>>,
     ) -> Result<(), StoreError> {
-        let mut rows = rows.peekable();
+        let mut rows = rows.fuse().peekable();
         while rows.peek().is_some() {
             let mut edit = Edit::new(&self.segments, directory);
-            while let Some((key, value)) = rows.next_if(|_| !edit.has_full_segment()).transpose()? {
+            while !edit.has_full_segment()
+                && let Some(row) = rows.next()
+            {
+                let (key, value) = row?;
                 match Key::of(&key) {
                     Some(key) => edit.put(key, &value)?,
                     None => drop(Arc::make_mut(&mut self.in_sled).insert(key, value.into())),
                 }
             }
+
             let update = edit.finish()?;
             self.segments.apply(update);
         }
@@ -71,14 +80,17 @@ impl Contents {
 }
 
 impl Chunk {
+    /// Takes rows from two sorted iterators in their combined order, until the rows fill `room` bytes.
     fn merge<'a>(
         in_sled: impl Iterator<Item = (&'a Vec<u8>, &'a Arc<[u8]>)>,
         in_segments: impl Iterator<Item = RowRef>,
         reverse: bool,
         mut room: usize,
     ) -> Self {
-        let (mut in_sled, mut in_segments) = (in_sled.peekable(), in_segments.peekable());
+        let mut in_sled = in_sled.peekable();
+        let mut in_segments = in_segments.peekable();
         let mut chunk = Self { in_sled: Vec::new(), in_segments: Vec::new(), reverse };
+
         while room > 0 {
             let is_next = |row: &RowRef| in_sled.peek().is_none_or(|(key, _)| (*row.key < ***key) != reverse);
             if let Some(row) = in_segments.next_if(is_next) {
@@ -94,7 +106,7 @@ impl Chunk {
         chunk
     }
 
-    /// Its rows, in order.
+    /// Reads the chunk's rows, and returns them in iteration order.
     pub(super) fn read(self) -> Vec<ReadRow> {
         let in_segments = bulk::read_batch(&self.in_segments).into_iter().map(|(key, value)| (key.to_vec(), value));
         let mut rows: Vec<_> =

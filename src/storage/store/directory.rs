@@ -4,10 +4,10 @@
 //! lock        held by the process that uses the store
 //! temp-<n>    a database that is not in place yet, or a copy of the current one while it is read
 //! state-<n>   the database with the highest number is the current one
-//! segments/   the segments that it names, and those that are being written or still read
+//! segments/   the segments in the manifest, and segments that are being written or are still being read
 //! ```
 //!
-//! So one rename replaces the whole store. Leftovers of a crash are removed when the store is opened.
+//! One rename therefore replaces the whole store. Leftovers of a crash are removed when the store is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,38 +28,40 @@ const TEMPORARY: &str = "temp-";
 const STATE: &str = "state-";
 const SEGMENTS: &str = "segments";
 
-/// Of a segment's file, and of its copy if it has one.
+/// The file name suffixes of a segment and of its copy. Only segments of metadata rows have a copy.
 const SEGMENT_SUFFIXES: [&str; 2] = [".rows", ".copy"];
 
-/// A segment can be rewritten at the watermark, which is an eighth of a small disk.
+/// Limits the size of segments on a small disk, so that a segment can still be rewritten when free space has fallen to
+/// the watermark, which is an eighth of such a disk.
 const SEGMENTS_PER_DISK_MIN: u64 = 32;
 
 /// A locked directory. Dropping it unlocks it.
 #[derive(Debug)]
 pub(super) struct Directory {
     path: PathBuf,
-    /// A segment is closed when its rows reach this length, with their copy.
+    /// The size at which a segment is full. Rows that are stored twice count twice.
     pub(super) segment_bytes: u64,
     last_segment: AtomicU64,
     retired: Mutex<BTreeMap<u64, Retired>>,
     _lock: DirectoryLock,
 }
 
-/// A segment that no manifest names any more, and whose file something still reads.
+/// A segment that is no longer in the manifest, but whose file is kept for a reader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retired {
     pub(super) bytes: u64,
-    /// See [`super::segments::Usage::unswept_since`].
+    /// A lower bound on when the data in this segment was deleted. See
+    /// [`super::segments::SegmentUsage::unswept_since`].
     pub(super) unswept_since: Instant,
 }
 
-/// The path of a directory, which is removed with this value.
+/// The path of a directory that is deleted when this value is dropped.
 #[derive(Debug)]
-pub(super) struct Temporary(pub(super) PathBuf);
+pub(super) struct TemporaryDir(pub(super) PathBuf);
 
-impl Drop for Temporary {
+impl Drop for TemporaryDir {
     fn drop(&mut self) {
-        // If this fails, it is removed when the store is opened again.
+        // If this fails, the directory is removed when the store is opened again.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
@@ -70,6 +72,7 @@ impl Directory {
         create_directory(path).map_err(StoreError::io("cannot create", path))?;
         let lock = DirectoryLock::acquire(path).map_err(StoreError::io("cannot lock", path))?;
         let lock = lock.ok_or_else(|| StoreError::Locked { dir: path.to_owned() })?;
+
         let disk_bytes = Space::of(path).map_err(StoreError::io("cannot read", path))?.size;
         let segment_bytes = BYTES_MAX.min(disk_bytes / SEGMENTS_PER_DISK_MIN);
         Ok(Self {
@@ -87,7 +90,7 @@ impl Directory {
             Ok(numbers) => numbers.is_empty(),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
-        has_none(numbers(path, STATE, "")) && has_none(segment_numbers(&path.join(SEGMENTS)))
+        has_none(list_numbers(path, STATE, "")) && has_none(segment_numbers(&path.join(SEGMENTS)))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -96,7 +99,7 @@ impl Directory {
 
     /// The number of the current database.
     pub(super) fn newest(&self) -> Result<Option<u64>, StoreError> {
-        Ok(numbers(&self.path, STATE, "").map_err(StoreError::io("cannot read", &self.path))?.into_iter().max())
+        Ok(list_numbers(&self.path, STATE, "").map_err(StoreError::io("cannot read", &self.path))?.into_iter().max())
     }
 
     pub(super) fn database_path(&self, number: u64) -> PathBuf {
@@ -110,51 +113,65 @@ impl Directory {
         sum().map_err(StoreError::io("cannot read", &dir))
     }
 
-    /// A path that nothing else uses, for a database.
+    /// Returns an unused path for a temporary database.
     pub(super) fn temporary_path(&self) -> PathBuf {
         self.path.join(format!("{TEMPORARY}{}", self.next_segment()))
     }
 
     /// Removes all databases except the current one.
     pub(super) fn remove_old_databases(&self, current: u64) -> Result<(), StoreError> {
-        let remove_one = |number: &u64| if *number == current { Ok(()) } else { remove(&self.database_path(*number)) };
-        let removed = numbers(&self.path, STATE, "").and_then(|numbers| numbers.iter().try_for_each(remove_one));
-        removed.map_err(StoreError::io("cannot remove old databases", &self.path))
+        let cannot_remove = || StoreError::io("cannot remove old databases", &self.path);
+        for number in list_numbers(&self.path, STATE, "").map_err(cannot_remove())? {
+            if number != current {
+                remove(&self.database_path(number)).map_err(cannot_remove())?;
+            }
+        }
+        Ok(())
     }
 
-    /// Removes the databases at temporary paths. None may be in use.
+    /// Removes all temporary databases. It must not be called while one of them is in use.
     pub(super) fn remove_temporary(&self) -> Result<(), StoreError> {
-        let remove_one = |number: &u64| remove(&self.path.join(format!("{TEMPORARY}{number}")));
-        let removed = numbers(&self.path, TEMPORARY, "").and_then(|numbers| numbers.iter().try_for_each(remove_one));
-        let removed = removed.and_then(|()| remove(&self.path.join(STAGING)));
-        removed.map_err(StoreError::io("cannot remove old databases", &self.path))
+        let cannot_remove = || StoreError::io("cannot remove old databases", &self.path);
+        for number in list_numbers(&self.path, TEMPORARY, "").map_err(cannot_remove())? {
+            remove(&self.path.join(format!("{TEMPORARY}{number}"))).map_err(cannot_remove())?;
+        }
+        remove(&self.path.join(STAGING)).map_err(cannot_remove())
     }
 
-    /// Of a segment's file, and of its copy.
+    /// The paths of a segment's file and of its copy.
     pub(super) fn segment_paths(&self, number: u64) -> [PathBuf; 2] {
         SEGMENT_SUFFIXES.map(|suffix| self.path.join(SEGMENTS).join(format!("{number:016}{suffix}")))
     }
 
-    /// The numbers of the segments that are on disk and not `named`. Must be called before a new one is made.
-    pub(super) fn other_segments(&self, named: &[u64]) -> Result<Vec<u64>, StoreError> {
+    /// Returns the numbers of the segments that are on disk but not in the sorted list `in_manifest`. It must be called
+    /// before any segment is created, because it also creates the segments' directory and finds the highest number in
+    /// use.
+    pub(super) fn scan_for_leftover_segments(&self, in_manifest: &[u64]) -> Result<Vec<u64>, StoreError> {
         let dir = self.path.join(SEGMENTS);
-        if !named.is_empty() && !dir.exists() {
+        if !in_manifest.is_empty() && !dir.exists() {
             return Err(self.damaged(format!("{} is missing", dir.display())));
         }
+
         let found = create_directory(&dir).and_then(|()| segment_numbers(&dir));
         let found = found.map_err(StoreError::io("cannot read", &dir))?;
-        self.last_segment.fetch_max(found.iter().chain(named).copied().max().unwrap_or(0), Ordering::Relaxed);
-        Ok(found.into_iter().filter(|number| named.binary_search(number).is_err()).collect())
+
+        let highest = found.iter().chain(in_manifest).copied().max().unwrap_or(0);
+        self.last_segment.fetch_max(highest, Ordering::Relaxed);
+
+        Ok(found.into_iter().filter(|number| in_manifest.binary_search(number).is_err()).collect())
     }
 
     pub(super) fn remove_segment(&self, number: u64) -> Result<(), StoreError> {
-        self.segment_paths(number).iter().try_for_each(|path| match fs::remove_file(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(StoreError::io("cannot remove", path)),
-        })
+        for path in self.segment_paths(number) {
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.map_err(StoreError::io("cannot remove", &path))?,
+            }
+        }
+        Ok(())
     }
 
-    /// By the numbers of their segments.
+    /// Locks the map of [retired](Retired) segments, which is keyed by segment number.
     pub(super) fn retired(&self) -> MutexGuard<'_, BTreeMap<u64, Retired>> {
         self.retired.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -164,7 +181,7 @@ impl Directory {
         self.last_segment.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Makes the names of new segments durable.
+    /// Fsyncs the segments' directory, so that the directory entries of new segments are durable.
     pub(super) fn sync_segments(&self) -> Result<(), StoreError> {
         let dir = self.path.join(SEGMENTS);
         sync_directory(&dir).map_err(StoreError::io("cannot sync", &dir))
@@ -175,14 +192,14 @@ impl Directory {
     }
 }
 
-/// Sorted.
+/// The sorted numbers of the segments that have a file or a copy in `dir`.
 fn segment_numbers(dir: &Path) -> io::Result<Vec<u64>> {
-    let [files, copies] = SEGMENT_SUFFIXES.map(|suffix| numbers(dir, "", suffix));
+    let [files, copies] = SEGMENT_SUFFIXES.map(|suffix| list_numbers(dir, "", suffix));
     Ok(Vec::from_iter(files?.into_iter().chain(copies?).collect::<BTreeSet<_>>()))
 }
 
-/// The numbers in the names of a directory that have this prefix and suffix.
-fn numbers(dir: &Path, prefix: &str, suffix: &str) -> io::Result<Vec<u64>> {
+/// Lists the numbers `n` for which `dir` has an entry named `<prefix><n><suffix>`.
+fn list_numbers(dir: &Path, prefix: &str, suffix: &str) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();

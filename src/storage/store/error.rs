@@ -9,10 +9,10 @@ use crate::storage::descriptors;
 
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// It is already open, in this process or another one.
+    /// The store is already open, in this process or in another one.
     #[error("the store in {} is in use", dir.display())]
     Locked { dir: PathBuf },
-    /// Use the version of this program that wrote it.
+    /// The format version is unsupported. Use the version of this program that wrote the data.
     #[error("{} has format version {found}, this program supports version {known}", path.display())]
     Version {
         /// The store's directory, or the exported file.
@@ -24,17 +24,17 @@ pub enum StoreError {
     /// from another node.
     #[error("the store in {} is damaged: {what}", dir.display())]
     Damaged { dir: PathBuf, what: String },
-    /// Fetch the file again. The store is unchanged.
+    /// An exported file is incomplete or corrupt, and must be fetched again. The store is unchanged.
     #[error("{} is not a complete backup or snapshot: {what}", file.display())]
     BadExport { file: PathBuf, what: String },
-    /// The store is unchanged.
+    /// A key or a value exceeds its size limit. The store is unchanged.
     #[error("a {what} of {len_bytes} bytes is too large for the store")]
     TooLarge {
-        /// `key` or `value`.
+        /// The part that is too large: `"key"` or `"value"`.
         what: &'static str,
         len_bytes: usize,
     },
-    /// Use the store that [`super::Store::import`] has returned.
+    /// An import has replaced this store. Use the store that [`super::Store::import`] has returned.
     #[error("the store was replaced by an import")]
     Replaced,
     /// An I/O error, or an earlier commit has failed. Whether a failed commit is in the store is unknown until the store is
@@ -56,10 +56,10 @@ impl StoreError {
     }
 
     pub(crate) fn lacks_descriptors(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if descriptors::is_lack(source))
+        matches!(self, Self::Io { source, .. } if descriptors::is_exhausted(source))
     }
 
-    /// For `map_err`: adds the failed action and the path.
+    /// Returns a closure for `map_err` that adds the failed action and the path to an I/O error.
     pub(super) fn io<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + use<'a> {
         move |source| Self::Io { doing: action, path: path.to_owned(), source }
     }

@@ -26,20 +26,21 @@ const MAGIC: &[u8; 8] = b"REPLROWS";
 /// The version of the file format.
 const VERSION: u32 = 1;
 
-/// The magic and the version.
+/// The first bytes of an export: [`MAGIC`], followed by [`VERSION`].
 pub(super) const HEADER: [u8; 12] = *b"REPLROWS\x01\0\0\0";
 
 /// A block is closed when it reaches this length.
 const BLOCK_BYTES: usize = 256 * 1024;
 
-/// The lengths before the key and value of a row.
+/// The size of the two length fields that precede a row's key and value.
 const ROW_HEADER_BYTES: usize = 8;
 
-/// An open block plus the largest row. Longer ones are damaged, and not read into memory.
+/// The length of a nearly full block plus the largest row. A block that claims to be longer is damaged, and is not read
+/// into memory.
 const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + ROW_HEADER_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// How much of a file is read before it is freed, if it is [destroyed](Reader::destroying).
-const FREED_AT_ONCE_BYTES: u64 = 1024 * 1024;
+/// How many bytes a reader consumes before it [frees their disk space](Reader::freeing_as_read).
+const HOLE_PUNCH_STEP_BYTES: u64 = 1024 * 1024;
 
 /// An exported file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,14 +52,14 @@ pub struct Export {
     pub digest: [u8; 32],
 }
 
-/// A block while it is written.
+/// A block of an export that is being encoded.
 pub(super) struct Block {
     bytes: Vec<u8>,
     rows: u32,
 }
 
 impl Block {
-    /// The length, the number of rows, and the checksum.
+    /// The size of a block's header, which holds the length, the number of rows, and the checksum.
     const HEADER_BYTES: usize = 12;
 
     pub(super) fn new() -> Self {
@@ -73,7 +74,7 @@ impl Block {
         self.room() == 0
     }
 
-    /// How many more bytes make it full.
+    /// The number of bytes that can be added before the block is full.
     pub(super) fn room(&self) -> usize {
         (Self::HEADER_BYTES + BLOCK_BYTES).saturating_sub(self.bytes.len())
     }
@@ -100,7 +101,7 @@ impl Block {
     }
 }
 
-/// Computes the end of an export from its blocks.
+/// Computes an export's trailer (the row count and the digest) from its blocks.
 pub(super) struct Trailer {
     hash: Context,
     rows: u64,
@@ -122,7 +123,7 @@ impl Trailer {
         self.rows
     }
 
-    /// The bytes, and the digest with which they end.
+    /// Returns the encoded trailer and the export's digest, which is also the trailer's last field.
     pub(super) fn finish(mut self) -> (Vec<u8>, [u8; 32]) {
         let end = [Block::new().sealed().bytes(), &self.rows.to_le_bytes()].concat();
         self.hash.update(&end);
@@ -153,18 +154,20 @@ pub(super) struct Reader<'a> {
     from: BufReader<File>,
     hash: Context,
     rows: u64,
-    /// Rows must be sorted, so that there are no duplicates.
+    /// The key of the previous row. Keys must be strictly increasing, which rules out duplicates.
     last_key: Option<Vec<u8>>,
-    /// If what has been read is to be freed: the file, open for writing, and how much of it is freed.
-    destroyed: Option<(File, u64)>,
+    /// A writable handle to the file, and the offset up to which its disk space is freed. Only
+    /// [`Self::freeing_as_read`] sets this.
+    hole_punching: Option<(File, u64)>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn open(file: &'a Path) -> Result<Self, StoreError> {
         let from = BufReader::new(File::open(file).map_err(StoreError::io("cannot open", file))?);
-        let mut reader = Self { file, from, hash: Context::new(&SHA256), rows: 0, last_key: None, destroyed: None };
+        let mut reader = Self { file, from, hash: Context::new(&SHA256), rows: 0, last_key: None, hole_punching: None };
+
         if reader.take::<8>()? != *MAGIC {
-            return Err(reader.bad("its file format is not recognized"));
+            return Err(reader.bad_export("its file format is not recognized"));
         }
         match u32::from_le_bytes(reader.take()?) {
             VERSION => Ok(reader),
@@ -172,19 +175,20 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Frees the disk space of what it has read, if the file system can.
-    pub(super) fn destroying(self) -> Result<Self, StoreError> {
+    /// Makes the reader free the disk space of what it has read by punching holes, if the file system supports that.
+    /// This destroys the file.
+    pub(super) fn freeing_as_read(self) -> Result<Self, StoreError> {
         let file = OpenOptions::new().write(true).open(self.file).map_err(StoreError::io("cannot open", self.file))?;
-        Ok(Self { destroyed: Some((file, 0)), ..self })
+        Ok(Self { hole_punching: Some((file, 0)), ..self })
     }
 
-    /// The most that the file still takes when all of it is read, if it is [destroyed](Self::destroying).
+    /// An upper bound on the disk space that the file still takes after it was read with [`Self::freeing_as_read`].
     pub(super) fn unfreed_bytes(&self) -> Result<u64, StoreError> {
         let file = OpenOptions::new().write(true).open(self.file).map_err(StoreError::io("cannot open", self.file))?;
         let bytes = file.metadata().map_err(StoreError::io("cannot read", self.file))?.len();
-        // A hole after its end changes nothing.
+        // Punching a hole past the end of the file tests for support without changing any data.
         let can_free = platform::punch_hole(&file, &(bytes..bytes + 1)).is_ok();
-        Ok(if can_free { bytes.min(FREED_AT_ONCE_BYTES + BLOCK_BYTES as u64) } else { bytes })
+        Ok(if can_free { bytes.min(HOLE_PUNCH_STEP_BYTES + BLOCK_BYTES as u64) } else { bytes })
     }
 
     pub(super) fn rows(mut self) -> impl Iterator<Item = Result<Row, StoreError>> {
@@ -196,9 +200,9 @@ impl<'a> Reader<'a> {
     }
 
     fn free_what_was_read(&mut self) {
-        if let Some((file, freed)) = &mut self.destroyed
+        if let Some((file, freed)) = &mut self.hole_punching
             && let Ok(read) = self.from.stream_position()
-            && read - *freed >= FREED_AT_ONCE_BYTES
+            && read - *freed >= HOLE_PUNCH_STEP_BYTES
         {
             let _ = platform::punch_hole(file, &(*freed..read));
             *freed = read;
@@ -208,38 +212,43 @@ impl<'a> Reader<'a> {
     /// The rows of the next block, or `None` when the whole file has been read and verified.
     fn next_block(&mut self) -> Result<Option<Vec<Row>>, StoreError> {
         self.free_what_was_read();
+
         let header = BlockHeader::decode(self.take()?);
         let crc = u32::from_le_bytes(self.take()?);
         let length = usize::try_from(header.length).unwrap_or(usize::MAX);
         if length > BLOCK_BYTES_MAX {
-            return Err(self.bad("a block is too long"));
+            return Err(self.bad_export("a block is too long"));
         }
+
         let mut block = Vec::new();
         let taken = self.from.by_ref().take(u64::from(header.length)).read_to_end(&mut block);
         taken.map_err(StoreError::io("cannot read", self.file))?;
         self.hash.update(&block);
         if block.len() != length || header.crc(&block) != crc {
-            return Err(self.bad("a block doesn't match its checksum"));
+            return Err(self.bad_export("a block doesn't match its checksum"));
         }
+
         if block.is_empty() {
             return self.finish().map(|()| None);
         }
-        self.split(&block, header.rows).map(Some)
+        self.decode_rows(&block, header.rows).map(Some)
     }
 
-    fn split(&mut self, mut block: &[u8], count: u32) -> Result<Vec<Row>, StoreError> {
+    fn decode_rows(&mut self, mut block: &[u8], count: u32) -> Result<Vec<Row>, StoreError> {
         let mut rows = Vec::new();
         while !block.is_empty() {
-            let (key, value, rest) = split_row(block).ok_or_else(|| self.bad("a row is longer than its block"))?;
+            let (key, value, rest) =
+                split_row(block).ok_or_else(|| self.bad_export("a row is longer than its block"))?;
             if self.last_key.as_ref().is_some_and(|last| last.as_slice() >= key) {
-                return Err(self.bad("its rows are not sorted"));
+                return Err(self.bad_export("its rows are not sorted"));
             }
             key.clone_into(self.last_key.get_or_insert_default());
             rows.push((key.to_vec(), value.to_vec()));
             block = rest;
         }
+
         if u32::try_from(rows.len()) != Ok(count) {
-            return Err(self.bad("a block has a wrong number of rows"));
+            return Err(self.bad_export("a block has a wrong number of rows"));
         }
         self.rows += u64::from(count);
         Ok(rows)
@@ -249,23 +258,24 @@ impl<'a> Reader<'a> {
         let rows = u64::from_le_bytes(self.take()?);
         let digest = digest_of(self.hash.clone());
         if rows != self.rows || self.take::<32>()? != digest {
-            return Err(self.bad("it doesn't match its digest"));
+            return Err(self.bad_export("it doesn't match its digest"));
         }
+
         let rest = self.from.read(&mut [0]).map_err(StoreError::io("cannot read", self.file))?;
-        if rest == 0 { Ok(()) } else { Err(self.bad("it has data after its end")) }
+        if rest == 0 { Ok(()) } else { Err(self.bad_export("it has data after its end")) }
     }
 
     fn take<const LEN: usize>(&mut self) -> Result<[u8; LEN], StoreError> {
         let mut bytes = [0; LEN];
         self.from.read_exact(&mut bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => self.bad("it is incomplete"),
+            io::ErrorKind::UnexpectedEof => self.bad_export("it is incomplete"),
             _ => StoreError::io("cannot read", self.file)(error),
         })?;
         self.hash.update(&bytes);
         Ok(bytes)
     }
 
-    fn bad(&self, what: &str) -> StoreError {
+    fn bad_export(&self, what: &str) -> StoreError {
         StoreError::BadExport { file: self.file.to_owned(), what: what.to_owned() }
     }
 }

@@ -1,5 +1,5 @@
-//! A store as of one commit, which reads like an [exported file](super::export) without being one. It has
-//! [nothing that is evicted](super::trim).
+//! A snapshot of a store as of one commit, which can be read like an [exported file](super::export) without writing
+//! that file. The export [omits evicted records](super::trim).
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +11,7 @@ use super::export::{self, Block, Export, Trailer};
 use super::key::Key;
 use super::scrub::ignore_damage;
 use super::segments::RowRef;
-use super::trim::Boundaries;
+use super::trim::EvictionBoundaries;
 use super::{Store, StoreError, bulk, layout};
 use crate::state::eviction::{self, LeftOut};
 use crate::state::rows::TOPIC_ROWS;
@@ -20,37 +20,38 @@ use crate::storage::durable::write_atomically;
 /// How much of an export is written at once.
 const WRITE_BYTES: usize = 1024 * 1024;
 
-/// The rows of a store at one moment. Commits go on, but the segments that they empty stay on disk until this is dropped. It
-/// takes no other disk space, and memory for the blocks of the index that they change.
+/// The rows of a store at one moment. Commits continue, but the segments that they empty stay on disk until this value
+/// is dropped. It also keeps the old versions of the index blocks that those commits change in memory.
 #[derive(Debug)]
 pub(crate) struct FrozenRows {
     contents: Contents,
-    /// Other values for rows of topics, which say that their damaged rows are evicted. `None` unless damage is left out.
-    shortened: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
+    /// Replacements for the metadata rows of topics, which mark the topics' damaged records as evicted. It is `None`
+    /// unless [`Self::leave_out_damage`] was called.
+    topic_row_overrides: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
 /// The export of [`FrozenRows`]. Its blocks are encoded whenever they are read.
 #[derive(Debug)]
 pub(crate) struct VirtualExport {
     rows: FrozenRows,
-    boundaries: Boundaries,
-    /// The offset of each block, and a key at which it begins.
+    boundaries: EvictionBoundaries,
+    /// For each block, its offset in the export and the key from which to read its rows.
     blocks: Vec<(u64, Vec<u8>)>,
     trailer_offset: u64,
     trailer: Vec<u8>,
     pub(crate) row_count: u64,
-    /// See [`Export::digest`].
+    /// The SHA-256 digest of the export, as in [`Export::digest`].
     pub(crate) digest: [u8; 32],
 }
 
 impl Store {
-    /// Reads no row.
+    /// Takes a snapshot of the store between two commits, without reading any row.
     ///
     /// # Errors
     /// [`StoreError::Replaced`], [`StoreError::Io`].
     pub(crate) fn freeze(&self) -> Result<FrozenRows, StoreError> {
-        let _between_commits = self.write()?;
-        Ok(FrozenRows { contents: self.contents().clone(), shortened: None })
+        let _between_commits = self.lock_writer()?;
+        Ok(FrozenRows { contents: self.contents().clone(), topic_row_overrides: None })
     }
 
     /// Writes all rows to one file, durably. An existing file is replaced when the new one is complete. Commits and readers go
@@ -59,7 +60,10 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Replaced`], [`StoreError::Io`].
     pub fn export(&self, file: &Path) -> Result<Export, StoreError> {
-        self.damage().map_or(Ok(()), Err)?;
+        if let Some(damage) = self.damage() {
+            return Err(damage);
+        }
+
         let export = self.freeze()?.export()?;
         write_atomically(file, |out| export.write_to(out)).map_err(|error| {
             error.downcast().unwrap_or_else(|error| StoreError::io("cannot export to", file)(error))
@@ -69,10 +73,11 @@ impl Store {
 }
 
 impl FrozenRows {
-    /// Lets each topic begin after the last of its messages that can't be read, and likewise its keys. Reads all rows.
+    /// Excludes damaged rows from the export, by treating each topic's messages as evicted up to its last unreadable
+    /// one. Idempotency keys are handled in the same way. This reads all rows.
     ///
     /// # Errors
-    /// [`StoreError::Io`], or [`StoreError::Damaged`] for the row of a topic.
+    /// [`StoreError::Io`], or [`StoreError::Damaged`] if the metadata row of a topic is damaged.
     pub(crate) fn leave_out_damage(&mut self) -> Result<Vec<LeftOut>, StoreError> {
         let segments = &self.contents.segments;
         let newest_first = |keys: Range<Vec<u8>>| {
@@ -80,14 +85,19 @@ impl FrozenRows {
             let intact = |row: RowRef| ignore_damage(row.read().map(|value| (row.key.0, value))).transpose();
             rows.into_iter().rev().map_while(intact)
         };
-        let (mut left_out, mut shortened) = (Vec::new(), BTreeMap::new());
+
+        let mut left_out = Vec::new();
+        let mut overrides = BTreeMap::new();
         for (key, stored) in bulk::read(segments.range(&(TOPIC_ROWS.start.to_vec()..TOPIC_ROWS.end.to_vec()))) {
             let stored = stored?;
             let mut value = stored.clone();
             left_out.extend(eviction::evict_lost(&key, &mut value, newest_first)?);
-            shortened.extend((value != stored).then(|| (key.to_vec(), value)));
+            if value != stored {
+                overrides.insert(key.to_vec(), value);
+            }
         }
-        self.shortened = Some(shortened);
+
+        self.topic_row_overrides = Some(overrides);
         Ok(left_out)
     }
 
@@ -96,57 +106,77 @@ impl FrozenRows {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub(crate) fn export(self) -> Result<VirtualExport, StoreError> {
-        let (mut blocks, mut offset, mut trailer) = (Vec::new(), export::HEADER.len() as u64, Trailer::new());
-        let (mut from, mut boundaries) = (Vec::new(), Boundaries::default());
-        // The topics come before all packed rows.
+        // Topic rows sort before all packed rows, so a topic's eviction boundaries are known before its messages are
+        // trimmed.
+        let mut boundaries = EvictionBoundaries::default();
         let mut push = |block: &mut Block, key: &[u8], value: Result<Vec<u8>, StoreError>| {
-            value.iter().for_each(|value| boundaries.collect(key, value, &self.contents.segments.index));
+            if let Ok(value) = &value {
+                boundaries.collect(key, value, &self.contents.segments.index);
+            }
             self.push_retained(block, key, value, &boundaries)
         };
+
+        let mut blocks = Vec::new();
+        let mut trailer = Trailer::new();
+        let mut offset = export::HEADER.len() as u64;
+        let mut from = Vec::new();
         while let Some((block, next)) = self.block(&from, &mut push)? {
             trailer.add(&block);
             blocks.push((offset, std::mem::replace(&mut from, next)));
             offset += block.bytes().len() as u64;
         }
+
         let row_count = trailer.rows();
         let (trailer, digest) = trailer.finish();
         Ok(VirtualExport { rows: self, boundaries, blocks, trailer_offset: offset, trailer, row_count, digest })
     }
 
-    /// The block that begins at a key, and where the next one begins. `None` after the last row.
+    /// Encodes the block that begins at the key `from`, and also returns the key at which the next block begins.
+    /// Returns `None` if no rows are left.
     fn block(
         &self,
         from: &[u8],
         mut push: impl FnMut(&mut Block, &[u8], Result<Vec<u8>, StoreError>) -> Result<(), StoreError>,
     ) -> Result<Option<(Block, Vec<u8>)>, StoreError> {
-        let (mut block, mut rest) = (Block::new(), from.to_vec()..layout::all_keys().end);
+        let mut block = Block::new();
+        let mut rest = from.to_vec()..layout::all_keys().end;
+
         while !block.is_full() {
             let mut last = None;
             for (key, value) in self.contents.chunk(&rest, false, block.room()).read() {
-                let shortened = self.shortened.as_ref().and_then(|shortened| shortened.get(&key));
-                push(&mut block, &key, shortened.cloned().map_or(value, Ok))?;
+                let replacement = self.topic_row_overrides.as_ref().and_then(|overrides| overrides.get(&key));
+                push(&mut block, &key, replacement.cloned().map_or(value, Ok))?;
                 last = Some(key);
                 if block.is_full() {
                     break;
                 }
             }
+
             let Some(last) = last else { break };
             rest.start = layout::key_after(&last);
         }
-        Ok((!block.is_empty()).then(|| (block.sealed(), rest.start)))
+
+        if block.is_empty() { Ok(None) } else { Ok(Some((block.sealed(), rest.start))) }
     }
 
+    /// Adds a row to `block`, without the row's evicted records.
     fn push_retained(
         &self,
         block: &mut Block,
         key: &[u8],
         value: Result<Vec<u8>, StoreError>,
-        boundaries: &Boundaries,
+        boundaries: &EvictionBoundaries,
     ) -> Result<(), StoreError> {
-        match (Key::of(key).filter(|key| boundaries.after(&key.0).is_some()), value) {
+        let key_to_trim = Key::of(key).filter(|key| boundaries.after(&key.0).is_some());
+        match (key_to_trim, value) {
             (None, value) => block.push(key, &value?),
-            (Some(_), Err(StoreError::Damaged { .. })) if self.shortened.is_some() => {}
-            (Some(key), value) => boundaries.trim(key, value?).iter().for_each(|(key, value)| block.push(key, value)),
+            // `leave_out_damage` has marked this row's records as evicted.
+            (Some(_), Err(StoreError::Damaged { .. })) if self.topic_row_overrides.is_some() => {}
+            (Some(key), value) => {
+                if let Some((key, value)) = boundaries.trim(key, value?) {
+                    block.push(&key, &value);
+                }
+            }
         }
         Ok(())
     }
@@ -157,12 +187,13 @@ impl VirtualExport {
         self.trailer_offset + self.trailer.len() as u64
     }
 
-    /// The size of the segments that it keeps on disk.
+    /// The total size of the segments that this export keeps from being deleted.
     pub(crate) fn segments_bytes(&self) -> u64 {
         self.rows.contents.segments.file_bytes()
     }
 
-    /// The bytes from an offset on, in whole blocks: at least `wanted`, unless the export ends before. Blocks.
+    /// Reads at least `wanted` bytes from `offset` on, unless the export ends first. The result extends to the end of a
+    /// block. Does blocking I/O.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
@@ -174,8 +205,9 @@ impl VirtualExport {
                 let skipped = usize::try_from(at - start).unwrap_or(usize::MAX);
                 out.extend_from_slice(part.get(skipped..).expect("the part contains the offset"));
             };
-            let begun = self.blocks.partition_point(|(start, _)| *start <= at);
-            match begun.checked_sub(1).and_then(|index| self.blocks.get(index)) {
+
+            let started_blocks = self.blocks.partition_point(|(start, _)| *start <= at);
+            match started_blocks.checked_sub(1).and_then(|index| self.blocks.get(index)) {
                 _ if at >= self.trailer_offset => append(self.trailer_offset, &self.trailer),
                 None => append(0, &export::HEADER),
                 Some((start, from)) => append(*start, self.block(from)?.bytes()),
@@ -184,8 +216,10 @@ impl VirtualExport {
         Ok(out)
     }
 
+    /// Writes the whole export to `out`.
+    ///
     /// # Errors
-    /// Those of `out`, or a wrapped [`StoreError`].
+    /// An error of `out`, or a wrapped [`StoreError`].
     pub(crate) fn write_to(&self, out: &mut impl Write) -> std::io::Result<()> {
         let mut offset = 0;
         while offset < self.bytes() {

@@ -8,21 +8,20 @@ use super::contents::Contents;
 use super::database::{self, Database, Flush};
 use super::export::Reader;
 use super::segment::disk_bytes;
-use super::segments::Usage;
 use super::{Store, StoreError};
 
-/// The rows of an exported file in new files, which are not in place yet. Dropping it removes them.
+/// A staged import: new segments and a new database that aren't installed yet. Dropping it deletes their files.
 #[derive(Debug)]
 pub(crate) struct Import {
     contents: Contents,
     database: Database,
 }
 
-/// As [`verify_export`](super::verify_export), and returns the disk space that an import of the file takes, with what is
-/// left of the file by then.
+/// Verifies an exported file, and returns the disk space that importing it needs. The result includes the part of the
+/// file that the import can't free as it reads.
 ///
 /// # Errors
-/// As that.
+/// As [`verify_export`](super::verify_export).
 pub(crate) fn import_bytes(file: &Path) -> Result<u64, StoreError> {
     let reader = Reader::open(file)?;
     let bytes = database::BYTES_MIN + reader.unfreed_bytes()?;
@@ -30,9 +29,10 @@ pub(crate) fn import_bytes(file: &Path) -> Result<u64, StoreError> {
 }
 
 impl Store {
-    /// Replaces all rows with those of an exported file. They are verified and written to new files, in bounded steps.
-    /// Then these replace the old ones, atomically: a crash leaves the old rows or the new ones. Use the returned store from
-    /// then on. This one still reads the old rows, and frees their disk space when its last clone is dropped.
+    /// Replaces all rows with those of an exported file. The rows are verified and written to new files in bounded
+    /// steps. The new files then replace the old ones atomically, so a crash leaves either the old rows or the new
+    /// rows. Use the returned store from then on. `self` still reads the old rows, and frees their disk space when its
+    /// last clone is dropped.
     ///
     /// # Errors
     /// [`StoreError::BadExport`], [`StoreError::Version`], [`StoreError::TooLarge`]: nothing has changed.
@@ -48,7 +48,7 @@ impl Store {
     /// # Errors
     /// As [`Self::import`].
     pub(crate) fn begin_import(&self, file: &Path) -> Result<Import, StoreError> {
-        self.stage(Reader::open(file)?.destroying()?)
+        self.stage(Reader::open(file)?.freeing_as_read()?)
     }
 
     /// The last step of [`Self::import`], which needs no space.
@@ -56,18 +56,25 @@ impl Store {
     /// # Errors
     /// As [`Self::import`].
     pub(crate) fn finish_import(&self, Import { contents, database }: Import) -> Result<Self, StoreError> {
-        let mut writer = self.write()?;
+        let mut writer = self.lock_writer()?;
         contents.segments.keep();
         let new = Self::new(contents, writer.generation, Flush::Synced, Arc::clone(&self.inner.directory));
+
+        // If the installation fails, a restart may find either store, so the old one must accept no more commits.
         writer.state = WriteState::Failed;
-        new.install(&mut *new.write()?, database)?;
-        (writer.state, writer.database) = (WriteState::Replaced, None);
-        self.segments().all().for_each(Usage::retire);
+        new.install(&mut *new.lock_writer()?, database)?;
+        writer.state = WriteState::Replaced;
+        writer.database = None;
+
+        for usage in self.segments().all() {
+            usage.retire();
+        }
         Ok(new)
     }
 
     fn stage(&self, reader: Reader<'_>) -> Result<Import, StoreError> {
-        let (directory, mut contents) = (&self.inner.directory, Contents::default());
+        let directory = &self.inner.directory;
+        let mut contents = Contents::default();
         contents.fill(directory, reader.rows())?;
         let database = Database::create(&directory.temporary_path(), Flush::Synced, &contents)?;
         Ok(Import { contents, database })

@@ -1,4 +1,4 @@
-//! Where the rows of the segments are: an ordered map from their keys to places in segments.
+//! The store's index: an ordered map from the keys of rows to their locations in segments.
 
 use std::ops::Range;
 
@@ -7,17 +7,18 @@ use super::key::Key;
 use crate::domain::SortedSet;
 use crate::state::eviction;
 
-/// Longer blocks save memory, but each change writes its whole block anew.
+/// The maximum number of entries in a block. Longer blocks save memory, but each change rewrites its whole block.
 const BLOCK_SLOTS_MAX: usize = 64;
 
-/// A shorter block is merged with the next one.
+/// A block with fewer entries than this is merged with the next block.
 const BLOCK_SLOTS_MIN: usize = BLOCK_SLOTS_MAX / 4;
 
-/// A row of a segment: five bytes for the segment, and two for the row. With its key, that makes 24.
+/// The location of a row: five bytes for the segment's number, and two for the row's number within the segment.
+/// Together with a key, it fills a 24-byte [`Slot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place([u8; 7]);
+pub(super) struct RowLocation([u8; 7]);
 
-impl Place {
+impl RowLocation {
     pub(super) fn new(segment: u64, row: u16) -> Self {
         let [_, bytes @ ..] = (segment << u16::BITS | u64::from(row)).to_be_bytes();
         Self(bytes)
@@ -34,54 +35,68 @@ impl Place {
     }
 }
 
-/// Cheap to clone.
+/// A copy-on-write map from keys to row locations. It is cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index(SortedSet<IndexBlock, 64>);
 
 impl Index {
-    /// Of rows in any order.
-    pub(super) fn of(mut rows: Vec<(Key, Place)>) -> Self {
+    /// Builds an index from rows in any order.
+    pub(super) fn of(mut rows: Vec<(Key, RowLocation)>) -> Self {
         rows.sort_unstable_by_key(|(key, _)| *key);
+
+        let to_block = |rows: &[(Key, RowLocation)]| {
+            let slots: Vec<_> = rows.iter().map(|(key, location)| encode_slot(*key, *location)).collect();
+            IndexBlock::of(&slots)
+        };
         let mut blocks = SortedSet::default();
-        blocks.refill(
-            rows.chunks(BLOCK_SLOTS_MAX)
-                .map(|rows| IndexBlock::of(&rows.iter().map(|(key, place)| join(*key, *place)).collect::<Vec<_>>())),
-        );
+        blocks.refill(rows.chunks(BLOCK_SLOTS_MAX).map(to_block));
         Self(blocks)
     }
 
     /// The rows in a range, sorted by key.
-    pub(super) fn range(&self, keys: &Range<Vec<u8>>) -> impl DoubleEndedIterator<Item = (Key, Place)> {
+    pub(super) fn range(&self, keys: &Range<Vec<u8>>) -> impl DoubleEndedIterator<Item = (Key, RowLocation)> {
         let bounds = [&keys.start, &keys.end].map(|bound| move |slot: &Slot| *key_of(slot) < **bound);
         let [first, last] = bounds.map(|is_before| self.0.partition_point(|block| is_before(&block.last)));
         self.0.range(first..last).chain(self.0.get(last)).flat_map(move |block| {
             let [start, end] = bounds.map(|is_before| block.partition_point(is_before));
-            (start..end).map(|number| split(block.slot(number)))
+            (start..end).map(|number| decode_slot(block.slot(number)))
         })
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = (Key, Place)> {
-        self.0.range(self.0.all()).flat_map(|block| (0..block.len()).map(|number| split(block.slot(number))))
+    pub(super) fn all(&self) -> impl Iterator<Item = (Key, RowLocation)> {
+        self.0.range(self.0.all()).flat_map(|block| (0..block.len()).map(|number| decode_slot(block.slot(number))))
     }
 
-    /// The row with this key, or else the one before it of the same kind and topic.
-    pub(super) fn at_or_before(&self, wanted: Key) -> Option<(Key, Place)> {
+    /// Finds the row with the key `wanted`, or else the preceding row of the same kind and topic.
+    pub(super) fn at_or_before(&self, wanted: Key) -> Option<(Key, RowLocation)> {
         let is_reached = |slot: &Slot| key_of(slot) <= wanted;
         let at = self.0.partition_point(|block| is_reached(&block.last));
+
+        // The row is either in the first block that ends after `wanted`, or is the last row of the block before it.
         let inside =
             self.0.get(at).and_then(|block| Some(block.slot(block.partition_point(is_reached).checked_sub(1)?)));
-        let (key, place) = split(inside.or_else(|| Some(self.0.range(self.0.all().start..at).next_back()?.last))?);
-        eviction::same_kind_and_topic(&key.0, &wanted.0).then_some((key, place))
+        let slot = match inside {
+            Some(slot) => slot,
+            None => self.0.range(self.0.all().start..at).next_back()?.last,
+        };
+
+        let (key, location) = decode_slot(slot);
+        eviction::same_kind_and_topic(&key.0, &wanted.0).then_some((key, location))
     }
 
-    /// Gives rows new places, or removes them, and calls `freed` with their old ones. The keys must rise. Each block is written
-    /// once, however many of its rows change.
-    pub(super) fn change(&mut self, mut changes: &[(Key, Option<Place>)], mut freed: impl FnMut(Place)) {
-        let (mut old, mut new) = (Vec::new(), Vec::new());
+    /// Sets the locations of rows, or removes the rows whose new location is `None`, and calls `freed` with each old
+    /// location. The keys must be strictly increasing. Each block is rewritten once, however many of its rows change.
+    pub(super) fn change(&mut self, mut changes: &[(Key, Option<RowLocation>)], mut freed: impl FnMut(RowLocation)) {
+        let mut old = Vec::new();
+        let mut new = Vec::new();
+
         while let Some((first, _)) = changes.first() {
-            // What comes after all blocks belongs to the last one.
+            // Find the block for the next change. A key that is greater than all others goes into the last block.
             let highest = self.0.range(self.0.all()).next_back().map_or(*first, |block| key_of(&block.last));
             let start = self.0.partition_point(|block| key_of(&block.last) < highest.min(*first));
+
+            // Merge the changes with that block's slots into `new`. While `new` is too short, absorb the next block
+            // too.
             let mut end = start;
             loop {
                 old.clear();
@@ -89,51 +104,59 @@ impl Index {
                     block.copy(&mut old);
                     end = self.0.after(end);
                 }
-                let last = self.0.get(end).and(old.last()).map(key_of);
+
+                // The last block has no upper bound, and takes all remaining changes.
+                let last = if self.0.get(end).is_some() { old.last().map(key_of) } else { None };
                 let mut rest = old.as_slice();
-                while let Some(((key, place), later)) = changes.split_first()
+                while let Some(((key, location), later)) = changes.split_first()
                     && last.is_none_or(|last| *key <= last)
                 {
-                    let before;
-                    (before, rest) = rest.split_at(rest.partition_point(|slot| key_of(slot) < *key));
+                    let (before, from_key) = rest.split_at(rest.partition_point(|slot| key_of(slot) < *key));
                     new.extend_from_slice(before);
-                    if let Some((same, after)) = rest.split_first().filter(|(slot, _)| key_of(slot) == *key) {
-                        freed(split(*same).1);
+                    rest = from_key;
+
+                    if let Some((same, after)) = rest.split_first()
+                        && key_of(same) == *key
+                    {
+                        freed(decode_slot(*same).1);
                         rest = after;
                     }
-                    new.extend(place.map(|place| join(*key, place)));
+                    new.extend(location.map(|location| encode_slot(*key, location)));
                     changes = later;
                 }
                 new.extend_from_slice(rest);
+
                 if last.is_none() || new.len() >= BLOCK_SLOTS_MIN {
                     break;
                 }
             }
+
+            // Replace the old blocks with new blocks of nearly equal length.
             self.0.remove_range(&(start..end));
             let mut rest = new.as_slice();
             for blocks in (1..=new.len().div_ceil(BLOCK_SLOTS_MAX)).rev() {
-                let slots;
-                (slots, rest) = rest.split_at(rest.len() / blocks);
+                let (slots, later) = rest.split_at(rest.len() / blocks);
                 self.0.insert(IndexBlock::of(slots));
+                rest = later;
             }
             new.clear();
         }
     }
 }
 
-fn join(key: Key, place: Place) -> Slot {
+fn encode_slot(key: Key, location: RowLocation) -> Slot {
     let mut slot = Slot::default();
     *slot.first_chunk_mut().expect("a slot begins with its key") = key.0;
-    *slot.last_chunk_mut().expect("a slot ends with its place") = place.0;
+    *slot.last_chunk_mut().expect("a slot ends with its location") = location.0;
     slot
 }
 
-fn split([key @ .., a, b, c, d, e, f, g]: Slot) -> (Key, Place) {
-    (Key(key), Place([a, b, c, d, e, f, g]))
+fn decode_slot([key @ .., a, b, c, d, e, f, g]: Slot) -> (Key, RowLocation) {
+    (Key(key), RowLocation([a, b, c, d, e, f, g]))
 }
 
 fn key_of(slot: &Slot) -> Key {
-    split(*slot).0
+    decode_slot(*slot).0
 }
 
 #[cfg(test)]
@@ -158,22 +181,22 @@ mod tests {
             filled in prop_oneof![Just(0), 0..9_000_u64],
             steps in prop::collection::vec((any::<bool>(), 0..20_000_u64, prop_oneof![4 => 0..3_u64, 4 => 0..200_u64, 1 => 0..20_000_u64], any::<u16>()), 40),
         ) {
-            let mut model: BTreeMap<_, _> = (0..filled).map(|n| (key(2 * n), Place::new(n, 0))).collect();
+            let mut model: BTreeMap<_, _> = (0..filled).map(|n| (key(2 * n), RowLocation::new(n, 0))).collect();
             let mut index = Index::of(model.clone().into_iter().rev().collect());
             let (clone, cloned) = (index.clone(), model.clone());
             for (inserts, first, more, row) in steps {
                 let keys = (first..=first + if inserts { more % 200 } else { more }).step_by(1 + usize::from(row % 4 / 3) * 50);
-                let changes: Vec<_> = keys.map(|n| (key(n), inserts.then(|| Place::new(n << 20, row)))).collect();
+                let changes: Vec<_> = keys.map(|n| (key(n), inserts.then(|| RowLocation::new(n << 20, row)))).collect();
                 let mut freed = Vec::new();
-                index.change(&changes, |place| freed.push(place));
-                let change = |(key, place)| match place { Some(place) => model.insert(key, place), None => model.remove(&key) };
+                index.change(&changes, |location| freed.push(location));
+                let change = |(key, location)| match location { Some(location) => model.insert(key, location), None => model.remove(&key) };
                 prop_assert_eq!(freed, Vec::from_iter(changes.into_iter().filter_map(change)));
                 let (start, end) = (first.saturating_sub(70), first + 70);
-                let expected = model.range(key(start)..key(end)).map(|(key, place)| (*key, *place));
+                let expected = model.range(key(start)..key(end)).map(|(key, location)| (*key, *location));
                 prop_assert!(index.range(&(key(start).to_vec()..key(end).to_vec())).rev().eq(expected.rev()));
                 prop_assert_eq!(index.range(&(key(end).to_vec()..key(start).to_vec())).count(), 0);
                 for n in start..end {
-                    let expected = model.range(key(n / 8 * 8)..=key(n)).next_back().map(|(key, place)| (*key, *place));
+                    let expected = model.range(key(n / 8 * 8)..=key(n)).next_back().map(|(key, location)| (*key, *location));
                     prop_assert_eq!(index.at_or_before(key(n)), expected);
                 }
                 let mut lengths = index.0.range(index.0.all()).rev().skip(1).map(IndexBlock::len);

@@ -1,21 +1,22 @@
-//! Neighbouring entries of the store's [index](super::index), in a fraction of their size.
+//! Compressed blocks of consecutive entries of the store's [index](super::index).
 
 use std::cmp::Ordering;
 use std::iter;
 use std::sync::Arc;
 
-/// A row's key, followed by its place.
+/// An entry of the index: a row's key, followed by the row's location.
 pub(super) type Slot = [u8; 24];
 
-/// Sorted slots, at least one. They agree in most of their bytes, such as the high ones of each number, so it keeps only the
-/// others. Compared by its last slot.
+/// A non-empty, sorted run of slots. Neighbouring slots have most of their bytes in common, such as the high bytes of
+/// each number, so the block stores its last slot and only the byte positions that vary. Blocks are ordered by their
+/// last slot.
 #[derive(Clone, Debug)]
 pub(super) struct IndexBlock {
     pub(super) last: Slot,
     len: u16,
-    /// A bit for each byte in which some slot differs from the last.
+    /// A bit mask of the byte positions at which any slot differs from `last`.
     varying: u32,
-    /// A column for each of these bits, with that byte of each slot.
+    /// One column for each bit that is set in `varying`. A column holds every slot's byte at that position.
     columns: Arc<[u8]>,
 }
 
@@ -23,13 +24,20 @@ pub(super) struct IndexBlock {
 impl IndexBlock {
     pub(super) fn of(slots: &[Slot]) -> Self {
         let last = *slots.last().expect("no block is empty");
+
         let mut differences = Slot::default();
         for slot in slots {
-            differences.iter_mut().zip(slot.iter().zip(&last)).for_each(|(sum, (byte, last))| *sum |= byte ^ last);
+            for (difference, (byte, last)) in differences.iter_mut().zip(slot.iter().zip(&last)) {
+                *difference |= byte ^ last;
+            }
         }
         let varying = differences.iter().rfold(0, |bits: u32, byte| bits << 1 | u32::from(*byte != 0));
+
         let mut columns = Vec::with_capacity(slots.len() * varying.count_ones() as usize);
-        set_bits(varying).for_each(|at| columns.extend(slots.iter().map(|slot| slot[at])));
+        for at in set_bits(varying) {
+            columns.extend(slots.iter().map(|slot| slot[at]));
+        }
+
         Self { last, len: slots.len().try_into().expect("a block is small"), varying, columns: columns.into() }
     }
 
@@ -37,28 +45,38 @@ impl IndexBlock {
         self.len.into()
     }
 
-    /// Panics beyond the end.
+    /// Decompresses one slot. `number` must be less than [`Self::len`].
     pub(super) fn slot(&self, number: usize) -> Slot {
         let mut slot = self.last;
-        self.columns().for_each(|(at, column)| slot[at] = column[number]);
+        for (at, column) in self.columns() {
+            slot[at] = column[number];
+        }
         slot
     }
 
-    /// Appends its slots, several times faster than one by one.
+    /// Decompresses all slots and appends them to `to`. This is several times faster than calling [`Self::slot`] for
+    /// each.
     pub(super) fn copy(&self, to: &mut Vec<Slot>) {
         let start = to.len();
         to.resize(start + self.len(), self.last);
         for (at, column) in self.columns() {
-            to[start..].iter_mut().zip(column).for_each(|(slot, byte)| slot[at] = *byte);
+            for (slot, byte) in to[start..].iter_mut().zip(column) {
+                slot[at] = *byte;
+            }
         }
     }
 
-    /// As [`slice::partition_point`].
+    /// Binary-searches for the first slot for which `is_before` is false, like [`slice::partition_point`].
     pub(super) fn partition_point(&self, is_before: impl Fn(&Slot) -> bool) -> usize {
-        let (mut start, mut end) = (0, self.len());
+        let mut start = 0;
+        let mut end = self.len();
         while start < end {
             let middle = start.midpoint(end);
-            (start, end) = if is_before(&self.slot(middle)) { (middle + 1, end) } else { (start, middle) };
+            if is_before(&self.slot(middle)) {
+                start = middle + 1;
+            } else {
+                end = middle;
+            }
         }
         start
     }
@@ -68,6 +86,7 @@ impl IndexBlock {
     }
 }
 
+/// Yields the positions of the bits that are set, lowest first.
 fn set_bits(mut bits: u32) -> impl Iterator<Item = usize> {
     iter::from_fn(move || {
         let lowest = bits.trailing_zeros();

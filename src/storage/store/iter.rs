@@ -6,7 +6,7 @@ use std::vec;
 use super::contents::ReadRow;
 use super::{Row, Store, StoreError, layout};
 
-/// How far it reads ahead.
+/// How many bytes of rows the iterator reads ahead.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// An iterator over the key-value pairs of a range. It verifies their checksums, reads chunks of bounded size, and
@@ -17,27 +17,28 @@ pub struct Rows {
     /// The range that is not read yet.
     rest: Range<Vec<u8>>,
     reverse: bool,
-    ahead: vec::IntoIter<ReadRow>,
+    read_ahead: vec::IntoIter<ReadRow>,
 }
 
 impl Rows {
     pub(super) fn new(store: Store, keys: Range<Vec<u8>>, reverse: bool) -> Self {
-        Self { store, rest: keys, reverse, ahead: Vec::new().into_iter() }
+        Self { store, rest: keys, reverse, read_ahead: Vec::new().into_iter() }
     }
 
-    /// Goes on after an error, and tells which row has it.
+    /// Like [`Iterator::next`], but also returns the key of an unreadable row, and can continue after that row.
     pub(crate) fn next_with_key(&mut self) -> Option<ReadRow> {
-        if self.ahead.as_slice().is_empty() {
+        if self.read_ahead.as_slice().is_empty() {
             let chunk = self.store.contents().chunk(&self.rest, self.reverse, CHUNK_BYTES);
-            self.ahead = chunk.read().into_iter();
-            let (last, _) = self.ahead.as_slice().last()?;
+            self.read_ahead = chunk.read().into_iter();
+
+            let (last, _) = self.read_ahead.as_slice().last()?;
             if self.reverse {
                 self.rest.end.clone_from(last);
             } else {
                 self.rest.start = layout::key_after(last);
             }
         }
-        self.ahead.next()
+        self.read_ahead.next()
     }
 }
 
@@ -47,6 +48,7 @@ impl Iterator for Rows {
     fn next(&mut self) -> Option<Self::Item> {
         let (key, value) = self.next_with_key()?;
         if value.is_err() {
+            // An error ends the iteration.
             *self = Self::new(self.store.clone(), Range::default(), self.reverse);
         }
         Some(value.map(|value| (key, value)))

@@ -14,18 +14,19 @@ use std::ops::Range;
 
 use super::error::StoreError;
 
-/// sled writes tree nodes as a whole, and nodes above 128 KiB to separate files that it never syncs. A leaf may temporarily
-/// have up to 20 rows (it is split above 16, and merged below 4). Values of 7,000 bytes were seen in such files, values of
-/// 6,000 never.
+/// The size of the parts into which values are split. sled writes each tree node as a whole, and puts nodes above 128
+/// KiB in separate files that it never syncs. A leaf may temporarily have up to 20 rows (it is split above 16, and
+/// merged below 4). Values of 7,000 bytes were seen in such files, but never values of 6,000 bytes.
 const PART_BYTES: usize = 4096;
 
-/// Keeps index nodes, with up to 256 keys, below the same 128 KiB.
+/// The maximum length of a key. It keeps sled's index nodes, which have up to 256 keys, below the 128 KiB at which sled
+/// moves a node to a file that it never syncs.
 pub const KEY_BYTES_MAX: usize = 400;
 
-/// Bounds the memory for a single row.
+/// The maximum length of a value, which bounds the memory for a single row.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The first byte of the store's metadata rows.
+/// The key prefix of the database's internal entries, such as its version and its checksum.
 const META: u8 = 0;
 const HEADER: u8 = 1;
 const PART: u8 = 2;
@@ -64,6 +65,7 @@ impl RowHeader {
         stored.extend_from_slice(&self.crc.to_le_bytes());
         stored.extend_from_slice(&self.value_len.to_le_bytes());
         stored.extend_from_slice(first);
+
         let parts = rest.chunks(PART_BYTES).zip(1..).map(|(part, number)| (part_key(key, number), part.to_vec()));
         std::iter::once((header_key(key), stored)).chain(parts)
     }
@@ -109,13 +111,14 @@ impl StoreChecksum {
         Self { rows: half(both >> 64), sum: half(both) }
     }
 
-    /// The key's checksum in the upper half reveals missing rows; that of key and value in the lower half, old values.
+    /// A row's contribution to the sum. The upper half is the key's checksum, which reveals a missing row. The lower
+    /// half is the checksum of key and value, which reveals an outdated value.
     fn fingerprint(key: &[u8], header: RowHeader) -> u64 {
         u64::from(crc32c::crc32c(key)) << 32 | u64::from(header.crc)
     }
 }
 
-/// sled's key for a metadata row.
+/// sled's key for one of the database's internal entries.
 pub(super) fn meta_key(name: &str) -> Vec<u8> {
     prefixed(META, name.as_bytes())
 }
@@ -125,7 +128,7 @@ pub(super) fn header_key(key: &[u8]) -> Vec<u8> {
     prefixed(HEADER, key)
 }
 
-/// The row's key from that of its header.
+/// Extracts a row's key from sled's key for its header. This is the inverse of [`header_key`].
 pub(super) fn row_key(stored: &[u8]) -> &[u8] {
     stored.get(1..).unwrap_or_default()
 }
@@ -135,7 +138,7 @@ pub(super) fn all_keys() -> Range<Vec<u8>> {
     Vec::new()..vec![u8::MAX; KEY_BYTES_MAX + 1]
 }
 
-/// The smallest key that is greater.
+/// The smallest key that is greater than `key`.
 pub(super) fn key_after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
@@ -159,7 +162,7 @@ fn prefixed(prefix: u8, key: &[u8]) -> Vec<u8> {
     stored
 }
 
-/// The length of the value, if neither it nor the key is too large.
+/// Checks that the key and the value are within their size limits, and returns the value's length.
 pub(super) fn check_row(key: &[u8], value: &[u8]) -> Result<u32, StoreError> {
     check("key", key, KEY_BYTES_MAX)?;
     check("value", value, VALUE_BYTES_MAX)
@@ -174,7 +177,7 @@ fn check(what: &'static str, bytes: &[u8], max: usize) -> Result<u32, StoreError
 }
 
 fn crc(key: &[u8], value: &[u8]) -> u32 {
-    // With the length, so that moving a byte from the key to the value changes the checksum.
+    // The key's length is included, so that moving a byte from the key to the value changes the checksum.
     let len = u64::try_from(key.len()).expect("a length fits 64 bits").to_le_bytes();
     crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(&len), key), value)
 }

@@ -1,24 +1,26 @@
 //! The checkpoint store: a sorted key-value store with atomic, durable commits.
 //!
-//! It contains the state older than the Raft log: the state machine commits the changed rows together with the index of
-//! the last applied entry, and then the log can be purged up to there. It is not involved in a publish: writing to it for
-//! each applied entry, or using it as the log, cost over half the throughput.
+//! The store contains the state that is older than the Raft log. The state machine commits its changed rows together
+//! with the index of the last applied entry, and the log can then be purged up to that index. The store is not on the
+//! publish path: writing to it for each applied entry, or using it as the log, cost over half the throughput.
 //!
-//! All rows whose number can grow are in [segments](segment), files that are written once and deleted with their last row: the
-//! *packed* ones, with messages and idempotency keys, and the *numbered* ones, such as topics and members. sled has the
-//! [manifest](segments), which says which rows of which segments are alive, and the rows with any other key, of which a node has
-//! two. So memory, disk and the time to open follow what is kept, not what was written.
+//! Nearly all rows are in [segments](segment): files that are written once, and deleted when their last row is deleted.
+//! *Packed* rows hold messages and idempotency keys, and *metadata* rows hold items such as topics and presence
+//! members. sled stores the [manifest](segments), which says which rows of which segments are live. It also stores rows
+//! of any other kind, of which a node has two. Memory use, disk use and the time to open the store therefore depend on
+//! how much data is retained, not on how much was ever written.
 //!
 //! - *Atomic.* A [commit] syncs its segments, then one sled batch. A segment that no manifest names is a leftover, which
 //!   [opening] removes once the manifest is known to be the newest.
 //! - *Verified.* Each row has a checksum, which every read checks. Opening reads all of sled, the table of each segment, and
 //!   the newest segments; a [scrub] reads the rest. No row is silently missing: damage is [`StoreError::Damaged`].
-//! - *Redundant.* All but the packed rows is on the disk twice.
-//! - *Compact.* Segments that are mostly dead, or have had dead rows for long, are [rewritten](reclaim).
+//! - *Redundant.* Everything except packed rows is stored twice.
+//! - *Compact.* Segments are [rewritten](reclaim) when deleted rows take too much space, or have been in them for too
+//!   long.
 //! - *Replaced by a rename.* An [import] fills a new database next to the old one.
 //!
-//! What it takes to make sled 0.34 durable is explained in [database]. Its rows are also in memory, and each commit copies all of
-//! them, so they should be few.
+//! The [database] module explains what it takes to make sled 0.34 durable. The rows in sled are also kept in memory,
+//! and each commit copies all of them, so there should be few.
 
 mod bulk;
 mod commit;
@@ -72,7 +74,8 @@ pub(crate) use self::opening::StoreRemains;
 pub(crate) use self::reclaim::DeadBytes;
 pub(crate) use self::scrub::DamagedRow;
 
-/// The version of the store. Earlier ones had more rows in sled, and are [converted](migration). Later ones are refused.
+/// The store's format version. Stores of earlier versions kept more rows in sled, and are [converted](migration).
+/// Stores of later versions are rejected.
 const FORMAT_VERSION: u32 = 3;
 
 /// A key and its value.
@@ -83,9 +86,9 @@ pub type Row = (Vec<u8>, Vec<u8>);
 pub enum Change {
     /// Writes or replaces a row.
     Put {
-        /// At most [`KEY_BYTES_MAX`].
+        /// The key, of at most [`KEY_BYTES_MAX`] bytes.
         key: Vec<u8>,
-        /// At most [`VALUE_BYTES_MAX`].
+        /// The value, of at most [`VALUE_BYTES_MAX`] bytes.
         value: Vec<u8>,
     },
     /// Deletes a row, if it exists.
@@ -93,23 +96,25 @@ pub enum Change {
     /// Deletes the rows in a range. Only matches keys that existed before this commit.
     DeleteRange {
         keys: RangeInclusive<Vec<u8>>,
-        /// Whether to keep the last of them.
+        /// Whether to keep the last row in the range.
         keep_last: bool,
     },
 }
 
-/// A handle to the store. Cheap to clone. The store is closed with the last clone or [`Rows`]. All methods block.
+/// A handle to the store. It is cheap to clone. The store closes when the last handle or [`Rows`] iterator is dropped.
+/// All methods may block.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
 }
 
-/// The locks ignore poisoning: what they protect is replaced in one step, so a panic leaves it consistent.
+/// The state that all handles share. The locks ignore poisoning, because the data that they protect is replaced in one
+/// step, so a panic leaves it consistent.
 struct Inner {
-    /// Only the writer changes them.
+    /// The rows as of the last commit. Only the holder of the `writer` lock changes them.
     contents: RwLock<Contents>,
     writer: Mutex<Writer>,
-    /// The last field, so that the directory is unlocked after the database is closed.
+    /// This field is declared last, so that the directory is unlocked after the database is closed.
     directory: Arc<Directory>,
 }
 
@@ -156,12 +161,12 @@ impl Store {
         SetAside::of(dir).add(dir).map_err(StoreError::io("cannot rename", dir))
     }
 
-    /// Its damaged predecessors.
+    /// The damaged stores and logs that were set aside next to this store.
     pub(crate) fn predecessors(&self) -> SetAside {
         SetAside::of(self.inner.directory.path())
     }
 
-    /// The value of a row, verified.
+    /// Reads the value of a row, and verifies its checksum.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
@@ -171,7 +176,7 @@ impl Store {
         row.map(|row| row.read()).transpose()
     }
 
-    /// The last row in a range, verified. Costs a seek.
+    /// Reads and verifies the last row in a range, without scanning the range.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
@@ -180,7 +185,8 @@ impl Store {
         chunk.read().into_iter().next().map(|(key, value)| Ok((key, value?))).transpose()
     }
 
-    /// The packed row with this key, or else the one before it of the same kind and topic. Waits for no commit.
+    /// Reads the packed row with this key, or else the preceding row of the same kind and topic. It doesn't wait for a
+    /// commit in progress.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
@@ -188,10 +194,11 @@ impl Store {
         let segments = self.segments();
         let row = segments.index.at_or_before(Key(*key)).map(|found| segments.row(found));
         drop(segments);
+
         row.map(|row| Ok((row.key.0, row.read()?))).transpose()
     }
 
-    /// The error for something that must be in the store, and isn't.
+    /// Builds the error that reports `what` as missing from the store.
     pub(crate) fn lacks(&self, what: &str) -> StoreError {
         self.inner.directory.damaged(format!("{what} is missing"))
     }
@@ -201,8 +208,9 @@ impl Store {
         self.segments().get(Key(*key)).is_some()
     }
 
-    /// The rows from `from` up to `to_exclusive`, verified, sorted by key, or in reverse. Costs a seek, and then only what is
-    /// read. Each row is consistent. Rows that are committed during the iteration may or may not be included.
+    /// Iterates over the rows from `from` up to `to_exclusive`, in ascending or reverse key order, and verifies each
+    /// row. The cost is one index lookup plus the rows that are read. Each row is consistent, but rows that are
+    /// committed during the iteration may or may not be included.
     #[must_use]
     pub fn range(&self, from: &[u8], to_exclusive: &[u8], reverse: bool) -> Rows {
         Rows::new(self.clone(), from.to_vec()..to_exclusive.to_vec(), reverse)
@@ -214,21 +222,26 @@ impl Store {
         Rows::new(self.clone(), layout::all_keys(), false)
     }
 
-    /// Calls `each` with the key and the [summary](crate::state::rows::summarize) of every packed row, in no order, and
-    /// reads none of the rows. Commits wait.
+    /// Calls `each` with the key and the [summary](crate::state::rows::summarize) of every packed row, in no particular
+    /// order. It reads only the segments' tables of contents, and blocks commits meanwhile.
     ///
     /// # Errors
-    /// Those of `each`, or `failed` of [`StoreError::Damaged`] or [`StoreError::Io`].
+    /// An error of `each`, or a [`StoreError::Damaged`] or [`StoreError::Io`] that `map_error` has converted.
     pub(crate) fn for_each_summary<E>(
         &self,
-        failed: impl Fn(StoreError) -> E,
+        map_error: impl Fn(StoreError) -> E,
         mut each: impl FnMut(&PackedKey, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.segments().all().filter(|usage| !usage.segment.is_numbered()).try_for_each(|usage| {
-            let table = usage.segment.read_table().map_err(&failed)?;
-            let mut alive = table.entries().filter(|(row, _)| usage.is_alive(*row));
-            alive.try_for_each(|(_, entry)| each(&entry.key.0, entry.summary))
-        })
+        let segments = self.segments();
+        for usage in segments.all().filter(|usage| !usage.segment.is_metadata()) {
+            let table = usage.segment.read_table().map_err(&map_error)?;
+            for (row, entry) in table.entries() {
+                if usage.is_live(row) {
+                    each(&entry.key.0, entry.summary)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The size of the store on disk, in bytes.
@@ -240,12 +253,12 @@ impl Store {
         Ok(in_sled + self.segments_bytes())
     }
 
-    /// The size of the segments, which is nearly all. Does no I/O.
+    /// The total size of the segment files, which make up nearly all of the store. Does no I/O.
     pub(crate) fn segments_bytes(&self) -> u64 {
         self.segments().file_bytes()
     }
 
-    /// The space of the store's disk.
+    /// The size and free space of the file system that holds the store.
     ///
     /// # Errors
     /// [`StoreError::Io`].

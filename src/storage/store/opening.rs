@@ -1,26 +1,27 @@
 //! Opening a store, without destroying anything that may still be needed.
 //!
-//! After damage to both sled's file and its copy, the store may fall back to an older commit. Then segments that its manifest doesn't
-//! name may hold the only copy of their rows. Only the caller can tell, by comparing the store with the log. Until it has, no file
-//! of the store changes.
+//! If both sled's file and its backup copy are damaged, the store may fall back to an older commit. Segments that are
+//! missing from that commit's manifest may then hold the only copy of their rows. Only the caller can detect this, by
+//! comparing the store with the log, so no file of the store changes before the caller's check has passed.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::contents::Contents;
-use super::database::{Flush, Found, SledChanges};
-use super::directory::{Directory, Temporary};
+use super::database::{Flush, LoadedDatabase, SledChanges};
+use super::directory::{Directory, TemporaryDir};
 use super::segments::Segments;
 use super::{Store, StoreError, migration};
 
-/// A store that is opened as it is, to find out what can be saved.
+/// A possibly damaged store that is opened without cleanup or conversion, to find out what can be salvaged.
 #[derive(Debug)]
 pub(crate) struct StoreRemains {
-    /// Its first commit gives up the lost segments for good.
+    /// The readable part of the store. Its first commit permanently drops the lost segments from the manifest.
     pub(crate) store: Store,
-    /// Why whole segments of numbered rows can't be read.
+    /// An error message for each segment of metadata rows that is entirely unreadable.
     pub(crate) lost_segments: Vec<String>,
-    /// If so, only the rows that stay in sled can be read, and nothing may be committed.
+    /// Whether the store has an earlier format version. If so, the rows that a conversion would move to segments can't
+    /// be read, and nothing may be committed.
     pub(crate) needs_conversion: bool,
 }
 
@@ -46,7 +47,7 @@ impl Store {
     /// `check` can read the rows that are in sled.
     ///
     /// # Errors
-    /// As [`Self::open`], or that of `check`: then no file has changed.
+    /// As [`Self::open`], or the error of `check`. If `check` fails, no file has changed.
     pub(crate) fn open_if<E: From<StoreError>>(
         dir: &Path,
         check: impl FnOnce(&Self) -> Result<(), E>,
@@ -54,21 +55,26 @@ impl Store {
         Self::open_in(dir, Flush::Synced, check)
     }
 
-    /// Refuses a store with any damage that opening finds.
+    /// Opens a store, and fails if any damage is found while opening it.
     pub(super) fn open_intact(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
         Self::open_in(dir, flush, |store| store.damage().map_or(Ok(()), Err))
     }
 
-    /// Removes the segments that were unreadable when the store was opened. Nothing that is retained may be in them.
+    /// Deletes the segments that were unreadable when the store was opened, and any leftover segments that aren't in
+    /// the manifest. The caller must make sure that they hold no retained data.
     ///
     /// # Errors
     /// As [`Self::commit`].
     pub(crate) fn forget_unreadable(&self) -> Result<(), StoreError> {
-        let mut writer = self.write()?;
+        let mut writer = self.lock_writer()?;
         let update = self.segments().without_unreadable();
         writer.leftovers.extend(&update.forgotten);
-        self.complete(&mut writer, update, &SledChanges::new())?;
-        writer.leftovers.drain(..).try_for_each(|number| self.inner.directory.remove_segment(number))
+        self.commit_update(&mut writer, update, &SledChanges::new())?;
+
+        for number in writer.leftovers.drain(..) {
+            self.inner.directory.remove_segment(number)?;
+        }
+        Ok(())
     }
 
     fn open_in<E: From<StoreError>>(
@@ -80,50 +86,58 @@ impl Store {
         if Self::is_blank(dir) {
             return Ok(Self::create(directory, flush)?);
         }
+
         let (StoreRemains { store, mut lost_segments, .. }, found) = Self::read(directory, flush)?;
-        // Without numbered rows nothing may go on: they could come back after what has replaced them.
+        // The store must not be used with a metadata segment missing: its rows could reappear after newer rows have
+        // replaced them.
         if let Some(why) = lost_segments.pop() {
             return Err(store.inner.directory.damaged(why).into());
         }
+
         check(&store)?;
-        store.tidy(found)?;
+        store.clean_up_and_convert(found)?;
         Ok(store)
     }
 
     fn create(directory: Arc<Directory>, flush: Flush) -> Result<Self, StoreError> {
         let store = Self::new(Contents::default(), 0, flush, directory);
         store.renew_database()?;
-        store.inner.directory.other_segments(&[]).map(|_| store)
+        store.inner.directory.scan_for_leftover_segments(&[])?;
+        Ok(store)
     }
 
-    fn read(directory: Arc<Directory>, flush: Flush) -> Result<(StoreRemains, Found), StoreError> {
+    fn read(directory: Arc<Directory>, flush: Flush) -> Result<(StoreRemains, LoadedDatabase), StoreError> {
         let Some(generation) = directory.newest()? else {
             return Err(directory.damaged("it has segments, but its database `state-<n>` is missing".to_owned()));
         };
         let dir = directory.database_path(generation);
         migration::check_complete(&dir)?;
-        let found = Found::read(&dir, Some(Temporary(directory.temporary_path())))?;
+        let found = LoadedDatabase::read(&dir, Some(TemporaryDir(directory.temporary_path())))?;
+
         let committed = &found.committed;
-        let leftovers = directory.other_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
+        let leftovers = directory.scan_for_leftover_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
         let mut segments = Segments::open(&directory, &committed.manifest)?;
-        let lost_segments = segments.unreadable.extract_if(.., |lost| lost.is_numbered).map(|lost| lost.why).collect();
+        let lost_segments = segments.unreadable.extract_if(.., |lost| lost.is_metadata).map(|lost| lost.why).collect();
         segments.verify_newest()?;
-        let store =
-            Self::new(Contents { in_sled: Arc::clone(&committed.rows), segments }, generation, flush, directory);
-        store.write()?.leftovers = leftovers;
+
+        let contents = Contents { in_sled: Arc::clone(&committed.rows), segments };
+        let store = Self::new(contents, generation, flush, directory);
+        store.lock_writer()?.leftovers = leftovers;
         Ok((StoreRemains { store, lost_segments, needs_conversion: found.unconverted.is_some() }, found))
     }
 
     /// Removes what a crash has left, and converts a store of an earlier version.
-    fn tidy(&self, found: Found) -> Result<(), StoreError> {
-        self.inner.directory.remove_old_databases(self.write()?.generation)?;
+    fn clean_up_and_convert(&self, found: LoadedDatabase) -> Result<(), StoreError> {
+        self.inner.directory.remove_old_databases(self.lock_writer()?.generation)?;
         if self.unreadable().is_none() {
-            // This commits nothing, and so may come first.
+            // With no unreadable segments, this only deletes leftovers. It commits nothing, so it may precede the
+            // conversion.
             self.forget_unreadable()?;
         }
+
         match found.unconverted {
             Some(reader) => self.convert(reader)?,
-            // If this fails, the first commit tries again.
+            // Restore the redundancy of sled's file and its backup copy. If this fails, the first commit tries again.
             None if !found.is_redundant => drop(self.renew_database()),
             None => {}
         }
@@ -133,5 +147,6 @@ impl Store {
 
 fn open_directory(path: &Path) -> Result<Arc<Directory>, StoreError> {
     let directory = Directory::open(path)?;
-    directory.remove_temporary().map(|()| Arc::new(directory))
+    directory.remove_temporary()?;
+    Ok(Arc::new(directory))
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 use proptest::prelude::*;
 
-use super::tests::{delete_topic, files, flip_a_bit, key, numbered_key, put, put_numbered, rows, scrub_all};
+use super::tests::{delete_topic, files, flip_a_bit, key, metadata_key, put, put_metadata, rows, scrub_all};
 use super::*;
 use crate::fuzz::tmpfs_dir;
 
@@ -19,10 +19,10 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let change = prop_oneof![
-        4 => (0..400_u64, 0..9_000_usize).prop_map(|(number, bytes)| put_numbered(number, bytes)),
-        2 => (0..400_u64).prop_map(|number| Change::Delete { key: numbered_key(number) }),
+        4 => (0..400_u64, 0..9_000_usize).prop_map(|(number, bytes)| put_metadata(number, bytes)),
+        2 => (0..400_u64).prop_map(|number| Change::Delete { key: metadata_key(number) }),
         1 => (0..400_u64, 0..200_u64, any::<bool>()).prop_map(|(first, more, keep_last)| {
-            Change::DeleteRange { keys: numbered_key(first)..=numbered_key(first + more), keep_last }
+            Change::DeleteRange { keys: metadata_key(first)..=metadata_key(first + more), keep_last }
         }),
         1 => (0..9_u8, any::<u8>()).prop_map(|(key, value)| Change::Put { key: vec![key], value: vec![value] }),
         // Topics without a row, so that nothing is trimmed.
@@ -45,7 +45,7 @@ proptest! {
     fn frozen_rows_stay_whatever_happens_to_the_store(steps in prop::collection::vec(step(), 6..14)) {
         let dir = tmpfs_dir();
         let (mut store, file) = (Store::open(&dir.path().join("state"))?, dir.path().join("export"));
-        store.commit((0..300).map(|number| put_numbered(number, 1_000)))?;
+        store.commit((0..300).map(|number| put_metadata(number, 1_000)))?;
         let mut frozen = Vec::new();
         for step in [Step::Freeze].into_iter().chain(steps) {
             match step {
@@ -67,7 +67,7 @@ proptest! {
 fn freezing_copies_no_row() {
     let dir = tmpfs_dir();
     let store = Store::open(&dir.path().join("state")).expect("opens");
-    let all = (0..2_000).map(|number| put_numbered(number, 80));
+    let all = (0..2_000).map(|number| put_metadata(number, 80));
     store.commit(all).expect("commits");
     let freeze = allocation_counter::measure(|| drop(store.freeze().expect("freezes")));
     assert!(freeze.bytes_total < 4096, "{freeze:?}");

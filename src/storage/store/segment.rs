@@ -6,10 +6,12 @@
 //! table   for each row, in postcard: key, length, summary
 //! ```
 //!
-//! A segment has either packed rows or numbered ones, since those are replaced far sooner. One of numbered rows is written to two
-//! files: they are small, and a topic's messages depend on its row.
+//! A segment holds either packed rows or metadata rows, because metadata rows are replaced far sooner. A segment of
+//! metadata rows is written to two files: these rows are small, and a topic's messages can't be read without its
+//! metadata row.
 //!
-//! Opening the store reads only the tables. Where a table is, and its checksum, are in the [manifest](super::segments).
+//! The *table* is the segment's table of contents, from which the index is built when the store is opened. The table's
+//! location and checksum are in the [manifest](super::segments).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,27 +27,29 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, Retired};
 use super::error::StoreError;
-use super::index::Place;
+use super::index::RowLocation;
 use super::key::Key;
 use crate::platform;
 use crate::state::rows;
 use crate::storage::descriptors;
 use crate::storage::durable::as_instant;
 
-/// The length of a full segment, unless the disk is small. That bounds the work and the free space to rewrite one.
+/// The length of a full segment, unless the disk is small. It bounds the work and the free space that rewriting a
+/// segment needs.
 pub(super) const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// With a bit for each row, a segment's record in the manifest stays below the 4 KiB that sled can take.
+/// The maximum number of rows in a segment. The segment's manifest record has a bit for each row, and must stay below
+/// the 4 KiB that sled stores safely.
 pub(super) const ROWS_MAX: usize = 16 * 1024;
 
 const CRC_BYTES: usize = 4;
 
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
-/// Rows with no more than this between them are read together: copying it is cheaper than another system call.
+/// The largest gap between two rows that are read together. Reading such a gap is cheaper than another system call.
 const GAP_BYTES_MAX: u32 = 2048;
 
-/// Where a segment's table is.
+/// The location and checksum of a segment's table of contents.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct TableRef {
     offset: u32,
@@ -53,18 +57,18 @@ pub(super) struct TableRef {
     crc: u32,
 }
 
-/// What the table says about a row.
+/// A row's entry in a segment's table of contents.
 #[derive(Debug)]
 pub(super) struct TableEntry<'a> {
     pub(super) key: Key,
-    /// With the checksum.
+    /// The length of the stored row, including its checksum.
     len: u32,
-    /// See [`rows::summarize`].
+    /// The [summary](rows::summarize) of a packed row. It is empty for a metadata row.
     pub(super) summary: &'a [u8],
 }
 
 impl<'a> TableEntry<'a> {
-    /// Also returns the bytes after it.
+    /// Decodes the entry at the start of `bytes`, and also returns the remaining bytes.
     fn take(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (key, rest) = Key::take(bytes)?;
         let ((len, summary), rest) = postcard::take_from_bytes(rest).ok()?;
@@ -78,7 +82,8 @@ impl<'a> TableEntry<'a> {
     }
 }
 
-/// A segment. Its file is opened for each read, so that gigabytes take no descriptors from clients.
+/// An immutable file of rows. The file is opened for each read, so that a large store doesn't use up the descriptors
+/// that clients need.
 #[derive(Debug)]
 pub(super) struct Segment {
     file: SegmentFile,
@@ -88,90 +93,105 @@ pub(super) struct Segment {
     damage: Mutex<Damage>,
 }
 
-/// What the last attempt to read has found damaged.
+/// The damage that reads have found in a segment.
 #[derive(Debug, Default)]
 pub(super) struct Damage {
     pub(super) table: bool,
     pub(super) rows: BTreeMap<u16, Key>,
-    /// Whether one of two files is damaged somewhere.
+    /// Whether damage was found in one of a metadata segment's two files.
     pub(super) copy: bool,
-    /// Whether a row was added since the whole segment was read.
-    pub(super) is_new: bool,
+    /// Whether a damaged row was found since the whole segment was last scanned.
+    pub(super) needs_rescan: bool,
 }
 
 impl Damage {
     pub(super) fn is_any(&self) -> bool {
-        self.is_hidden() || !self.rows.is_empty()
+        self.is_masked() || !self.rows.is_empty()
     }
 
-    /// Whether there is some that keeps no row from being read.
-    pub(super) fn is_hidden(&self) -> bool {
+    /// Whether there is damage that redundancy hides from readers: in the table of contents, or in one of two files.
+    pub(super) fn is_masked(&self) -> bool {
         self.table || self.copy
     }
 }
 
-/// A segment's file, and its copy if it has one. Unless they are needed, they are deleted with the last reader.
+/// A segment's file, and its copy if it has one. Dropping this value deletes the files, unless `keep_on_drop` is set.
 #[derive(Debug)]
 struct SegmentFile {
     number: u64,
     paths: Vec<PathBuf>,
-    is_needed: AtomicBool,
-    /// Stays locked until then.
+    keep_on_drop: AtomicBool,
+    /// Keeps the store's directory locked for as long as the files are in use.
     directory: Arc<Directory>,
 }
 
 impl Drop for SegmentFile {
     fn drop(&mut self) {
-        if !*self.is_needed.get_mut() {
+        if !*self.keep_on_drop.get_mut() {
             // If this fails, or a crash undoes it, the files are removed when the store is opened again.
-            self.paths.iter().for_each(|path| drop(fs::remove_file(path)));
+            for path in &self.paths {
+                let _ = fs::remove_file(path);
+            }
             self.directory.retired().remove(&self.number);
         }
     }
 }
 
 impl SegmentFile {
-    fn new(directory: &Arc<Directory>, number: u64, is_numbered: bool, is_needed: bool) -> Self {
-        let paths = directory.segment_paths(number).into_iter().take(1 + usize::from(is_numbered)).collect();
-        Self { number, paths, is_needed: is_needed.into(), directory: Arc::clone(directory) }
+    fn new(directory: &Arc<Directory>, number: u64, is_metadata: bool, keep_on_drop: bool) -> Self {
+        let file_count = if is_metadata { 2 } else { 1 };
+        let paths = directory.segment_paths(number).into_iter().take(file_count).collect();
+        Self { number, paths, keep_on_drop: keep_on_drop.into(), directory: Arc::clone(directory) }
     }
 
     fn path(&self) -> &Path {
         self.paths.first().expect("a segment has a file")
     }
 
-    /// Reads some bytes from the first file in which they are intact. `difference` is that between their checksum and the right
-    /// one. If `corrects`, one bit may be wrong in all files. Also returns whether any was damaged.
+    /// Reads a range of bytes from the first file in which it is intact, and also returns whether any damage was found.
+    ///
+    /// `difference` returns the XOR of the actual and the expected checksum. If no file is intact and `may_correct_bit`
+    /// is set, a single flipped bit is corrected. `describe_mismatch` provides the error text for a wrong checksum.
     fn read(
         &self,
         (offset, len): (u32, u32),
-        corrects: bool,
+        may_correct_bit: bool,
         difference: impl Fn(&[u8]) -> u32,
-        what: impl Fn() -> String,
+        describe_mismatch: impl Fn() -> String,
     ) -> Result<(Vec<u8>, bool), StoreError> {
-        let (mut corrected, mut how) = (None, None);
+        let mut corrected = None;
+        let mut problems = Vec::new();
+
         for path in &self.paths {
             let mut bytes = vec![0; len as usize];
-            let found = match File::open(path).and_then(|file| file.read_exact_at(&mut bytes, offset.into())) {
-                Ok(()) if difference(&bytes) == 0 => return Ok((bytes, how.is_some())),
+            let problem = match File::open(path).and_then(|file| file.read_exact_at(&mut bytes, offset.into())) {
+                Ok(()) if difference(&bytes) == 0 => return Ok((bytes, !problems.is_empty())),
                 Ok(()) => {
-                    let is_corrected =
-                        corrects && flip_back(difference(&bytes), &mut bytes).is_some() && difference(&bytes) == 0;
-                    corrected = corrected.or(is_corrected.then_some(bytes));
-                    what()
+                    if may_correct_bit
+                        && correct_bit_flip(difference(&bytes), &mut bytes).is_some()
+                        && difference(&bytes) == 0
+                    {
+                        corrected.get_or_insert(bytes);
+                    }
+                    describe_mismatch()
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => "is missing".to_owned(),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => "is cut off".to_owned(),
                 Err(error) if is_bad_sector(&error) => "has a bad sector".to_owned(),
                 Err(error) => return Err(StoreError::io("cannot read", path)(error)),
             };
-            how = Some(how.map_or_else(|| found.clone(), |first| format!("{first}, and its copy {found}")));
+            problems.push(problem);
         }
-        corrected.map(|bytes| (bytes, true)).ok_or_else(|| self.damaged(&how.unwrap_or_default()))
+
+        match corrected {
+            Some(bytes) => Ok((bytes, true)),
+            None => Err(self.damaged(&problems.join(", and its copy "))),
+        }
     }
 
-    /// Without its table no row of a segment can be found, so one bit there would cost them all. A wrong correction does no harm:
-    /// rows have their own checksums, and summaries add up to the digests of their topics.
+    /// Reads the table of contents, and corrects a single flipped bit, which would otherwise make all of the segment's
+    /// rows unreachable. A wrong correction can't go unnoticed: rows have their own checksums, and summaries must add
+    /// up to the digests of their topics.
     fn read_table(&self, TableRef { offset, len, crc }: TableRef) -> Result<Table, StoreError> {
         let read = self.read((offset, len), true, |bytes| crc32c::crc32c(bytes) ^ crc, || "has a damaged table".into());
         read.map(|(bytes, was_damaged)| Table { bytes, was_damaged })
@@ -183,23 +203,27 @@ impl SegmentFile {
 }
 
 /// Corrects the one bit that changes the CRC-32C of these bytes by `difference`, if there is one.
-fn flip_back(difference: u32, bytes: &mut [u8]) -> Option<()> {
+fn correct_bit_flip(difference: u32, bytes: &mut [u8]) -> Option<()> {
     const POLYNOMIAL: u32 = 0x82f6_3b78;
-    // What a flip of the last bit changes, then of the one before it, and so on.
+
+    // `change` is the effect on the CRC of flipping `bit`. Each step of the CRC's shift register moves it one bit
+    // towards the start.
     let mut change = 1_u32;
-    let bit = (0..8 * bytes.len()).rfind(|_| {
+    for bit in (0..8 * bytes.len()).rev() {
         change = (change >> 1) ^ ((change & 1) * POLYNOMIAL);
-        change == difference
-    })?;
-    *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
-    Some(())
+        if change == difference {
+            *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
+            return Some(());
+        }
+    }
+    None
 }
 
-/// A table that matches its checksum.
+/// A segment's table of contents, verified against its checksum.
 #[derive(Debug)]
 pub(super) struct Table {
     bytes: Vec<u8>,
-    /// Whether it does so only after a correction, or in the copy.
+    /// Whether the table had to be corrected, or read from the segment's copy.
     was_damaged: bool,
 }
 
@@ -208,8 +232,8 @@ impl Table {
     pub(super) fn entries(&self) -> impl Iterator<Item = (u16, TableEntry<'_>)> {
         let mut rest = self.bytes.as_slice();
         (0..=u16::MAX).map_while(move |row| {
-            let entry;
-            (entry, rest) = TableEntry::take(rest)?;
+            let (entry, after) = TableEntry::take(rest)?;
+            rest = after;
             Some((row, entry))
         })
     }
@@ -221,10 +245,11 @@ impl Segment {
         directory: &Arc<Directory>,
         number: u64,
         at: TableRef,
-        is_numbered: bool,
+        is_metadata: bool,
     ) -> Result<(Self, Table), StoreError> {
-        let file = SegmentFile::new(directory, number, is_numbered, true);
+        let file = SegmentFile::new(directory, number, is_metadata, true);
         let table = file.read_table(at)?;
+
         let ends = table.entries().scan(0_u32, |end, (_, entry)| {
             *end = end.saturating_add(entry.len);
             Some(*end)
@@ -233,6 +258,7 @@ impl Segment {
         if offsets.last() != Some(&at.offset) {
             return Err(file.damaged("doesn't match its table"));
         }
+
         let segment = Self::new(file, offsets, at);
         segment.damage().table = table.was_damaged;
         Ok((segment, table))
@@ -247,13 +273,13 @@ impl Segment {
         self.file.number
     }
 
-    /// Whether its rows are numbered ones.
-    pub(super) fn is_numbered(&self) -> bool {
-        self.files() > 1
+    /// Whether the segment holds metadata rows rather than packed rows.
+    pub(super) fn is_metadata(&self) -> bool {
+        self.file_count() > 1
     }
 
-    /// How many times it is on the disk.
-    pub(super) fn files(&self) -> u64 {
+    /// The number of files that store the segment: two for metadata rows, and one for packed rows.
+    pub(super) fn file_count(&self) -> u64 {
         self.file.paths.len() as u64
     }
 
@@ -266,81 +292,93 @@ impl Segment {
         self.table.offset.into()
     }
 
-    /// With its copy.
+    /// The total length of the segment's files, including its copy.
     pub(super) fn file_bytes(&self) -> u64 {
-        self.files() * (self.rows_bytes() + u64::from(self.table.len))
+        self.file_count() * (self.rows_bytes() + u64::from(self.table.len))
     }
 
     pub(super) fn row_bytes(&self, row: u16) -> u64 {
         self.span(row).1.into()
     }
 
-    /// When its file was written.
+    /// When the segment's file was written.
     pub(super) fn written_at(&self) -> Result<Instant, StoreError> {
         let path = self.file.paths.iter().find(|path| path.exists()).map_or(self.file.path(), PathBuf::as_path);
         let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
         modified.map(as_instant).map_err(StoreError::io("cannot read", path))
     }
 
-    /// Makes the file outlive this value. It must as soon as a manifest on disk may name it.
+    /// Keeps the files when the segment is dropped. This must be called before any manifest that lists the segment can
+    /// reach the disk.
     pub(super) fn keep(&self) {
-        self.file.is_needed.store(true, Ordering::Relaxed);
+        self.file.keep_on_drop.store(true, Ordering::Relaxed);
     }
 
-    /// Lets the file go with its last reader.
+    /// Marks the files for deletion, which happens when the last reader drops the segment.
     pub(super) fn retire(&self, unswept_since: Instant) {
-        self.file.is_needed.store(false, Ordering::Relaxed);
+        self.file.keep_on_drop.store(false, Ordering::Relaxed);
         self.file.directory.retired().insert(self.number(), Retired { bytes: self.file_bytes(), unswept_since });
     }
 
-    /// The value of a row, verified.
+    /// Reads and verifies the value of a row, and records whether the row is damaged.
     pub(super) fn read(&self, row: u16, key: Key) -> Result<Vec<u8>, StoreError> {
-        let (span, difference) = (self.span(row), |bytes: &[u8]| crc_difference(key, bytes));
-        let read =
-            self.file.read(span, self.is_numbered(), difference, || format!("has a damaged row at offset {}", span.0));
-        let value = read.map(|(mut bytes, was_damaged)| {
-            self.damage().copy |= was_damaged;
-            bytes.drain(..CRC_BYTES.min(bytes.len()));
-            bytes
-        });
-        match value {
-            Ok(_) => drop(self.damage().rows.remove(&row)),
-            Err(StoreError::Damaged { .. }) => {
+        let span = self.span(row);
+        let difference = |bytes: &[u8]| crc_difference(key, bytes);
+        let describe_mismatch = || format!("has a damaged row at offset {}", span.0);
+
+        match self.file.read(span, self.is_metadata(), difference, describe_mismatch) {
+            Ok((mut bytes, was_damaged)) => {
+                bytes.drain(..CRC_BYTES.min(bytes.len()));
+
                 let mut damage = self.damage();
-                damage.is_new |= damage.rows.insert(row, key).is_none();
+                damage.copy |= was_damaged;
+                damage.rows.remove(&row);
+                Ok(bytes)
             }
-            Err(_) => {}
+            Err(error @ StoreError::Damaged { .. }) => {
+                let mut damage = self.damage();
+                damage.needs_rescan |= damage.rows.insert(row, key).is_none();
+                Err(error)
+            }
+            Err(error) => Err(error),
         }
-        value
     }
 
-    /// As [`Self::read`] for each of these rows, which are in the order of the file. Neighbours take one system call together.
+    /// Like [`Self::read`] for each of `rows`, which must be in file order. Rows that are close together are read with
+    /// one system call.
     pub(super) fn read_many(&self, rows: &[(u16, Key)]) -> Vec<Result<Vec<u8>, StoreError>> {
         let file = File::open(self.file.path()).ok();
         let mut values = Vec::with_capacity(rows.len());
         for run in rows.chunk_by(|(one, _), (next, _)| self.span(*next).0 <= self.end(*one) + GAP_BYTES_MAX) {
             match file.as_ref().and_then(|file| self.read_intact(file, run)) {
                 Some(intact) => values.extend(intact.into_iter().map(Ok)),
-                // To find out which of them fail, and why.
+                // Read the rows one by one, to find out which of them fail and why.
                 None => values.extend(run.iter().map(|(row, key)| self.read(*row, *key))),
             }
         }
         values
     }
 
-    /// The values of neighbouring rows. `None` if anything is wrong with one, or was the last time.
+    /// Reads a run of nearby rows with one system call. Returns `None` if the read fails, or if any row in the run is
+    /// damaged or was damaged when it was last read.
     fn read_intact(&self, file: &File, run: &[(u16, Key)]) -> Option<Vec<Vec<u8>>> {
-        let (first, last) = (run.first()?.0, run.last()?.0);
+        let first = run.first()?.0;
+        let last = run.last()?.0;
         if self.damage().rows.range(first..=last).next().is_some() {
             return None;
         }
+
         let (start, _) = self.span(first);
         let mut bytes = vec![0; (self.end(last) - start) as usize];
         file.read_exact_at(&mut bytes, start.into()).ok()?;
+
         let verified = |(row, key): &(u16, Key)| {
             let (offset, len) = self.span(*row);
             let bytes = bytes.get((offset - start) as usize..)?.get(..len as usize)?;
-            bytes.get(CRC_BYTES..).filter(|_| crc_difference(*key, bytes) == 0).map(<[u8]>::to_vec)
+            if crc_difference(*key, bytes) != 0 {
+                return None;
+            }
+            bytes.get(CRC_BYTES..).map(<[u8]>::to_vec)
         };
         run.iter().map(verified).collect()
     }
@@ -355,17 +393,20 @@ impl Segment {
         self.damage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The error for a segment whose damage is known.
+    /// Builds a [`StoreError::Damaged`] that names the segment's file, followed by the description `how`.
     pub(super) fn damaged(&self, how: &str) -> StoreError {
         self.file.damaged(how)
     }
 
-    /// Makes the next reads come from the disk, if the kernel agrees.
+    /// Asks the kernel to drop the files from the page cache, so that the next reads come from the disk.
     pub(super) fn evict_from_cache(&self) {
-        self.file.paths.iter().flat_map(File::open).for_each(|file| platform::evict_from_cache(&file));
+        for file in self.file.paths.iter().flat_map(File::open) {
+            platform::evict_from_cache(&file);
+        }
     }
 
-    /// Notes if its copy differs from its file. Readers look at the copy only when they need it.
+    /// Records damage if the segment's two files differ. Ordinary reads would miss damage in the copy, because they use
+    /// it only when the first file fails.
     pub(super) fn compare_files(&self) -> Result<(), StoreError> {
         let [file, copy] = self.file.paths.as_slice() else { return Ok(()) };
         let differ = match fs::read(file).and_then(|bytes| Ok(bytes != fs::read(copy)?)) {
@@ -376,22 +417,26 @@ impl Segment {
         Ok(())
     }
 
-    /// What its files have in the place of a damaged value. Nothing if they can't be read at present, or one has it intact.
-    pub(super) fn remains(&self, row: u16, key: Key) -> Vec<Vec<u8>> {
+    /// Returns the corrupt value of a damaged row from each readable file. The result is empty if any file has the row
+    /// intact.
+    pub(super) fn corrupt_values(&self, row: u16, key: Key) -> Vec<Vec<u8>> {
         let (offset, len) = self.span(row);
         let read = |file: File| {
             let mut bytes = vec![0; len as usize];
             file.read_exact_at(&mut bytes, offset.into()).ok().map(|()| bytes)
         };
         let stored: Vec<_> = self.file.paths.iter().flat_map(File::open).filter_map(read).collect();
-        let is_damaged = stored.iter().all(|bytes| crc_difference(key, bytes) != 0);
-        stored.iter().filter(|_| is_damaged).filter_map(|bytes| Some(bytes.get(CRC_BYTES..)?.to_vec())).collect()
+
+        if stored.iter().any(|bytes| crc_difference(key, bytes) == 0) {
+            return Vec::new();
+        }
+        stored.iter().filter_map(|bytes| Some(bytes.get(CRC_BYTES..)?.to_vec())).collect()
     }
 
     /// The offset and the length of a row.
     fn span(&self, row: u16) -> (u32, u32) {
         let rest = self.offsets.get(row.into()..).unwrap_or_default();
-        let [start, end] = rest.first_chunk().expect("places are those of existing rows");
+        let [start, end] = rest.first_chunk().expect("row numbers refer to existing rows");
         (*start, end - start)
     }
 
@@ -402,10 +447,10 @@ impl Segment {
     }
 }
 
-/// Writes a segment. If it is dropped, so are its files.
+/// Writes a new segment. Dropping an unfinished writer deletes its files.
 #[derive(Debug)]
 pub(super) struct SegmentWriter {
-    outs: Vec<BufWriter<File>>,
+    outputs: Vec<BufWriter<File>>,
     file: SegmentFile,
     offsets: Vec<u32>,
     end: u32,
@@ -413,57 +458,66 @@ pub(super) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    pub(super) fn create(directory: &Arc<Directory>, is_numbered: bool) -> Result<Self, StoreError> {
-        let file = SegmentFile::new(directory, directory.next_segment(), is_numbered, false);
+    pub(super) fn create(directory: &Arc<Directory>, is_metadata: bool) -> Result<Self, StoreError> {
+        let file = SegmentFile::new(directory, directory.next_segment(), is_metadata, false);
         let create = |path: &PathBuf| {
-            let out = descriptors::when_available(|| File::create_new(path));
+            let out = descriptors::retry_while_exhausted(|| File::create_new(path));
             Ok(BufWriter::with_capacity(WRITE_BUFFER_BYTES, out.map_err(StoreError::io("cannot create", path))?))
         };
-        let outs = file.paths.iter().map(create).collect::<Result<_, StoreError>>()?;
-        Ok(Self { outs, file, offsets: vec![0], end: 0, table: Vec::new() })
+        let outputs = file.paths.iter().map(create).collect::<Result<_, StoreError>>()?;
+        Ok(Self { outputs, file, offsets: vec![0], end: 0, table: Vec::new() })
     }
 
     pub(super) fn is_full(&self) -> bool {
-        u64::from(self.end) * self.outs.len() as u64 >= self.file.directory.segment_bytes
+        u64::from(self.end) * self.outputs.len() as u64 >= self.file.directory.segment_bytes
             || self.offsets.len() > ROWS_MAX
     }
 
-    /// The segment must not be [full](Self::is_full).
-    pub(super) fn append(&mut self, key: Key, value: &[u8]) -> Result<Place, StoreError> {
+    /// Appends a row and returns its location. The segment must not be [full](Self::is_full).
+    pub(super) fn append(&mut self, key: Key, value: &[u8]) -> Result<RowLocation, StoreError> {
         let crc = crc(key, value).to_le_bytes();
-        let written = self.outs.iter_mut().try_for_each(|out| out.write_all(&crc).and_then(|()| out.write_all(value)));
-        written.map_err(StoreError::io("cannot write", self.file.path()))?;
+        for out in &mut self.outputs {
+            let written = out.write_all(&crc).and_then(|()| out.write_all(value));
+            written.map_err(StoreError::io("cannot write", self.file.path()))?;
+        }
+
         let row = u16::try_from(self.offsets.len() - 1).expect("a segment has at most ROWS_MAX rows");
         TableEntry::append(&mut self.table, key, value);
         self.end += u32::try_from(CRC_BYTES + value.len()).expect("values are at most VALUE_BYTES_MAX");
         self.offsets.push(self.end);
-        Ok(Place::new(self.file.number, row))
+        Ok(RowLocation::new(self.file.number, row))
     }
 
-    /// Writes the table, and syncs the files but not their names.
+    /// Writes the table of contents and syncs the files. The caller must sync their directory.
     pub(super) fn finish(mut self) -> Result<Segment, StoreError> {
-        let written = self.outs.iter_mut().try_for_each(|out| out.write_all(&self.table).and_then(|()| out.flush()));
-        let synced = written.and_then(|()| self.outs.iter().try_for_each(|out| out.get_ref().sync_data()));
-        synced.map_err(StoreError::io("cannot write", self.file.path()))?;
+        let cannot_write = || StoreError::io("cannot write", self.file.path());
+        for out in &mut self.outputs {
+            out.write_all(&self.table).map_err(cannot_write())?;
+            out.flush().map_err(cannot_write())?;
+        }
+        for out in &self.outputs {
+            out.get_ref().sync_data().map_err(cannot_write())?;
+        }
+
         let len = u32::try_from(self.table.len()).expect("a table is a few times as long as its rows at most");
         let table = TableRef { offset: self.end, len, crc: crc32c::crc32c(&self.table) };
         Ok(Segment::new(self.file, self.offsets, table))
     }
 }
 
-/// What a row takes in the files of a segment. Nothing if it belongs in sled.
+/// The disk space that a row takes in a segment's files, or zero if the row belongs in sled.
 pub(super) fn disk_bytes(key: &[u8], value: &[u8]) -> u64 {
     let Some(key) = Key::of(key) else { return 0 };
     let mut entry = Vec::new();
     TableEntry::append(&mut entry, key, value);
-    ((CRC_BYTES + value.len() + entry.len()) * (1 + usize::from(key.is_numbered()))) as u64
+    ((CRC_BYTES + value.len() + entry.len()) * (1 + usize::from(key.is_metadata()))) as u64
 }
 
 fn crc(key: Key, value: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&key), value)
 }
 
-/// Zero if a stored row matches its checksum.
+/// The XOR of a row's stored and computed checksums, which is zero if the row is intact.
 fn crc_difference(key: Key, stored: &[u8]) -> u32 {
     stored.split_first_chunk().map_or(u32::MAX, |(found, value)| u32::from_le_bytes(*found) ^ crc(key, value))
 }

@@ -200,18 +200,18 @@ fn a_sweep_rewrites_only_segments_that_have_had_dead_rows_for_long() {
     assert!(store.unswept_since() > Some(between) && rows(&store) == expected);
 }
 
-pub(super) fn numbered_key(number: u64) -> Vec<u8> {
+pub(super) fn metadata_key(number: u64) -> Vec<u8> {
     [&[2][..], &number.to_be_bytes()].concat()
 }
 
-pub(super) fn put_numbered(number: u64, bytes: usize) -> Change {
-    Change::Put { key: numbered_key(number), value: vec![number.to_le_bytes()[0]; bytes] }
+pub(super) fn put_metadata(number: u64, bytes: usize) -> Change {
+    Change::Put { key: metadata_key(number), value: vec![number.to_le_bytes()[0]; bytes] }
 }
 
-/// Ten numbered rows of 100 bytes. Also returns the two files of their segment.
+/// Ten metadata rows of 100 bytes. Also returns the two files of their segment.
 fn numbered_store(dir: &Path) -> (Store, [PathBuf; 2]) {
     let store = Store::open(dir).expect("opens");
-    store.commit((0..10).map(|number| put_numbered(number, 96))).expect("commits");
+    store.commit((0..10).map(|number| put_metadata(number, 96))).expect("commits");
     (store, files(dir).try_into().expect("two files"))
 }
 
@@ -249,10 +249,10 @@ fn a_numbered_row_is_lost_only_with_more_than_a_bit_in_both_files() {
     pair.iter().for_each(|file| flip_a_bit(file, |_| 350));
     assert_eq!(rows(&store), expected);
     pair.iter().for_each(|file| flip_a_bit(file, |_| 360));
-    store.scrub_numbered(PLENTY).expect("works");
-    assert_eq!(store.damaged_numbered_rows(9), [numbered_key(3)]);
-    assert!(store.damaged_rows(9).is_empty() && store.get(&numbered_key(4)).is_ok());
-    store.commit([put_numbered(3, 96)]).expect("it needs no old row");
+    store.scrub_metadata(PLENTY).expect("works");
+    assert_eq!(store.damaged_metadata_rows(9), [metadata_key(3)]);
+    assert!(store.damaged_rows(9).is_empty() && store.get(&metadata_key(4)).is_ok());
+    store.commit([put_metadata(3, 96)]).expect("it needs no old row");
     assert!(store.damage().is_none() && rows(&store) == expected);
 }
 
@@ -273,7 +273,7 @@ fn replaced_and_deleted_rows_do_not_come_back_with_their_files() {
     let dir = tmpfs_dir();
     let (store, pair) = numbered_store(dir.path());
     let old = fs::read(&pair[0]).expect("reads");
-    store.commit([put_numbered(1, 5), Change::Delete { key: numbered_key(2) }]).expect("commits");
+    store.commit([put_metadata(1, 5), Change::Delete { key: metadata_key(2) }]).expect("commits");
     while store.sweep(Instant::now(), PLENTY).expect("works").is_some() {}
     let expected = rows(&store);
     drop(store);
@@ -287,7 +287,7 @@ fn any_damage_to_one_file_of_the_database_costs_nothing() {
     for (damage, name) in DAMAGES.into_iter().flat_map(|damage| [(damage, "db"), (damage, "copy")]) {
         let dir = tmpfs_dir();
         let (store, _) = numbered_store(dir.path());
-        store.commit((0..10).map(|number| put_numbered(number, 7))).expect("commits");
+        store.commit((0..10).map(|number| put_metadata(number, 7))).expect("commits");
         store.commit([Change::Put { key: vec![1], value: vec![1; 100] }]).expect("commits");
         let expected = rows(&store);
         drop(store);

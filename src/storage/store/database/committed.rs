@@ -1,4 +1,4 @@
-//! What a database holds, in memory and as a plain file beside sled's.
+//! The contents of a sled database, kept in memory and as a backup copy in a plain file next to sled's file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,33 +11,36 @@ use crate::storage::store::contents::SledRows;
 
 const FILE: &str = "copy";
 
-/// The number of commits, the rows and the manifest, in postcard.
+/// The backup copy's layout, which postcard serializes: the number of commits, the rows and the manifest.
 type Encoded<'a> = (u64, Vec<(&'a [u8], &'a [u8])>, Vec<(u64, &'a [u8])>);
 
-/// All that a database holds after one of its commits.
+/// The complete contents of a database after a commit.
 #[derive(Clone, Debug, Default)]
 pub(in crate::storage::store) struct Committed {
-    /// How many it has had.
+    /// The number of commits since the database was created.
     pub(super) commits: u64,
     pub(in crate::storage::store) rows: Arc<SledRows>,
-    /// The records of the segments, by number.
+    /// The manifest's records, by segment number.
     pub(in crate::storage::store) manifest: BTreeMap<u64, Arc<[u8]>>,
 }
 
 impl Committed {
-    /// Call it once sled's commit is durable. The file is needed only if sled's is damaged, so it is not synced, and may be
-    /// missing.
+    /// Writes the backup copy. It must be called only after sled's commit is durable. The copy is needed only if sled's
+    /// file is damaged, so it is not synced, and a failed write just deletes it.
     pub(super) fn save(&self, dir: &Path) {
         let rows = self.rows.iter().map(|(key, value)| (key.as_slice(), &**value)).collect();
         let manifest = self.manifest.iter().map(|(number, record)| (*number, &**record)).collect();
         let encoded = postcard::to_stdvec::<Encoded<'_>>(&(self.commits, rows, manifest)).expect("a vector can grow");
-        let (path, temp) = (dir.join(FILE), temp_path(&dir.join(FILE)));
+
+        let path = dir.join(FILE);
+        let temp = temp_path(&path);
         if fs::write(&temp, add_crc(FILE, &encoded)).and_then(|()| fs::rename(&temp, &path)).is_err() {
-            let _ = [temp, path].map(fs::remove_file);
+            let _ = fs::remove_file(temp);
+            let _ = fs::remove_file(path);
         }
     }
 
-    /// `None` if the file is missing or damaged.
+    /// Reads the backup copy. Returns `None` if its file is missing or damaged.
     pub(super) fn load(dir: &Path) -> Option<Self> {
         Self::decode(strip_crc(FILE, &fs::read(dir.join(FILE)).ok()?)?)
     }
@@ -45,6 +48,7 @@ impl Committed {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (commits, rows, manifest): Encoded<'_> = postcard::from_bytes(bytes).ok()?;
         let rows = Arc::new(rows.into_iter().map(|(key, value)| (key.to_vec(), value.into())).collect());
-        Some(Self { commits, rows, manifest: manifest.into_iter().map(|(at, record)| (at, record.into())).collect() })
+        let manifest = manifest.into_iter().map(|(number, record)| (number, record.into())).collect();
+        Some(Self { commits, rows, manifest })
     }
 }

@@ -4,11 +4,13 @@
 //! - *One tree, one batch.* A commit is one sled batch, which is atomic even in a crash. The batch of commit *k*+1 never
 //!   overwrites what *k* needs: sled reuses a part of its file only after the batch that freed it is completely written, and
 //!   that batch is synced before the next one begins.
-//! - *Written or [read](reading), never both.* A read makes sled split and merge nodes outside of any batch, and power cuts then
-//!   lost rows of old commits. So all rows are in memory, and each process commits to a database that it has created.
-//! - *Synced* by a call of our own: see [`Flush::Synced`].
+//! - *Written or [read](reading), never both.* A read makes sled split and merge nodes outside of any batch, and power
+//!   cuts after such reads have lost rows of old commits. All rows are therefore kept in memory, and each process
+//!   commits only to a database that it has created.
+//! - *Explicit fsync.* sled's own flush is not durable: see [`Flush::Synced`].
 //! - *Small values.* Larger ones are [split](layout), because sled never syncs what it stores in separate files.
-//! - *Copied.* sled cuts off all that follows any damage. So each commit leaves a [copy](Committed) of all rows beside it.
+//! - *A backup copy.* sled discards everything after a damaged part of its file. Each commit therefore also writes a
+//!   [copy](Committed) of all rows to a plain file.
 
 mod committed;
 mod reading;
@@ -26,10 +28,10 @@ use std::{fmt, io};
 use rustix::io::Errno;
 
 use self::committed::Committed;
-pub(super) use self::reading::{Found, Reader};
+pub(super) use self::reading::{LoadedDatabase, Reader};
 use super::FORMAT_VERSION;
 use super::contents::{Contents, SledRows};
-use super::directory::Temporary;
+use super::directory::TemporaryDir;
 use super::error::StoreError;
 use super::layout::{self, RowHeader, StoreChecksum};
 use super::segments::ManifestChanges;
@@ -37,13 +39,14 @@ use crate::platform;
 use crate::storage::Space;
 use crate::storage::durable::{parent, sync_directory};
 
-/// For sled's page cache. It needs about as much again while it works.
+/// The size of sled's page cache. While it works, sled needs about the same amount of memory in addition.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// What is reserved for any batch. Half of it is for sled itself, which fills segments of 512 KiB, and moves pages.
+/// The minimum disk space that is reserved for a batch. Half of it covers the overhead of sled, which fills segments of
+/// 512 KiB and moves pages.
 pub(super) const BATCH_BYTES_MIN: u64 = 2 * 1024 * 1024;
 
-/// The disk space of a new database, with the reserve for its next batch.
+/// The disk space that a new database takes, including the space reserved for its next batch.
 pub(super) const BYTES_MIN: u64 = BATCH_BYTES_MIN + 1024 * 1024;
 
 /// sled reuses its file, but promises no bound. A database is replaced once the file exceeds both this length and
@@ -51,23 +54,23 @@ pub(super) const BYTES_MIN: u64 = BATCH_BYTES_MIN + 1024 * 1024;
 const OVERSIZED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 const GROWTH_FACTOR_MAX: u64 = 4;
 
-/// The names of the metadata rows.
+/// The names of the internal entries, which describe the database itself.
 const VERSION: &str = "version";
 const CHECKSUM: &str = "tally";
 const COMMITS: &str = "commits";
 
-/// Rows to write. `None` deletes one.
+/// The rows to write to sled, by key. A value of `None` deletes the row.
 pub(super) type SledChanges = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
 
-/// What a flush does.
+/// How a commit is flushed to disk.
 #[derive(Clone)]
 pub(super) enum Flush {
     /// Makes the data durable. sled 0.34 only calls `sync_file_range` on Linux, which neither flushes the disk's cache nor
     /// syncs the length of the file. Simulated power cuts then lost acknowledged commits nearly every time.
     Synced,
-    /// Only does what sled does. For tests that show that a missing sync is detected.
+    /// Calls only sled's own flush. Tests use this to show that they detect a missing sync.
     SledOnly,
-    /// As `Synced`, then calls this function. For tests that cut the power between syncs.
+    /// Like `Synced`, but then calls the function. Tests use this to cut the power between syncs.
     Notify(Arc<dyn Fn() + Send + Sync>),
 }
 
@@ -87,34 +90,45 @@ pub(super) struct Database {
     /// The length of sled's file after the first commit.
     initial_bytes: u64,
     /// Deletes the directory on drop, unless [`Self::install`] has run.
-    _temporary: Option<Temporary>,
+    _temporary: Option<TemporaryDir>,
 }
 
-/// Changes that are applied together, and for which there is room.
+/// Changes that are applied atomically, and for which disk space is reserved.
 pub(super) struct Batch {
     changes: sled::Batch,
-    /// Both after these changes.
+    /// The database's contents after these changes.
     committed: Committed,
+    /// The database's checksum after these changes.
     checksum: StoreChecksum,
 }
 
 impl Database {
-    /// Creates a database for these contents, durably. The directory must not exist, and goes with it unless it is
-    /// [installed](Self::install).
+    /// Durably creates a database for `contents` in `dir`, which must not exist yet. Dropping the database deletes the
+    /// directory, unless [`Self::install`] has run.
     pub(super) fn create(dir: &Path, flush: Flush, contents: &Contents) -> Result<Self, StoreError> {
-        let temporary = Some(Temporary(dir.to_owned()));
-        if Space::of(parent(dir)).map_err(StoreError::io("cannot read", parent(dir)))?.free < BATCH_BYTES_MIN {
+        let temporary = Some(TemporaryDir(dir.to_owned()));
+        let space = Space::of(parent(dir)).map_err(StoreError::io("cannot read", parent(dir)))?;
+        if space.free < BATCH_BYTES_MIN {
             return Err(StoreError::io("cannot create", dir)(io::ErrorKind::StorageFull.into()));
         }
-        let (sled, committed, checksum) = (Sled::start(dir)?, Committed::default(), StoreChecksum::default());
-        let mut database = Self { sled, flush, committed, checksum, initial_bytes: 0, _temporary: temporary };
+
+        let mut database = Self {
+            sled: Sled::start(dir)?,
+            flush,
+            committed: Committed::default(),
+            checksum: StoreChecksum::default(),
+            initial_bytes: 0,
+            _temporary: temporary,
+        };
+
         let rows = contents.in_sled.iter().map(|(key, value)| (key.clone(), Some(Arc::clone(value)))).collect();
         database.commit(database.prepare(&rows, &contents.segments.manifest())?)?;
         database.initial_bytes = database.sled.file_bytes();
-        database.sled.sync_all().map(|()| database)
+        database.sled.sync_all()?;
+        Ok(database)
     }
 
-    /// Renames its directory, durably.
+    /// Durably renames the database's directory to `dir`.
     pub(super) fn install(self, dir: &Path) -> Result<Self, StoreError> {
         let sled = self.sled.rename(dir)?;
         sync_directory(parent(dir)).map_err(StoreError::io("cannot sync", parent(dir)))?;
@@ -128,22 +142,29 @@ impl Database {
 
     /// Encodes changes, and reserves the disk space for them.
     pub(super) fn prepare(&self, rows: &SledChanges, manifest: &ManifestChanges) -> Result<Batch, StoreError> {
-        let (mut changes, mut committed, mut checksum) =
-            (sled::Batch::default(), self.committed.clone(), self.checksum);
+        let mut changes = sled::Batch::default();
+        let mut committed = self.committed.clone();
+        let mut checksum = self.checksum;
+
         for (key, value) in rows {
             if let Some(old) = Arc::make_mut(&mut committed.rows).remove(key) {
                 let old = RowHeader::new(key, &old)?;
                 checksum.remove(key, old);
                 changes.remove(layout::header_key(key));
-                old.parts().for_each(|number| changes.remove(layout::part_key(key, number)));
+                for number in old.parts() {
+                    changes.remove(layout::part_key(key, number));
+                }
             }
             if let Some(value) = value {
                 let header = RowHeader::new(key, value)?;
                 checksum.add(key, header);
-                header.encode(key, value).for_each(|(key, part)| changes.insert(key, part));
+                for (sled_key, part) in header.encode(key, value) {
+                    changes.insert(sled_key, part);
+                }
                 Arc::make_mut(&mut committed.rows).insert(key.clone(), Arc::clone(value));
             }
         }
+
         for (number, record) in manifest {
             let key = layout::segment_key(*number);
             if let Some(old) = committed.manifest.remove(number) {
@@ -156,25 +177,28 @@ impl Database {
                 committed.manifest.insert(*number, Arc::clone(record));
             }
         }
+
         committed.commits += 1;
-        let (version, commits) = (FORMAT_VERSION.to_le_bytes(), committed.commits.to_le_bytes());
+        let version = FORMAT_VERSION.to_le_bytes();
+        let commits = committed.commits.to_le_bytes();
         for (name, payload) in [(VERSION, version.as_slice()), (CHECKSUM, &checksum.encode()), (COMMITS, &commits)] {
             changes.insert(layout::meta_key(name), add_crc(name, payload));
         }
-        // sled writes whole pages: measured, 1 KiB for a short row.
+
+        // sled writes whole pages, so even a short row takes about 1 KiB (measured).
         let values = rows.values().chain(manifest.iter().map(|(_, record)| record));
         let bytes: usize = values.map(|value| 1024 + 3 * value.as_ref().map_or(0, |value| value.len())).sum();
-        self.reserve(BATCH_BYTES_MIN.max(BATCH_BYTES_MIN / 2 + bytes as u64)).map(|()| Batch {
-            changes,
-            committed,
-            checksum,
-        })
+        self.reserve(BATCH_BYTES_MIN.max(BATCH_BYTES_MIN / 2 + bytes as u64))?;
+
+        Ok(Batch { changes, committed, checksum })
     }
 
     /// Applies a batch, atomically and durably. Returns all rows.
     pub(super) fn commit(&mut self, batch: Batch) -> Result<Arc<SledRows>, StoreError> {
-        self.sled.guard(|db| db.apply_batch(batch.changes).and_then(|()| db.flush()))?;
-        (self.committed, self.checksum) = (batch.committed, batch.checksum);
+        self.sled.call_guarded(|db| db.apply_batch(batch.changes).and_then(|()| db.flush()))?;
+        self.committed = batch.committed;
+        self.checksum = batch.checksum;
+
         if !matches!(self.flush, Flush::SledOnly) {
             self.sled.file.sync_data().map_err(StoreError::io("cannot sync", &self.sled.dir))?;
             self.committed.save(&self.sled.dir);
@@ -182,6 +206,7 @@ impl Database {
         if let Flush::Notify(synced) = &self.flush {
             synced();
         }
+
         Ok(Arc::clone(&self.committed.rows))
     }
 
@@ -191,10 +216,12 @@ impl Database {
         let reserve = || {
             let metadata = self.sled.file.metadata()?;
             let reserved = (metadata.blocks() * 512).saturating_sub(metadata.len());
-            // Checked first, because a failed call keeps the blocks it has got so far.
+            // The free space is checked first, because a failed reservation keeps the blocks that it has already
+            // allocated.
             if Space::of(parent(&self.sled.dir))?.free.saturating_add(reserved) < bytes {
                 return Err(io::ErrorKind::StorageFull.into());
             }
+
             match platform::reserve_blocks(&self.sled.file, metadata.len(), bytes) {
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
                 reserved => Ok(reserved?),
@@ -204,10 +231,10 @@ impl Database {
     }
 }
 
-/// sled's files, open.
+/// An open sled database.
 struct Sled {
     db: sled::Db,
-    /// A second handle to its only data file.
+    /// A second handle to sled's only data file, used to sync it and to reserve space.
     file: File,
     dir: PathBuf,
 }
@@ -220,7 +247,9 @@ impl Sled {
             .cache_capacity(CACHE_BYTES)
             // Each commit flushes; there is nothing to flush in between.
             .flush_every_ms(None);
-        let (db, path) = (guard(dir, || config.open())?, dir.join("db"));
+        let db = call_guarded(dir, || config.open())?;
+
+        let path = dir.join("db");
         let file = OpenOptions::new().write(true).open(&path).map_err(StoreError::io("cannot open", &path))?;
         Ok(Self { db, file, dir: dir.to_owned() })
     }
@@ -233,10 +262,12 @@ impl Sled {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => drop(self),
             renamed => return renamed.map(|()| self).map_err(cannot_rename),
         }
+
         reading::wait_until_closed(&from)?;
         fs::rename(&from, to).map_err(cannot_rename)?;
         let reopened = Self::start(to)?;
-        reopened.sync_all().map(|()| reopened)
+        reopened.sync_all()?;
+        Ok(reopened)
     }
 
     /// Returns zero if the file can't be inspected. The next commit reports that error.
@@ -244,14 +275,14 @@ impl Sled {
         self.file.metadata().map_or(0, |metadata| metadata.len())
     }
 
-    /// Makes all files durable, with their names.
+    /// Fsyncs all of sled's files and their directory.
     fn sync_all(&self) -> Result<(), StoreError> {
-        self.guard(|db| db.flush())?;
+        self.call_guarded(|db| db.flush())?;
         sync_files(&self.dir).map_err(StoreError::io("cannot sync", &self.dir))
     }
 
-    fn guard<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, StoreError> {
-        guard(&self.dir, || call(&self.db))
+    fn call_guarded<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, StoreError> {
+        call_guarded(&self.dir, || call(&self.db))
     }
 }
 
@@ -272,19 +303,22 @@ impl fmt::Debug for Sled {
     }
 }
 
-/// Gives back the disk blocks that an earlier process has [reserved](Database::reserve) for a database. Failing is harmless.
+/// Releases the disk blocks that an earlier process has [reserved](Database::reserve) for a database. Errors are
+/// harmless, and ignored.
 pub(super) fn release_reserve(dir: &Path) {
     let _ = OpenOptions::new().write(true).open(dir.join("db")).and_then(|file| file.set_len(file.metadata()?.len()));
 }
 
 fn sync_files(dir: &Path) -> io::Result<()> {
-    fs::read_dir(dir)?.try_for_each(|entry| File::open(entry?.path())?.sync_all())?;
+    for entry in fs::read_dir(dir)? {
+        File::open(entry?.path())?.sync_all()?;
+    }
     sync_directory(dir)
 }
 
 /// Calls sled, and returns its panics as [`StoreError::Damaged`]: it panics on some damaged files. This is unwind safe: a
 /// database that has failed is not used again.
-fn guard<T>(dir: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
+fn call_guarded<T>(dir: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
         // The file is truncated.
@@ -305,7 +339,7 @@ fn damaged(dir: &Path, what: String) -> StoreError {
     StoreError::Damaged { dir: dir.to_owned(), what }
 }
 
-/// Adds a checksum to a named payload.
+/// Prefixes `payload` with a checksum that covers both `name` and `payload`.
 fn add_crc(name: &str, payload: &[u8]) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(name.as_bytes()), payload);
     [&crc.to_le_bytes(), payload].concat()

@@ -11,7 +11,7 @@ use tracing::warn;
 use super::{CHECKSUM, COMMITS, Committed, Sled, VERSION, damaged, strip_crc, sync_files};
 use crate::storage::Space;
 use crate::storage::durable::{parent, sync_directory};
-use crate::storage::store::directory::Temporary;
+use crate::storage::store::directory::TemporaryDir;
 use crate::storage::store::key::Key;
 use crate::storage::store::layout::{self, RowHeader, StoreChecksum};
 use crate::storage::store::{FORMAT_VERSION, Row, StoreError, segment};
@@ -19,45 +19,57 @@ use crate::storage::store::{FORMAT_VERSION, Row, StoreError, segment};
 /// How long sled's threads may keep its file locked after the last handle was dropped.
 const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// sled's files are copied only if that leaves as much again free, and this much for the log.
-const SLACK_BYTES: u64 = 8 * 1024 * 1024;
+/// Copying sled's files requires free space of twice their size, plus this reserve for the log.
+const HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Those of an earlier version can be too large to copy in a few seconds.
+/// The largest database that is copied before it is read. A database of an earlier version can be too large to copy in
+/// a few seconds.
 const COPIED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
-/// What a database holds.
+/// The result of reading a database at startup.
 #[derive(Debug)]
-pub(in crate::storage::store) struct Found {
-    /// Without the rows that belong in segments.
+pub(in crate::storage::store) struct LoadedDatabase {
+    /// The database's contents, excluding rows that belong in segments.
     pub(in crate::storage::store) committed: Committed,
-    /// If it has an earlier version.
+    /// The open database, if it has an earlier format version and must be converted.
     pub(in crate::storage::store) unconverted: Option<Reader>,
-    /// Whether both sled's file and the copy have it.
+    /// Whether both sled's file and the backup copy contain the last commit.
     pub(in crate::storage::store) is_redundant: bool,
 }
 
-/// A database that is open, and has all of its rows.
+/// A database that is open for reading.
 #[derive(Debug)]
 pub(in crate::storage::store) struct Reader {
     sled: Sled,
-    /// The disk space that its rows would take in segments.
+    /// The disk space that the database's rows would take in segments.
     pub(in crate::storage::store) segments_bytes: u64,
-    /// If sled has opened a copy.
-    scratch: Option<Temporary>,
+    /// The temporary copy that sled has opened in place of the original files, if there is one.
+    scratch: Option<TemporaryDir>,
 }
 
-impl Found {
-    /// Reads and checks a whole database. sled writes to what it opens, so it gets a copy at `scratch` if there is room for one.
-    pub(in crate::storage::store) fn read(dir: &Path, scratch: Option<Temporary>) -> Result<Self, StoreError> {
-        // After a kill the last commit may be only in the page cache, and what it has made unnecessary is about to be removed.
+impl LoadedDatabase {
+    /// Reads and verifies a whole database. sled modifies the files that it opens, so they are first copied to
+    /// `scratch` if there is room.
+    pub(in crate::storage::store) fn read(dir: &Path, scratch: Option<TemporaryDir>) -> Result<Self, StoreError> {
+        // After a kill, the last commit may be only in the page cache. It must be durable before the files that it has
+        // made obsolete are removed.
         sync_files(dir).and_then(|()| sync_directory(parent(dir))).map_err(StoreError::io("cannot sync", dir))?;
-        let scratch = scratch.filter(|scratch| copy_files(dir, &scratch.0).is_ok());
+
+        let scratch = if let Some(scratch) = scratch
+            && copy_files(dir, &scratch.0).is_ok()
+        {
+            Some(scratch)
+        } else {
+            None
+        };
         let found = Reader::open(dir, scratch).and_then(Reader::check).map_err(|error| match error {
             StoreError::Damaged { what, .. } => damaged(dir, what),
             StoreError::Io { source, .. } if segment::is_bad_sector(&source) => damaged(dir, source.to_string()),
             StoreError::Version { found, known, .. } => StoreError::Version { path: dir.to_owned(), found, known },
             error => error,
         });
+
+        // Fall back to the backup copy if sled's file is damaged, or older than the copy.
         let Some(committed) = Committed::load(dir) else { return found };
         let error = match found {
             Ok(found) if found.committed.commits >= committed.commits => {
@@ -73,7 +85,7 @@ impl Found {
 }
 
 impl Reader {
-    pub(super) fn open(dir: &Path, scratch: Option<Temporary>) -> Result<Self, StoreError> {
+    pub(super) fn open(dir: &Path, scratch: Option<TemporaryDir>) -> Result<Self, StoreError> {
         let dir = scratch.as_ref().map_or(dir, |scratch| &scratch.0);
         wait_until_closed(dir)?;
         remove_unfinished_snapshots(dir).map_err(StoreError::io("cannot clean up", dir))?;
@@ -87,26 +99,31 @@ impl Reader {
             let (key, stored) = entry?;
             let key = layout::row_key(&key);
             let damaged = || damaged(&self.sled.dir, format!("the row \"{}\" is damaged", key.escape_ascii()));
+
             let (header, first) = RowHeader::decode(&stored).ok_or_else(damaged)?;
             let mut value = first.to_vec();
             for number in header.parts() {
-                value.extend_from_slice(
-                    &self.sled.guard(|db| db.get(layout::part_key(key, number)))?.ok_or_else(damaged)?,
-                );
+                let part = self.sled.call_guarded(|db| db.get(layout::part_key(key, number)))?;
+                value.extend_from_slice(&part.ok_or_else(damaged)?);
             }
+
             if header.verifies(key, &value) { Ok((key.to_vec(), value)) } else { Err(damaged()) }
         })
     }
 
-    /// sled's recovery skips what it can't read, so all rows have to be read to know that none is missing.
-    pub(super) fn check(mut self) -> Result<Found, StoreError> {
+    /// Reads all rows and compares them with the database's checksum. sled's recovery silently skips what it can't
+    /// read, so nothing less proves that no row is missing.
+    pub(super) fn check(mut self) -> Result<LoadedDatabase, StoreError> {
         let version = u32::from_le_bytes(self.meta(VERSION)?);
         if !(1..=FORMAT_VERSION).contains(&version) {
             return Err(StoreError::Version { path: self.sled.dir.clone(), found: version, known: FORMAT_VERSION });
         }
+
         let is_current = version == FORMAT_VERSION;
         let commits = if is_current { u64::from_le_bytes(self.meta(COMMITS)?) } else { 0 };
-        let (mut committed, mut checksum) = (Committed { commits, ..Committed::default() }, StoreChecksum::default());
+        let mut committed = Committed { commits, ..Committed::default() };
+        let mut checksum = StoreChecksum::default();
+
         let mut segments_bytes = 0;
         for row in self.rows() {
             let (key, value) = row?;
@@ -116,23 +133,31 @@ impl Reader {
                 Arc::make_mut(&mut committed.rows).insert(key, value.into());
             }
         }
+
         for entry in self.entries(layout::segment_key(0), layout::segment_key(u64::MAX)) {
             let (key, record) = entry?;
             checksum.add(&key, RowHeader::new(&key, &record)?);
-            committed.manifest.extend(key.last_chunk().map(|number| (u64::from_be_bytes(*number), (*record).into())));
+            if let Some(number) = key.last_chunk() {
+                committed.manifest.insert(u64::from_be_bytes(*number), (*record).into());
+            }
         }
+
         let expected = StoreChecksum::decode(self.meta(CHECKSUM)?);
         if checksum != expected {
-            let (expected, found) = (expected.rows, checksum.rows);
-            let what = format!("{expected} rows were committed, found {found}, and their checksum is wrong");
+            let what =
+                format!("{} rows were committed, found {}, and their checksum is wrong", expected.rows, checksum.rows);
             return Err(damaged(&self.sled.dir, what));
         }
+
         if self.scratch.is_none() {
-            // Opening has rewritten sled's index of the file, and zeroed what a crash had left after the last commit.
+            // sled has modified the original files: it has rewritten its index, and zeroed anything that a crash left
+            // after the last commit.
             self.sled.sync_all()?;
         }
+
         self.segments_bytes = segments_bytes;
-        Ok(Found { committed, unconverted: (!is_current).then_some(self), is_redundant: false })
+        let unconverted = if is_current { None } else { Some(self) };
+        Ok(LoadedDatabase { committed, unconverted, is_redundant: false })
     }
 
     fn entries(
@@ -141,29 +166,34 @@ impl Reader {
         to: Vec<u8>,
     ) -> impl Iterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> {
         let mut entries = self.sled.db.range(from..to);
-        iter::from_fn(move || self.sled.guard(|_| entries.next().transpose()).transpose())
+        iter::from_fn(move || self.sled.call_guarded(|_| entries.next().transpose()).transpose())
     }
 
     fn meta<const LEN: usize>(&self, name: &str) -> Result<[u8; LEN], StoreError> {
-        let stored = self.sled.guard(|db| db.get(layout::meta_key(name)))?;
+        let stored = self.sled.call_guarded(|db| db.get(layout::meta_key(name)))?;
         let payload = stored.and_then(|stored| strip_crc(name, &stored)?.try_into().ok());
         payload.ok_or_else(|| damaged(&self.sled.dir, format!("its row `{name}` is missing or damaged")))
     }
 }
 
-/// Without sled's directory for large values, which stays empty.
+/// Copies a database's files to a new directory. sled's subdirectory for large values is always empty, and is skipped.
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     let mut files = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
     files.retain(|entry| entry.path().is_file());
     let bytes: u64 = files.iter().map(|file| file.metadata().map_or(0, |metadata| metadata.len())).sum();
-    if bytes > COPIED_BYTES_MAX || Space::of(from)?.free < 2 * bytes + SLACK_BYTES {
+    if bytes > COPIED_BYTES_MAX || Space::of(from)?.free < 2 * bytes + HEADROOM_BYTES {
         return Err(io::ErrorKind::StorageFull.into());
     }
+
     fs::create_dir(to)?;
-    files.iter().try_for_each(|file| fs::copy(file.path(), to.join(file.file_name())).map(drop))
+    for file in files {
+        fs::copy(file.path(), to.join(file.file_name()))?;
+    }
+    Ok(())
 }
 
-/// sled writes a snapshot of its index when it opens, and would take one that a crash has interrupted for damage.
+/// Removes incomplete snapshots of sled's index. sled writes a snapshot when it opens a database, and would treat a
+/// snapshot that a crash has interrupted as damage.
 fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -174,17 +204,18 @@ fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until sled's threads have released the lock of its file. They may outlive the last handle for a moment. No other
-/// process can have it, since it would need the lock of the directory.
+/// Waits until sled's threads, which may briefly outlive the last handle, have unlocked its file. No other process can
+/// hold that lock, because this process has locked the store's directory.
 pub(super) fn wait_until_closed(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join("db");
     let file = match File::open(&path) {
-        // sled would create a new one.
+        // sled would silently create an empty database.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(damaged(dir, "its file `db` is missing".into()));
         }
         result => result.map_err(StoreError::io("cannot open", &path))?,
     };
+
     let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
     loop {
         match file.try_lock() {

@@ -8,7 +8,7 @@
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! founding    exists until a cluster that this node has created has its initial data format
 //! peers       the last known addresses of the other nodes
-//! formats     the newest format version that each of them can read
+//! formats     the newest format version that each of the other nodes can read
 //! upgraded    for each of the newer formats, when a release that can't read it last ran in the cluster
 //! log/        the Raft log
 //! state/      the checkpoint store
@@ -20,7 +20,9 @@
 //!
 //! Damaged files are [set aside](SetAside) in further directories.
 //!
-//! The node id is only kept here, since it must never be used without the log and vote that belong to it.
+//! The node id is stored only in this directory, because it must never be used without that node's log and vote.
+
+mod node_file;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -28,7 +30,6 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -38,7 +39,8 @@ use super::{Ballast, SetAside};
 use crate::domain::{NodeId, Timestamp};
 use crate::state::FormatVersion;
 
-/// The version of `node.json`, and of the data that the log and the store keep for Raft. Others are refused.
+/// The version of `node.json`, and of the data that the log and the store keep for Raft. A directory with any other
+/// version is rejected.
 const FORMAT_VERSION: u32 = 2;
 
 const NODE: &str = "node.json";
@@ -57,10 +59,10 @@ const PLAN: &str = "plan.json";
 const BALLAST: &str = "ballast";
 const ADMIN: &str = "admin.sock";
 
-/// For some directories and small files.
-const START_BYTES: usize = 64 * 1024;
+/// The disk space that a starting node needs for a few directories and small files.
+const STARTUP_WRITE_BYTES: usize = 64 * 1024;
 
-/// Exists on new volumes.
+/// A directory that exists on newly formatted volumes, and therefore doesn't count as a foreign file.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// A data directory, locked by this process until it is dropped.
@@ -73,7 +75,7 @@ pub struct DataDir {
 /// The identity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Generated when the cluster is bootstrapped.
+    /// The cluster's id, which is generated when the cluster is bootstrapped.
     pub cluster: Uuid,
     pub node: NodeId,
 }
@@ -81,20 +83,20 @@ pub struct Identity {
 /// Why a data directory can't be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
-    /// Stop the other process, or choose another directory.
+    /// Another process holds the lock. Stop that process, or choose another directory.
     #[error("{} is in use by another process", path.display())]
     InUse { path: PathBuf },
-    /// Choose another directory.
+    /// The directory contains files that no node has written. Choose another directory.
     #[error("{} is not a data directory: it contains {}", path.display(), found.display())]
     NotOurs {
         path: PathBuf,
-        /// An unexpected name in it.
+        /// The name of one unexpected file in the directory.
         found: PathBuf,
     },
-    /// Use the version of this program that wrote it.
+    /// The directory has an unsupported format. Use the version of this program that wrote it.
     #[error("{} has format version {found}, this program supports version {FORMAT_VERSION}", file.display())]
     Version { file: PathBuf, found: u32 },
-    /// Restore the file, replace the node, or run `repl recover`.
+    /// A file is corrupt. Restore the file, replace the node, or run `repl recover`.
     #[error("{} is damaged: {what}", file.display())]
     Damaged { file: PathBuf, what: String },
     #[error("{}: {doing}", path.display())]
@@ -114,19 +116,22 @@ impl DataDir {
     /// [`DataDirError::InUse`], [`DataDirError::NotOurs`], [`DataDirError::Io`].
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         create_directory(path).map_err(io_error("cannot create", path))?;
-        refuse_foreign(path)?;
+        reject_foreign_files(path)?;
+
         let lock = DirectoryLock::acquire(path).map_err(io_error("cannot lock", path))?;
         let lock = lock.ok_or_else(|| DataDirError::InUse { path: path.to_owned() })?;
         let dir = Self { path: path.to_owned(), _lock: lock };
+
         create_directory(&dir.incoming_dir()).map_err(io_error("cannot create", &dir.incoming_dir()))?;
         Ok(dir)
     }
 
-    /// Whether a directory is free for a new node, if its log is blank: it has no identity, no store, and no foreign files.
+    /// Whether a directory has no identity, no store, and no foreign files. A new node can use such a directory if the
+    /// log in it is blank too.
     pub(crate) fn is_vacant(path: &Path) -> bool {
         !path.join(NODE).exists()
             && !path.join(STATE).exists()
-            && !matches!(refuse_foreign(path), Err(DataDirError::NotOurs { .. }))
+            && !matches!(reject_foreign_files(path), Err(DataDirError::NotOurs { .. }))
     }
 
     /// The disk space that the log and the store take.
@@ -138,14 +143,14 @@ impl DataDir {
         super::Log::exists(&path.join(LOG))
     }
 
-    /// The node's identity. `None` until it belongs to a cluster.
+    /// Reads the node's identity. Returns `None` until the node belongs to a cluster.
     ///
     /// # Errors
     /// [`DataDirError::Version`], [`DataDirError::Damaged`], [`DataDirError::Io`].
     pub fn identity(&self) -> Result<Option<Identity>, DataDirError> {
         let file = self.path.join(NODE);
         match fs::read_to_string(&file) {
-            Ok(text) => decode(&file, &text).map(Some),
+            Ok(text) => node_file::decode(&file, &text).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(damaged(&file, "it is not text".into())),
             Err(error) => Err(io_error("cannot read", &file)(error)),
@@ -158,37 +163,43 @@ impl DataDir {
     /// [`DataDirError::Io`].
     pub fn write_identity(&self, identity: &Identity) -> Result<(), DataDirError> {
         let file = self.path.join(NODE);
-        write_atomically(&file, |out| out.write_all(encode(identity).as_bytes()))
+        write_atomically(&file, |out| out.write_all(node_file::encode(identity).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
 
-    /// Notes that the node is no longer a member. The note is void once the directory has another identity.
+    /// Records that the cluster has removed this node. The marker applies only to the directory's current identity.
     pub(crate) fn mark_removed(&self) -> Result<(), DataDirError> {
-        let (file, Some(identity)) = (self.path.join(REMOVED), self.identity()?) else { return Ok(()) };
-        write_atomically(&file, |out| out.write_all(encode(&identity).as_bytes()))
+        let Some(identity) = self.identity()? else { return Ok(()) };
+        let file = self.path.join(REMOVED);
+        write_atomically(&file, |out| out.write_all(node_file::encode(&identity).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
 
-    /// Deletes the data of a node that is [marked](Self::mark_removed), and returns whether it is. Its identity stays until a
-    /// new one replaces it, so after a crash the next call does the rest.
+    /// Deletes the node's data if the node is [marked as removed](Self::mark_removed), and returns whether it is
+    /// marked. The identity stays until a new one replaces it, so the next call finishes a deletion that a crash
+    /// interrupted.
     pub(crate) fn discard_if_removed(&self) -> Result<bool, DataDirError> {
         let marked = fs::read_to_string(self.path.join(REMOVED)).ok();
-        if marked.is_none() || marked != self.identity()?.as_ref().map(encode) {
+        if marked.is_none() || marked != self.identity()?.as_ref().map(node_file::encode) {
             return Ok(false);
         }
+
         for entry in fs::read_dir(&self.path).map_err(io_error("cannot read", &self.path))? {
             let entry = entry.map_err(io_error("cannot read", &self.path))?;
-            let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let path = entry.path();
             if [LOG, STATE].contains(&&*name) || name.starts_with(DAMAGED_STATE_PREFIX) {
                 fs::remove_dir_all(&path).map_err(io_error("cannot remove", &path))?;
             } else if [PEERS, FORMATS].contains(&&*name) {
                 fs::remove_file(&path).map_err(io_error("cannot remove", &path))?;
             }
         }
-        sync_directory(&self.path).map(|()| true).map_err(io_error("cannot write", &self.path))
+
+        sync_directory(&self.path).map_err(io_error("cannot write", &self.path))?;
+        Ok(true)
     }
 
-    /// Notes that a leader has contradicted the node's history. The note is void once the directory has another identity.
+    /// Records that a leader has contradicted the node's history. The marker applies only to the current identity.
     pub(crate) fn mark_diverged(&self) -> Result<(), DataDirError> {
         let file = self.path.join(DIVERGED);
         write_atomically(&file, |out| out.write_all(&fs::read(self.path.join(NODE))?))
@@ -200,7 +211,7 @@ impl DataDir {
         read(DIVERGED).is_some_and(|marked| Some(marked) == read(NODE))
     }
 
-    /// Notes, durably, that this node is creating a cluster.
+    /// Durably records that this node is creating a cluster.
     pub(crate) fn mark_founding(&self) -> Result<(), DataDirError> {
         let file = self.path.join(FOUNDING);
         fs::write(&file, "").and_then(|()| sync_directory(&self.path)).map_err(io_error("cannot write", &file))
@@ -224,9 +235,11 @@ impl DataDir {
         &self.path
     }
 
-    /// Whether its disk lacks even the little that a start writes. Asks by writing, since some free space is only for root.
+    /// Whether the disk is too full for the few small files that a starting node writes. This is tested with a real
+    /// write, because some of the free space may be available only to root.
     pub(crate) fn is_full(&self) -> bool {
-        let probe = tempfile::tempfile_in(&self.path).and_then(|mut file| file.write_all(&vec![0; START_BYTES]));
+        let probe =
+            tempfile::tempfile_in(&self.path).and_then(|mut file| file.write_all(&vec![0; STARTUP_WRITE_BYTES]));
         probe.is_err_and(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
 
@@ -234,44 +247,44 @@ impl DataDir {
         Ballast(self.path.join(BALLAST))
     }
 
-    /// For the Raft log.
+    /// The directory of the Raft log.
     #[must_use]
     pub fn log_dir(&self) -> PathBuf {
         self.path.join(LOG)
     }
 
-    /// For the checkpoint store.
+    /// The directory of the checkpoint store.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
         self.path.join(STATE)
     }
 
-    /// For files that are being received. The directory exists.
+    /// The directory for files that are being received from other nodes. [`Self::open`] has created it.
     #[must_use]
     pub fn incoming_dir(&self) -> PathBuf {
         self.path.join(INCOMING)
     }
 
-    /// For files that other nodes fetch. The directory may not exist.
+    /// The directory for exported backups. It may not exist.
     #[must_use]
     pub fn export_dir(&self) -> PathBuf {
         self.path.join(EXPORT)
     }
 
-    /// For the bootstrap plan that the initial nodes of a cluster agree on.
+    /// The file that stores the bootstrap plan: the list of initial members on which a new cluster's nodes agree.
     #[must_use]
     pub fn plan_file(&self) -> BootstrapPlanFile {
         BootstrapPlanFile(self.path.join(PLAN))
     }
 
-    /// The last known addresses of the other nodes, for use before consensus runs. Empty if they can't be read: they only
-    /// speed things up.
+    /// The last known addresses of the other nodes, for use before consensus runs. The addresses are only an
+    /// optimization, so an unreadable file yields an empty list.
     #[must_use]
     pub fn peers(&self) -> Vec<String> {
         Self::peers_at(&self.path)
     }
 
-    /// As [`Self::peers`], without opening the directory.
+    /// Like [`Self::peers`], but doesn't open or lock the data directory.
     pub(crate) fn peers_at(path: &Path) -> Vec<String> {
         let text = fs::read_to_string(path.join(PEERS)).unwrap_or_default();
         text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect()
@@ -287,38 +300,41 @@ impl DataDir {
         write_atomically(&file, |out| out.write_all(text.as_bytes())).map_err(io_error("cannot write", &file))
     }
 
-    /// The newest format version that each other node can read, as last known. Empty if the file can't be read or is
-    /// damaged: then the nodes are asked.
+    /// The newest format version that each other node can read, as last known. The map is empty if the file is
+    /// unreadable or damaged, and the nodes then have to be asked again.
     pub(crate) fn formats(&self) -> BTreeMap<NodeId, u8> {
         let text = fs::read_to_string(self.path.join(FORMATS)).unwrap_or_default();
         let entry = |line: &str| {
             let (node, format) = line.strip_prefix("node ")?.split_once(' ')?;
             Some((NodeId::new(node.parse().ok()?), format.parse().ok()?))
         };
+
+        // Encoding the result again and comparing it with the file verifies the checksum.
         let formats = text.lines().filter_map(entry).collect();
         if encode_formats(&formats) == text { formats } else { BTreeMap::new() }
     }
 
-    /// Saves them, durably.
+    /// Durably saves the map that [`Self::formats`] returns.
     pub(crate) fn save_formats(&self, formats: &BTreeMap<NodeId, u8>) -> Result<(), DataDirError> {
         let file = self.path.join(FORMATS);
         write_atomically(&file, |out| out.write_all(encode_formats(formats).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
 
-    /// By format, when a release that can't read it last ran in the cluster. Each release writes the file anew, with the
-    /// formats that it knows. Empty if it is missing or damaged.
+    /// For each data format, the last time at which the cluster ran a release that can't read that format. Each release
+    /// rewrites the file with the formats that it knows. The map is empty if the file is missing or damaged.
     pub(crate) fn upgraded_at(&self) -> BTreeMap<FormatVersion, Timestamp> {
         let text = fs::read_to_string(self.path.join(UPGRADED)).unwrap_or_default();
         let entry = |line: &str| {
             let (format, at) = line.strip_prefix("format ")?.split_once(" since ")?;
             Some((FormatVersion::new(format.parse().ok()?)?, Timestamp::from_millis(at.parse().ok()?)))
         };
+
         let times = text.lines().filter_map(entry).collect();
         if encode_upgraded(&times) == text { times } else { BTreeMap::new() }
     }
 
-    /// Saves them, durably.
+    /// Durably saves the map that [`Self::upgraded_at`] returns.
     pub(crate) fn save_upgraded_at(&self, times: &BTreeMap<FormatVersion, Timestamp>) -> Result<(), DataDirError> {
         let file = self.path.join(UPGRADED);
         write_atomically(&file, |out| out.write_all(encode_upgraded(times).as_bytes()))
@@ -341,12 +357,13 @@ fn with_checksum(lines: &str) -> String {
     format!("{lines}crc32c {:08x}\n", crc32c::crc32c(lines.as_bytes()))
 }
 
-/// A file with the bootstrap plan that a node accepted before its cluster formed. Cheap to clone. [`DataDir`] locks it.
+/// The file with the bootstrap plan that a node accepted before its cluster formed. The handle is cheap to clone. The
+/// lock of the [`DataDir`] protects the file.
 #[derive(Clone, Debug)]
 pub struct BootstrapPlanFile(PathBuf);
 
 impl BootstrapPlanFile {
-    /// The plan, if there is one.
+    /// Reads the encoded plan. Returns `None` if no plan is saved.
     ///
     /// # Errors
     /// [`DataDirError::Io`].
@@ -389,22 +406,24 @@ fn remove_durably(file: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Refuses directories with unexpected files, unless they have an identity: then the operator may keep other files there.
-fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
+/// Rejects a directory that contains unexpected files. Once a directory has a `node.json`, the operator may keep other
+/// files in it.
+fn reject_foreign_files(path: &Path) -> Result<(), DataDirError> {
     let cannot_read = || io_error("cannot read", path);
     if path.join(NODE).exists() {
         return Ok(());
     }
+
     for entry in fs::read_dir(path).map_err(cannot_read())? {
         let name = entry.map_err(cannot_read())?.file_name();
-        if !is_ours(&name) {
+        if !is_known_file(&name) {
             return Err(DataDirError::NotOurs { path: path.to_owned(), found: name.into() });
         }
     }
     Ok(())
 }
 
-fn is_ours(name: &OsStr) -> bool {
+fn is_known_file(name: &OsStr) -> bool {
     [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, FORMATS, UPGRADED, PLAN, ADMIN, BALLAST, LOST_AND_FOUND]
         .iter()
         .any(|ours| name == *ours)
@@ -413,51 +432,6 @@ fn is_ours(name: &OsStr) -> bool {
         || name == FOUNDING
         || [NODE, PLAN, PEERS, FORMATS, UPGRADED].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX) || SetAside::is_known_name(name))
-}
-
-/// The version of any `node.json`.
-#[derive(Deserialize)]
-struct AnyVersion {
-    format: u32,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NodeFile {
-    format: u32,
-    cluster: String,
-    node: NodeId,
-    /// Covers cluster and node, so that a flipped bit doesn't change the node's identity.
-    crc32c: String,
-}
-
-impl NodeFile {
-    fn new(identity: &Identity) -> Self {
-        let cluster = identity.cluster.to_string();
-        let crc = crc32c::crc32c(format!("{cluster} {}", identity.node).as_bytes());
-        Self { format: FORMAT_VERSION, cluster, node: identity.node, crc32c: format!("{crc:08x}") }
-    }
-}
-
-fn encode(identity: &Identity) -> String {
-    let text = serde_json::to_string_pretty(&NodeFile::new(identity)).expect("numbers and text are JSON");
-    text + "\n"
-}
-
-fn decode(file: &Path, text: &str) -> Result<Identity, DataDirError> {
-    let not_json = |error: serde_json::Error| damaged(file, error.to_string());
-    let AnyVersion { format } = serde_json::from_str(text).map_err(not_json)?;
-    if format != FORMAT_VERSION {
-        return Err(DataDirError::Version { file: file.to_owned(), found: format });
-    }
-    let node_file: NodeFile = serde_json::from_str(text).map_err(not_json)?;
-    let cluster = Uuid::try_parse(&node_file.cluster).map_err(|error| damaged(file, error.to_string()))?;
-    let identity = Identity { cluster, node: node_file.node };
-    if NodeFile::new(&identity).crc32c == node_file.crc32c {
-        Ok(identity)
-    } else {
-        Err(damaged(file, "cluster and node don't match their checksum".into()))
-    }
 }
 
 fn damaged(file: &Path, what: String) -> DataDirError {
@@ -565,7 +539,7 @@ mod tests {
         let dir = temporary();
         let data = DataDir::open(dir.path()).expect("opens");
         let file = dir.path().join(NODE);
-        let whole = encode(&IDENTITY).into_bytes();
+        let whole = node_file::encode(&IDENTITY).into_bytes();
         let check = |bytes: &[u8], what: &str| {
             fs::write(&file, bytes).expect("writes");
             match data.identity() {
@@ -592,7 +566,7 @@ mod tests {
         let file = dir.path().join(NODE);
         fs::write(&file, r#"{"format": 1, "anything": true}"#).expect("writes");
         assert!(matches!(data.identity(), Err(DataDirError::Version { found: 1, .. })));
-        fs::write(&file, encode(&IDENTITY).replace("\"node\"", "\"extra\": 1, \"node\"")).expect("writes");
+        fs::write(&file, node_file::encode(&IDENTITY).replace("\"node\"", "\"extra\": 1, \"node\"")).expect("writes");
         assert!(matches!(data.identity(), Err(DataDirError::Damaged { what, .. }) if what.contains("extra")));
     }
 }
