@@ -3,7 +3,8 @@
 use super::chunk::{Chunk, ChunkBuffer};
 use crate::domain::{Position, Timestamp, TopicName};
 
-/// A smaller frame is copied into each of its logs, so that it can be batched.
+/// The minimum size of a frame whose memory is shared between logs. A smaller frame is copied into each log, so that it
+/// can be batched.
 pub(super) const SHARED_BYTES_MIN: usize = 2 * 1024;
 
 /// Node-local event number. Unlike a message position it is unique: a topic deletion reuses the previous position.
@@ -29,7 +30,7 @@ pub(super) struct FrameInfo {
 struct Frame {
     serial: Serial,
     position: Position,
-    /// Where its bytes end.
+    /// The offset in the buffer at which the frame ends.
     end: usize,
 }
 
@@ -41,16 +42,17 @@ pub(super) struct Frames<B> {
     is_shared: bool,
     /// The time of the oldest message.
     oldest: Option<Timestamp>,
-    /// The topic of all frames, if they have the same.
+    /// The topic of the frames, if they all belong to the same topic.
     topic: Option<TopicName>,
 }
 
 /// The bytes of a frame that is added to a log.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FrameBytes<'a> {
-    /// To be copied into a batch.
+    /// Bytes that the log copies into a batch.
     Own(&'a [u8]),
-    /// A batch of its own, whose memory several logs share. It is counted where it was made.
+    /// A frame that forms a batch of its own, and whose memory several logs share. The producer counts it against the
+    /// memory budget once.
     Shared(&'a Chunk),
 }
 
@@ -79,7 +81,7 @@ pub(super) type Batch = Frames<Chunk>;
 pub(super) struct BatchSlice {
     pub(super) chunk: Chunk,
     pub(super) frames: usize,
-    /// The time of the oldest message of the batch that they come from.
+    /// The publish time of the oldest message in the batches that these frames come from.
     pub(super) oldest: Option<Timestamp>,
     /// The serial number and position of the last frame.
     pub(super) serial: Serial,
@@ -101,8 +103,9 @@ impl<B: AsRef<[u8]>> Frames<B> {
         self.index.get(self.count_until(after)).map(|frame| frame.serial)
     }
 
-    /// Copies the frames that follow those in `out`, up to and including `until`, as long as it stays within `bytes_max`. A
-    /// larger frame is copied if it is empty. Returns the serial number of the next frame, if it has copied some and has more.
+    /// Appends to `out` the frames after its last frame, up to and including `until`, as long as `out` stays within
+    /// `bytes_max`. An empty `out` accepts one frame of any size. Returns the serial number of this batch's next frame,
+    /// or `None` if nothing was copied or no frame is left.
     pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<Serial> {
         let skipped = self.count_until(out.serial);
         let start = self.end_of(skipped);
@@ -111,6 +114,7 @@ impl<B: AsRef<[u8]>> Frames<B> {
         let fitting = rest.partition_point(|frame| frame.serial <= until && frame.end - start <= space);
         let frames = if out.frames == 0 { fitting.max(1) } else { fitting };
         let last = rest.get(frames.checked_sub(1)?).filter(|frame| frame.serial <= until)?;
+
         out.buffer.push(self.buffer.as_ref().get(start..last.end)?);
         if out.frames == 0 {
             out.topic.clone_from(&self.topic);
@@ -119,7 +123,9 @@ impl<B: AsRef<[u8]>> Frames<B> {
         }
         out.frames += frames;
         out.oldest = out.oldest.into_iter().chain(self.oldest).min();
-        (out.serial, out.position) = (last.serial, last.position);
+        out.serial = last.serial;
+        out.position = last.position;
+
         rest.get(frames).map(|next| next.serial)
     }
 
@@ -150,37 +156,43 @@ impl Merged {
         Self { buffer: ChunkBuffer::default(), frames: 0, oldest: None, topic: None, serial, position: Position::ZERO }
     }
 
-    /// The next frame comes after this one.
+    /// The serial number after which the next frame must be copied.
     pub(super) fn serial(&self) -> Serial {
         self.serial
     }
 
-    /// `None` if it has no frame.
+    /// Returns the collected frames, or `None` if there are none.
     pub(super) fn finish(self) -> Option<BatchSlice> {
         let Self { buffer, frames, oldest, topic, serial, position } = self;
-        (frames > 0).then(|| BatchSlice { chunk: buffer.freeze().with_topic(topic), frames, oldest, serial, position })
+        if frames == 0 {
+            return None;
+        }
+        Some(BatchSlice { chunk: buffer.freeze().with_topic(topic), frames, oldest, serial, position })
     }
 }
 
 impl OpenBatch {
-    pub(super) fn new(at: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) -> Self {
-        let (buffer, is_shared) = match frame {
+    pub(super) fn new(info: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) -> Self {
+        let is_shared = matches!(frame, FrameBytes::Shared(_));
+        let buffer = match frame {
             FrameBytes::Own(bytes) => {
                 let mut buffer = ChunkBuffer::with_capacity(bytes.len());
                 buffer.push(bytes);
-                (OpenBuffer::Own(buffer), false)
+                OpenBuffer::Own(buffer)
             }
-            FrameBytes::Shared(chunk) => (OpenBuffer::Shared(chunk.clone()), true),
+            FrameBytes::Shared(chunk) => OpenBuffer::Shared(chunk.clone()),
         };
+
         let mut batch = Self { buffer, index: Vec::new(), is_shared, oldest: None, topic: topic.cloned() };
-        batch.add_to_index(at);
+        batch.add_to_index(info);
         batch
     }
 
-    /// Adds a frame, unless it is shared or the batch would exceed `bytes_max`.
+    /// Adds a frame to the batch. Returns `false` if the frame or the batch is shared between logs, or if the batch
+    /// would exceed `bytes_max`.
     pub(super) fn try_push(
         &mut self,
-        at: FrameInfo,
+        info: FrameInfo,
         topic: Option<&TopicName>,
         frame: FrameBytes<'_>,
         bytes_max: usize,
@@ -191,10 +203,11 @@ impl OpenBatch {
             }
             _ => return false,
         }
+
         if self.topic.as_ref() != topic {
             self.topic = None;
         }
-        self.add_to_index(at);
+        self.add_to_index(info);
         true
     }
 
@@ -229,7 +242,7 @@ impl Batch {
         self.buffer.http_chunk().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
     }
 
-    /// The part of that which other logs share.
+    /// The part of [`Self::memory_bytes`] that is shared with other logs.
     pub(super) fn shared_bytes(&self) -> usize {
         if self.is_shared { self.buffer.http_chunk().len() } else { 0 }
     }
@@ -238,7 +251,11 @@ impl Batch {
     pub(super) fn after(&self, after: Serial) -> Option<BatchSlice> {
         let skipped = self.count_until(after);
         let frames = self.len() - skipped;
-        let last = self.index.last().filter(|_| frames > 0)?;
+        if frames == 0 {
+            return None;
+        }
+
+        let last = self.index.last()?;
         let chunk = match self.end_of(skipped) {
             0 => self.buffer.clone(),
             start => Chunk::from(self.buffer.as_ref().get(start..)?),

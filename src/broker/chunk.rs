@@ -5,16 +5,16 @@ use bytes::Bytes;
 use crate::domain::TopicName;
 
 /// Complete SSE blocks (events or comments), framed as an HTTP/1.1 chunk (RFC 9112, section 7.1), so that all HTTP/1.1
-/// connections write the same bytes in one piece; others write only the blocks.
+/// connections can write the same contiguous bytes. Other connections write the blocks without the framing.
 #[derive(Clone, Debug)]
 pub struct Chunk {
     bytes: Bytes,
-    /// The offset of the blocks.
+    /// The offset of the first SSE block, after the line with the chunk's size.
     start: usize,
     topic: Option<TopicName>,
 }
 
-/// Ends a chunk.
+/// The terminator of an HTTP/1.1 chunk.
 const END: &[u8] = b"\r\n";
 
 impl Chunk {
@@ -35,12 +35,12 @@ impl Chunk {
         &self.bytes
     }
 
-    /// As [`Self::http_chunk`], for a writer that may have to keep the bytes.
+    /// Like [`Self::http_chunk`], but returns reference-counted bytes that a writer can keep.
     pub(crate) fn http_chunk_bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The topic that all its events belong to, if that is known.
+    /// The topic to which all of the chunk's events belong, if that is known.
     pub(crate) fn topic(&self) -> Option<&TopicName> {
         self.topic.as_ref()
     }
@@ -49,8 +49,8 @@ impl Chunk {
         Self { topic, ..self }
     }
 
-    /// The same chunk, which keeps `guard` until its last clone is dropped.
-    pub(super) fn holding<G: Send + 'static>(self, guard: G) -> Self {
+    /// Attaches `guard` to the chunk, so that the guard is dropped with the chunk's last clone.
+    pub(super) fn with_guard<G: Send + 'static>(self, guard: G) -> Self {
         struct Guarded<G> {
             bytes: Bytes,
             _guard: G,
@@ -91,19 +91,19 @@ impl AsRef<[u8]> for Chunk {
 /// A chunk to which blocks are still added.
 #[derive(Debug)]
 pub struct ChunkBuffer {
-    /// Space for the size, then the blocks.
+    /// A placeholder for the chunk's size line, followed by the SSE blocks.
     bytes: Vec<u8>,
 }
 
-/// Space for the size: up to 4 GiB in hexadecimal, and the end of the line.
-const SIZE_SPACE: &[u8] = b"00000000\r\n";
+/// The placeholder for a chunk's size line. It has room for sizes below 4 GiB in hexadecimal.
+const SIZE_PLACEHOLDER: &[u8] = b"00000000\r\n";
 
 impl ChunkBuffer {
-    /// With capacity for `len` bytes of blocks.
+    /// Creates an empty buffer with capacity for `len` bytes of SSE blocks.
     #[must_use]
     pub fn with_capacity(len: usize) -> Self {
-        let mut bytes = Vec::with_capacity(SIZE_SPACE.len() + len + END.len());
-        bytes.extend_from_slice(SIZE_SPACE);
+        let mut bytes = Vec::with_capacity(SIZE_PLACEHOLDER.len() + len + END.len());
+        bytes.extend_from_slice(SIZE_PLACEHOLDER);
         Self { bytes }
     }
 
@@ -114,7 +114,7 @@ impl ChunkBuffer {
     /// The size of the blocks in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.bytes.len() - SIZE_SPACE.len()
+        self.bytes.len() - SIZE_PLACEHOLDER.len()
     }
 
     #[must_use]
@@ -125,13 +125,14 @@ impl ChunkBuffer {
     /// Completes the chunk. It must not be empty, since an empty chunk ends the body.
     #[must_use]
     pub fn freeze(mut self) -> Chunk {
-        // Right before the blocks, without leading zeros, which some clients may not accept.
+        // The size goes directly before the blocks, without leading zeros, which some clients may not accept.
         let size = format!("{:x}\r\n", self.len());
-        let start = SIZE_SPACE.len() - size.len();
-        if let Some(space) = self.bytes.get_mut(start..SIZE_SPACE.len()) {
+        let start = SIZE_PLACEHOLDER.len() - size.len();
+        if let Some(space) = self.bytes.get_mut(start..SIZE_PLACEHOLDER.len()) {
             space.copy_from_slice(size.as_bytes());
         }
         self.bytes.extend_from_slice(END);
+
         // A chunk may be kept for a while, and the spare capacity of a vector could double its size.
         self.bytes.shrink_to_fit();
         Chunk { bytes: Bytes::from(self.bytes).slice(start..), start: size.len(), topic: None }
@@ -140,13 +141,13 @@ impl ChunkBuffer {
 
 impl Default for ChunkBuffer {
     fn default() -> Self {
-        Self { bytes: SIZE_SPACE.to_vec() }
+        Self { bytes: SIZE_PLACEHOLDER.to_vec() }
     }
 }
 
 impl AsRef<[u8]> for ChunkBuffer {
     fn as_ref(&self) -> &[u8] {
-        self.bytes.get(SIZE_SPACE.len()..).expect("the space for the size stays")
+        self.bytes.get(SIZE_PLACEHOLDER.len()..).expect("the space for the size stays")
     }
 }
 

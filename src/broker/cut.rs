@@ -1,15 +1,17 @@
 //! The last event of a raw stream that ends before its topic is complete.
 //!
-//! The SDKs of language models take the end of a stream for the end of the answer. They all fail on `event: error` with a member
-//! `error`, and show its `message`. The event has no id: whoever resumes gets the same news again, or what they have missed.
+//! The SDKs of language models treat the end of a stream as the end of the answer. They all fail on an `event: error`
+//! whose data has an `error` field, and show that field's `message`. The event has no id, so a client that resumes gets
+//! either the same error again or the messages that it has missed.
 
 use serde_json::json;
 
 use super::frame::{AuthReason, json_line};
 
-/// No publisher can use this type.
+/// The first line of the error event. Publishers can't use the event type `error`, so this line identifies the event.
 const FIRST_LINE: &str = "event: error\n";
 
+/// The reason why a raw stream ends before its topic is complete.
 #[derive(Clone, Debug)]
 pub(crate) enum Cut {
     Stopping,
@@ -18,7 +20,8 @@ pub(crate) enum Cut {
     Auth(AuthReason),
     Gap,
     Deleted,
-    /// By a final message that [says so](crate::domain::Headers::for_cut). `cause` is its value.
+    /// The topic's final message has [headers](crate::domain::Headers::for_cut) that mark the topic as incomplete.
+    /// `cause` is that message's value.
     Ended {
         reason: String,
         cause: Option<String>,
@@ -47,16 +50,18 @@ impl Cut {
             Self::Ended { reason, .. } if reason == "idle" => ("idle", "The writer fell silent (`endAfterSeconds`)."),
             Self::Ended { reason, cause } => (reason.as_str(), cause.as_deref().unwrap_or("The writer has failed.")),
         };
+
         let kind = format!("urn:repl:problem:{code}");
         let error = json!({
             "type": kind, "title": title, "status": status, "code": code, "reason": reason, "detail": detail, "message": detail,
         });
+
         out.push_str(FIRST_LINE);
         json_line(out, |out| out.push_str(&json!({ "error": error }).to_string()));
         out.push('\n');
     }
 
-    /// Where the first cut among these events ends.
+    /// The offset at which the first error event in `events` ends, if there is one.
     pub(crate) fn end_in(events: &[u8]) -> Option<usize> {
         let mut lines = events.split_inclusive(|byte| *byte == b'\n').scan(0, |end, line| {
             *end += line.len();

@@ -10,17 +10,17 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::BrokerShared;
 use super::registry::Registry;
 use super::topic_log::TopicLog;
+use super::{BrokerShared, wake_all};
 
 /// Work for the background task. The queue is implicitly bounded: a subscription's waker is in one list at most, and a
 /// log sends one job for each of its rounds.
 #[derive(Debug)]
 pub(super) enum Job {
     Wake(Vec<Waker>),
-    /// Flush the log after this time, unless the round has ended by then. The time counts from when the job is taken: if
-    /// the task runs late, so do the subscribers.
+    /// Flushes `log` after the delay `within`, unless `round` has ended by then. The delay counts from when the task
+    /// receives the job, because if this task runs late, so do the subscribers' tasks.
     FlushAfter {
         log: Arc<TopicLog>,
         round: u64,
@@ -35,17 +35,18 @@ pub struct FlushTimer {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     jobs: mpsc::UnboundedReceiver<Job>,
-    /// Sorted by due time. The number distinguishes flushes that are due at the same time.
+    /// The scheduled flushes, each with its log and round. The key is the due time, with a timer id to break ties.
     timers: BTreeMap<(Instant, u64), (Arc<TopicLog>, u64)>,
-    number: u64,
+    last_timer_id: u64,
 }
 
 impl FlushTimer {
     pub(super) fn new(shared: Arc<BrokerShared>, registry: Arc<Registry>, jobs: mpsc::UnboundedReceiver<Job>) -> Self {
-        Self { shared, registry, jobs, timers: BTreeMap::new(), number: 0 }
+        Self { shared, registry, jobs, timers: BTreeMap::new(), last_timer_id: 0 }
     }
 
-    /// Runs until every handle to the broker is dropped. If it is dropped earlier, rounds never time out.
+    /// Runs until every handle to the broker is dropped. If this future is dropped earlier, flush timeouts no longer
+    /// fire.
     pub async fn run(mut self) {
         loop {
             let due = self.timers.first_key_value().map(|((due, _), _)| *due);
@@ -54,7 +55,7 @@ impl FlushTimer {
                     Some(job) => self.handle(job),
                     None => return,
                 },
-                () = until(due) => self.flush_due(),
+                () = sleep_until_due(due) => self.flush_due(),
             }
         }
     }
@@ -68,11 +69,11 @@ impl FlushTimer {
 
     fn handle(&mut self, job: Job) {
         match job {
-            Job::Wake(wakers) => wakers.into_iter().for_each(Waker::wake),
+            Job::Wake(wakers) => wake_all(wakers),
             Job::FlushAfter { log, round, within } => {
                 let due = Instant::now() + within;
-                self.number += 1;
-                self.timers.insert((due, self.number), (log, round));
+                self.last_timer_id += 1;
+                self.timers.insert((due, self.last_timer_id), (log, round));
             }
             Job::Trim => self.trim(),
         }
@@ -80,12 +81,15 @@ impl FlushTimer {
 
     fn flush_due(&mut self) {
         let now = Instant::now();
-        let mut wake = Vec::new();
-        while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().0 <= now) {
+        let mut wakers = Vec::new();
+        while let Some(timer) = self.timers.first_entry()
+            && timer.key().0 <= now
+        {
             let (log, round) = timer.remove();
-            log.force_flush(round, &mut wake);
+            log.force_flush(round, &mut wakers);
         }
-        wake.into_iter().for_each(Waker::wake);
+        wake_all(wakers);
+
         self.trim();
     }
 
@@ -95,11 +99,13 @@ impl FlushTimer {
         if !self.shared.is_over_budget() {
             return;
         }
+
         let goal = self.shared.options.budget_bytes_max / 4 * 3;
         // Serial numbers count the events of all logs, so the lowest is the oldest.
         let mut logs: Vec<_> =
             self.registry.logs().into_iter().filter_map(|log| Some((log.last_flushed_serial()?, log))).collect();
         logs.sort_unstable_by_key(|(serial, _)| *serial);
+
         for (_, log) in logs {
             if self.shared.counters.buffered_bytes() <= goal {
                 break;
@@ -109,7 +115,7 @@ impl FlushTimer {
     }
 }
 
-async fn until(due: Option<Instant>) {
+async fn sleep_until_due(due: Option<Instant>) {
     match due {
         Some(due) => sleep_until(due).await,
         None => std::future::pending().await,

@@ -18,10 +18,11 @@ use crate::domain::{Cursor, Epoch, MemberData, Message, Position, Timestamp, Top
 use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};
 
-/// Keeps proxies from closing a quiet stream. Clients ignore it.
+/// An empty SSE comment, which keeps proxies from closing a quiet stream. Clients ignore it.
 pub const COMMENT: &str = ":\n";
 
-/// A comment that stands for the last part of an event in a raw stream. Its position follows.
+/// The prefix of the SSE comment that replaces the last part of a multi-part event in a raw stream. The part's position
+/// follows the prefix.
 const LAST_PART: &str = ": parts up to ";
 
 /// Payload format: the content of a message's `data:` field.
@@ -29,18 +30,19 @@ const LAST_PART: &str = ": parts up to ";
 pub enum PayloadFormat {
     /// The whole message, as JSON.
     Full,
-    /// Only the value.
+    /// Only the message's value.
     Value,
 }
 
-/// A [`PayloadFormat`], or one of those that came after that type was released.
+/// How a stream encodes messages. This extends [`PayloadFormat`], which is public and can't gain variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Encoding {
     Full,
     Value,
-    /// As `Value`, but a string without its quotes.
+    /// Like `Value`, but a JSON string is sent as plain text.
     Text,
-    /// As `Text`, without control events. What a reader must know is a [`Cut`].
+    /// Like `Text`, but without control events. A problem such as a gap ends the stream with an error event (see
+    /// [`Cut`]).
     Raw,
 }
 
@@ -89,7 +91,7 @@ pub enum Control<'a> {
     /// `repl.topic`: a topic was deleted.
     Topic {
         topic: &'a TopicName,
-        /// Always true.
+        /// This field is always `true`.
         deleted: bool,
     },
     /// `repl.presence`: the full list of users present in a topic.
@@ -99,10 +101,10 @@ pub enum Control<'a> {
         version: u64,
         members: Vec<MemberBody<'a>>,
     },
-    /// `repl.presence`: a change to that list.
+    /// `repl.presence`: a change to the list of users present in a topic.
     Presence {
         topic: &'a TopicName,
-        /// Rises with every change.
+        /// The version of the member list, which increases with every change.
         version: u64,
         joined: Vec<MemberBody<'a>>,
         /// Members whose data has changed.
@@ -112,7 +114,7 @@ pub enum Control<'a> {
     /// `repl.presence`: whether a user that the stream follows is online.
     Status {
         user: &'a UserId,
-        /// Rises with every change.
+        /// The version of the user's status, which increases with every change.
         version: u64,
         online: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,7 +122,8 @@ pub enum Control<'a> {
     },
     /// `repl.auth`: the permission to read the stream has ended, and so does the stream.
     Auth { reason: AuthReason },
-    /// `repl.move`: the client should continue at one of these nodes. If there are none, any will do, also this one.
+    /// `repl.move`: the client should reconnect to one of `nodes`. If the list is empty, it may use any node, including
+    /// this one.
     Move {
         /// Client URLs of nodes to continue at.
         nodes: &'a [String],
@@ -133,7 +136,7 @@ pub enum Control<'a> {
 #[derive(Clone, Debug, Serialize)]
 pub struct MemberBody<'a> {
     id: &'a UserId,
-    /// RFC 3339, with milliseconds.
+    /// When the member joined, in RFC 3339 format with milliseconds.
     since: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
@@ -149,13 +152,13 @@ impl<'a> From<&'a PresentUser> for MemberBody<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GapReason {
-    /// The topic no longer keeps them.
+    /// The topic no longer retains the messages.
     Retention,
     /// The cursor belongs to another epoch, that is, a different cluster history.
     Epoch,
-    /// The client was too slow, and the topic no longer keeps them.
+    /// The client read too slowly, and the topic no longer retains the messages.
     Overrun,
-    /// They were deleted with their topic. There may be a new one of the same name.
+    /// The messages were deleted with their topic. A new topic with the same name may exist.
     Recreated,
 }
 
@@ -208,27 +211,41 @@ pub fn message(message: &Message, epoch: Epoch, format: PayloadFormat, out: &mut
     message_as(message, epoch, format.into(), out);
 }
 
-/// As [`message`], in any encoding.
+/// Like [`message`], but accepts any [`Encoding`].
 pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, out: &mut String) {
-    let (id, value) = (Cursor { epoch, position: message.position }, message.value.as_str());
+    let id = Cursor { epoch, position: message.position };
+    let value = message.value.as_str();
+
     if message.topic.is_hub() {
-        return Update::of(message).map_or((), |update| update.encode(id, out));
+        if let Some(update) = Update::of(message) {
+            update.encode(id, out);
+        }
+        return;
     }
+
+    if encoding == Encoding::Raw {
+        if message.end
+            && let Some(reason) = message.headers.cut_reason()
+        {
+            let cause = if value == "null" { None } else { Some(unquoted(value).into_owned()) };
+            return Cut::Ended { reason, cause }.encode(out);
+        }
+
+        // The parts of a large event become comments. The stream reassembles the event when it sees the last part's
+        // marker.
+        if let Some(part) = message.headers.part() {
+            if part.is_last() {
+                out.push_str(&format!("{LAST_PART}{}\n", message.position.get()));
+            } else {
+                out.push_str(COMMENT);
+            }
+            return;
+        }
+    }
+
     let is_text = matches!(encoding, Encoding::Text | Encoding::Raw);
-    if message.end
-        && encoding == Encoding::Raw
-        && let Some(reason) = message.headers.cut_reason()
-    {
-        return Cut::Ended { reason, cause: (value != "null").then(|| unquoted(value).into_owned()) }.encode(out);
-    }
-    if encoding == Encoding::Raw
-        && let Some(part) = message.headers.part()
-    {
-        let last = part.is_last().then(|| format!("{LAST_PART}{}\n", message.position.get()));
-        return out.push_str(last.as_deref().unwrap_or(COMMENT));
-    }
     if is_text && message.end && value == "null" {
-        // It only marks the end. Pages would show the word, and SDKs fail on it.
+        // This message only marks the end of its topic. Pages would display the word "null", and SDKs would fail on it.
         out.push_str(COMMENT);
     } else {
         if let Some(kind) = &message.kind {
@@ -239,18 +256,22 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
             Encoding::Full => json_line(out, |out| message.write_json(epoch, out)),
             _ if is_text && value.starts_with('"') => {
                 let text = unquoted(value).replace("\r\n", "\n");
-                text.split(['\r', '\n']).for_each(|text| line(out, "data", format_args!("{text}")));
+                for text in text.split(['\r', '\n']) {
+                    line(out, "data", format_args!("{text}"));
+                }
             }
             Encoding::Value | Encoding::Text | Encoding::Raw => json_line(out, |out| out.push_str(value)),
         }
         out.push('\n');
     }
+
     if message.end && matches!(encoding, Encoding::Value | Encoding::Text) {
         control(&Control::End { topic: &message.topic }, id, out);
     }
 }
 
-/// The first last part among the events of a raw stream: its position, and where its line ends.
+/// Finds the first [`LAST_PART`] marker in the events of a raw stream. Returns the position that the marker names, and
+/// the offset at which its line ends.
 pub(crate) fn last_part_in(events: &[u8]) -> Option<(Position, usize)> {
     let mut end = 0;
     events.split_inclusive(|byte| *byte == b'\n').find_map(|line| {
@@ -265,19 +286,20 @@ pub fn control(control: &Control<'_>, id: Cursor, out: &mut String) {
     event(control.name(), control, id, out);
 }
 
-/// As [`control`], for the events and fields that came after [`Control`] was released.
+/// Encodes a control event with any name and data. It serves the events and fields that the public [`Control`] enum
+/// lacks.
 pub(crate) fn event(name: &str, data: &impl Serialize, id: Cursor, out: &mut String) {
     event_head(name, id, out);
     event_data(data, out);
 }
 
-/// The first lines of an [`event`], which differ between streams.
+/// Encodes the `event:` and `id:` lines of an [`event`]. Unlike the data, the id differs between streams.
 pub(crate) fn event_head(name: &str, id: Cursor, out: &mut String) {
     line(out, "event", format_args!("{name}"));
     line(out, "id", format_args!("{id}"));
 }
 
-/// The rest of an [`event`].
+/// Encodes the `data:` line of an [`event`], and the blank line that ends the event.
 pub(crate) fn event_data(data: &impl Serialize, out: &mut String) {
     let data = serde_json::to_string(data).expect("texts and numbers always have a JSON form");
     json_line(out, |out| out.push_str(&data));
@@ -292,9 +314,11 @@ pub fn retry(wait: Duration, out: &mut String) {
 /// A `data:` line of compact JSON. Some readers also split lines at U+0085, U+2028 and U+2029, so these are escaped.
 pub(super) fn json_line(out: &mut String, write: impl FnOnce(&mut String)) {
     const LINE_BREAKS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
+
     out.push_str("data: ");
     let start = out.len();
     write(out);
+
     if out.get(start..).is_some_and(|json| !json.is_ascii() && LINE_BREAKS.iter().any(|one| json.contains(*one))) {
         let escape = |json: String, one: char| json.replace(one, &format!("\\u{:04x}", u32::from(one)));
         let escaped = LINE_BREAKS.into_iter().fold(out.split_off(start), escape);
@@ -303,7 +327,7 @@ pub(super) fn json_line(out: &mut String, write: impl FnOnce(&mut String)) {
     out.push('\n');
 }
 
-/// The text of a JSON string, with U+FFFD for each half of a surrogate pair. Other JSON stays as it is.
+/// Decodes a JSON string, and replaces each unpaired surrogate with U+FFFD. Any other JSON value is returned unchanged.
 pub(crate) fn unquoted(json: &str) -> Cow<'_, str> {
     struct Lossy;
 
@@ -314,7 +338,8 @@ pub(crate) fn unquoted(json: &str) -> Cow<'_, str> {
             f.write_str("a string")
         }
 
-        /// The bytes are WTF-8, in which a surrogate is three invalid ones, of which the first is `ED`.
+        /// The bytes are WTF-8, in which an unpaired surrogate is three bytes that are invalid in UTF-8 and begin with
+        /// `0xED`.
         fn visit_bytes<E>(self, bytes: &[u8]) -> Result<String, E> {
             let parts = bytes
                 .utf8_chunks()

@@ -14,15 +14,16 @@ use super::ready_list::{ReadyList, SubscribedLog};
 use super::registry::{Registry, StartPoint};
 use super::topic_log::{ParkResult, Polled, Subject};
 
-/// Maximum size of what a merge copies at a time. A stalled connection holds on to the copy, so it is smaller than a shared
-/// batch; 16 KiB are some 50 frames, so a write costs only 0.1 µs for each.
+/// The maximum number of bytes that a merge copies at a time. A stalled connection holds on to its copy, so the limit
+/// is lower than for a shared batch. 16 KiB hold about 50 frames, so a write costs only 0.1 µs per frame.
 const MERGED_BYTES_MAX: usize = 16 * 1024;
 
 /// Reads several logs in event order (by serial number). An event that several of them have is read once. The cost of a poll
 /// depends on the number of logs that changed, not on their total.
 ///
-/// When a flush wakes it, it reads up to the last sealed (flushed) frame of any log. Earlier frames that are still
-/// pending in other logs are read too, to keep the order. Later ones wait, or a busy log would be read frame by frame.
+/// When a flush wakes the merge, it reads up to the last sealed (flushed) frame of any log. Earlier frames that are
+/// still pending in other logs are read too, to keep the order. Later pending frames wait for their flush, since a busy
+/// log would otherwise be read frame by frame.
 #[derive(Debug)]
 pub(super) struct Merge {
     /// The queue of logs with new frames.
@@ -42,12 +43,13 @@ impl Merge {
         (start, Self { ready_list, ready: subscribed.to_vec(), subscribed })
     }
 
-    pub(super) fn remove_from(&self, registry: &Registry, wake: &mut Vec<Waker>) {
-        registry.remove_multi_topic_reader(&self.subscribed, &self.ready_list, wake);
+    pub(super) fn remove_from(&self, registry: &Registry, wakers: &mut Vec<Waker>) {
+        registry.remove_multi_topic_reader(&self.subscribed, &self.ready_list, wakers);
     }
 
-    /// The next frames after `after`. If there are none, `waker` is woken when there are.
-    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wake: &mut Vec<Waker>) -> Polled<BatchSlice> {
+    /// Returns the next frames after the serial number `after`. If there are none yet, registers `waker` to be woken by
+    /// the next flush.
+    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wakers: &mut Vec<Waker>) -> Polled<BatchSlice> {
         loop {
             self.take_ready();
             let mut until = None;
@@ -61,8 +63,9 @@ impl Merge {
             if let Some(until) = until {
                 return self.read(after, until);
             }
+
             // The waker is registered before the logs are parked, so that a flush in between is not missed.
-            if self.ready_list.register(waker) && self.park(after, wake) {
+            if self.ready_list.register(waker) && self.park(after, wakers) {
                 return Polled::Pending;
             }
         }
@@ -72,7 +75,7 @@ impl Merge {
         self.subscribed.len()
     }
 
-    /// Whether there is anything after `after`.
+    /// Whether any of the logs has had a frame after the serial number `after`.
     pub(super) fn has_after(&mut self, after: Serial) -> bool {
         self.take_ready();
         self.ready.iter().any(|(log, _)| log.has_after(after))
@@ -80,8 +83,10 @@ impl Merge {
 
     /// Reads frames after `after`, up to the sealed frame `until`.
     fn read(&mut self, after: Serial, until: Serial) -> Polled<BatchSlice> {
-        // Frames are appended in order: by now, all logs with one up to `until` are on the ready list.
+        // Frames are appended in order, so by now every log with a frame up to `until` is on the ready list.
         self.take_ready();
+
+        // The min-heap holds the serial number of each log's next frame, with the log's index in `self.ready`.
         let head = |at: usize, serial: Option<Serial>| {
             serial.filter(|serial| *serial <= until).map(|serial| Reverse((serial, at)))
         };
@@ -94,6 +99,7 @@ impl Merge {
             }
         }
 
+        // If only one log has frames to read, its batch can be shared instead of copied.
         if heads.len() == 1
             && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready.get(*at))
             && let Some(slice) = log.batch_after(after).filter(|slice| slice.serial <= until)
@@ -103,20 +109,21 @@ impl Merge {
 
         let mut merged = Merged::after(after);
         while let Some(Reverse((_, at))) = heads.pop() {
-            // Including the next log's frame: if this one has it too, the other has nothing to copy in its turn.
+            // Copy up to and including the next log's first frame. If both logs have that event, the next log then
+            // skips it.
             let stop = heads.peek().map_or(until, |Reverse((next, _))| *next);
             let Some((log, _)) = self.ready.get(at) else { break };
-            // Also if it breaks off, what has been read so far is complete.
+            // Stopping early is safe, because the frames that were merged so far have no gaps.
             let ControlFlow::Continue(next) = log.copy(stop, MERGED_BYTES_MAX, &mut merged) else { break };
             heads.extend(head(at, next));
         }
         merged.finish().map_or(Polled::Behind, Polled::Ready)
     }
 
-    /// Registers as a waiter on every ready log. `false` if one of them has new frames.
-    fn park(&mut self, after: Serial, wake: &mut Vec<Waker>) -> bool {
+    /// Registers as a waiter on every ready log. Returns `false` if one of the logs has to be polled again.
+    fn park(&mut self, after: Serial, wakers: &mut Vec<Waker>) -> bool {
         let mut is_parked = true;
-        self.ready.retain(|(log, id)| match log.park(*id, after, wake) {
+        self.ready.retain(|(log, id)| match log.park(*id, after, wakers) {
             ParkResult::Idle => false,
             ParkResult::AwaitingFlush => true,
             ParkResult::HasData => {
@@ -124,6 +131,7 @@ impl Merge {
                 true
             }
         });
+
         // Only the first poll needs room for every log.
         self.ready.shrink_to(Self::IDLE_CAPACITY);
         is_parked

@@ -1,15 +1,17 @@
 //! Fan-out: hands what this node has applied to the subscribers that are connected to it.
 //!
-//! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. So throughput depends on the number
-//! of writes, and the broker batches. Each name and each pattern with subscribers here has one shared in-memory log per payload
-//! [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added to the pending frames of its
-//! topic's log, and of the log of each pattern that matches. A flush seals these into a batch that never changes, and every
-//! subscriber writes the same bytes. A subscription is a cursor into one or several logs. Its patterns come narrowed to its
-//! rights, so whoever reads a log may read all of it. The topic of the Mercure hub has one log per stream filter (topic
-//! selectors plus read permissions) instead.
+//! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. Throughput therefore depends on
+//! the number of writes, so the broker batches. Each topic name and each pattern with subscribers on this node has one
+//! shared in-memory *log* per [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added
+//! to the pending frames of its topic's log, and of the log of each pattern that matches. A *flush* seals the pending
+//! frames into an immutable batch, and every subscriber writes the same bytes.
 //!
-//! Subscribers set the pace: a log flushes when all those that took the last batch are ready for more. The time from one
-//! flush to the next is a *round*.
+//! A subscription is a cursor into one or several logs. The caller has already narrowed its patterns to the
+//! subscriber's permissions, so a reader of a log may read all of it. The topic of the Mercure hub instead has one log
+//! per stream filter (topic selectors plus read permissions).
+//!
+//! Subscribers set the pace: a log flushes when all subscribers that took the last batch are ready for more. The time
+//! from one flush to the next is a *round*.
 //!
 //! | file | content |
 //! |---|---|
@@ -60,6 +62,7 @@ mod write_group;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Waker;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -87,24 +90,25 @@ use crate::mercure::StreamFilter;
 /// Limits of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerOptions {
-    /// The flush timeout: how long a message waits for subscribers that are still writing the last batch. A longer one
-    /// makes larger batches for popular topics, but a connection that stalls delays the others by as much, once.
+    /// The flush timeout: how long a message waits for subscribers that are still writing the last batch. A longer
+    /// timeout gives popular topics larger batches, but a connection that stalls delays the other subscribers once by
+    /// this time.
     pub round_max: Duration,
-    /// The coalescing delay before a flush, as a multiple of how long the last round took. There is none if it would exceed
-    /// [`Self::round_max`]. A write costs nearly the same for one frame as for a hundred, so with a hundred subscribers and
-    /// thousands of messages a second it pays to wait for more of them.
+    /// The coalescing delay before a flush, as a multiple of how long the last round took. The delay is skipped if it
+    /// would exceed [`Self::round_max`]. A write costs nearly the same for one frame as for a hundred, so with a
+    /// hundred subscribers and thousands of messages a second it pays to wait for more frames.
     pub rest_per_round: u32,
     /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to nothing.
     pub batch_bytes_max: usize,
-    /// Bytes that a log keeps for subscribers that are catching up; also the pending bytes that force a flush. The log of a
-    /// pattern keeps as much for each of up to 64 topics, while less than half of the budget is in use.
+    /// The bytes that a log keeps for subscribers that are catching up. The same amount of pending bytes forces a
+    /// flush. While less than half of the budget is in use, the log of a pattern keeps this much for each of up to 64
+    /// topics.
     pub ring_bytes_max: usize,
-    /// Bytes that all logs together keep, however many have a stalled subscriber.
+    /// The memory budget for all logs together, regardless of how many have a stalled subscriber.
     pub budget_bytes_max: usize,
 }
 
 impl Default for BrokerOptions {
-    /// 8 ms, 3, 64 KiB, 256 KiB, 64 MiB.
     fn default() -> Self {
         Self {
             round_max: Duration::from_millis(8),
@@ -167,6 +171,7 @@ impl Broker {
             position: AtomicU64::default(),
             last_final_message: AtomicU64::default(),
         });
+
         let registry = Arc::new(Registry::new(&shared));
         let timer = FlushTimer::new(Arc::clone(&shared), Arc::clone(&registry), receiver);
         let inner = Arc::new(Inner { shared, registry, jobs });
@@ -180,7 +185,7 @@ impl Broker {
         self.subscribe_as(selection, format.into())
     }
 
-    /// As [`Self::subscribe`], in any encoding.
+    /// Like [`Self::subscribe`], but accepts any [`Encoding`].
     pub(crate) fn subscribe_as(&self, selection: Selection, encoding: Encoding) -> Subscription {
         Subscription::new(Arc::clone(&self.inner), selection, encoding)
     }
@@ -191,26 +196,27 @@ impl Broker {
         Subscription::filtered(Arc::clone(&self.inner), filter)
     }
 
-    /// Everything up to here is available to subscriptions.
+    /// The position up to which all events are available to subscriptions.
     #[must_use]
     pub fn position(&self) -> Position {
         self.inner.shared.position()
     }
 
-    /// Whether a delivery up to here may include a message that closes its topic.
+    /// Whether a delivery that ends at `position` may include a message that closes its topic.
     #[must_use]
     pub fn may_include_final_message(&self, position: Position) -> bool {
         position.get() <= self.inner.shared.last_final_message.load(Ordering::Acquire)
     }
 
-    /// The number of subscriptions to a topic, by name or by pattern. Beyond 512 shapes of patterns, long ones don't count.
+    /// The number of subscriptions to a topic, by name or by pattern. Once patterns with 512 different wildcard layouts
+    /// are in use, subscriptions to long patterns with further layouts are not counted.
     #[must_use]
     pub fn subscribers(&self, topic: &TopicName) -> usize {
         self.inner.registry.subscribers(topic)
     }
 
-    /// Publish-to-delivery latency of the oldest message in each delivered batch. In milliseconds, by the
-    /// clocks of this node and the leader.
+    /// The publish-to-delivery latency of the oldest message in each delivered batch. It has millisecond resolution,
+    /// and compares the leader's clock with this node's clock.
     #[must_use]
     pub fn delivery_latency(&self) -> DurationHistogram {
         self.inner.shared.counters.delivery_latency.clone()
@@ -225,5 +231,12 @@ impl Broker {
 impl fmt::Debug for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Broker").field("position", &self.position()).finish_non_exhaustive()
+    }
+}
+
+/// Wakes the subscribers whose wakers were collected under a log's lock.
+fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
+    for waker in wakers {
+        waker.wake();
     }
 }

@@ -12,7 +12,7 @@ use super::cut::Cut;
 use super::flush_timer::Job;
 use super::frame::{self, Control, Encoding};
 use super::registry::{Append, Routed, topic_of};
-use super::{BrokerShared, Chunk, Inner};
+use super::{BrokerShared, Chunk, Inner, wake_all};
 use crate::domain::{Cursor, Epoch, Position};
 use crate::state::Event;
 
@@ -23,28 +23,28 @@ pub struct Producer {
     frame: String,
 }
 
-/// Counts the memory of a shared frame against the budget, until it is dropped.
-struct Counted {
+/// A guard that counts the memory of a shared frame against the budget until the guard is dropped.
+struct BudgetGuard {
     shared: Arc<BrokerShared>,
     bytes: usize,
 }
 
-impl Drop for Counted {
+impl Drop for BudgetGuard {
     fn drop(&mut self) {
         self.shared.counters.update_buffered_bytes(self.bytes, 0);
     }
 }
 
-/// Subscribers that have something new. Dropping it wakes them.
+/// The wakers of the subscribers that have new events. Dropping this value wakes them.
 #[derive(Debug)]
 pub(crate) struct DeferredWakeups<'a> {
     producer: &'a Producer,
-    wake: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
 impl Drop for DeferredWakeups<'_> {
     fn drop(&mut self) {
-        self.producer.wake(std::mem::take(&mut self.wake));
+        self.producer.wake(std::mem::take(&mut self.wakers));
     }
 }
 
@@ -53,11 +53,12 @@ impl Producer {
         Self { inner, frame: String::new() }
     }
 
-    /// Delivers the events of entries that were applied together, in log order. Call it once they are in the state: a
-    /// subscriber that comes a moment later reads them from history.
+    /// Delivers the events of entries that were applied together, in log order. The state must already contain the
+    /// events, because a subscriber that arrives a moment later reads them from history.
     ///
-    /// An event without subscribers here costs one lookup, and one for each shape of pattern; any other is encoded once per
-    /// format in use. Never waits.
+    /// An event without subscribers on this node costs one lookup for its topic, and one for each wildcard layout among
+    /// the subscribed patterns. An event with subscribers is also encoded, once per format in use. This method never
+    /// waits.
     pub fn deliver(&mut self, events: &[Event]) {
         drop(self.stage(events));
     }
@@ -67,59 +68,74 @@ impl Producer {
         if events.is_empty() {
             return None;
         }
+
         let budget_bytes = self.inner.shared.options.budget_bytes_max;
-        let Routed { appends, undecided, position } = self.inner.registry.route(events, budget_bytes);
-        let mut wake = Vec::new();
-        // First, so that no subscriber gets a later frame without learning that it is behind.
-        for (log, serial) in undecided {
-            log.reset(serial, &mut wake);
+        let Routed { appends, logs_to_reset, position } = self.inner.registry.route(events, budget_bytes);
+        let mut wakers = Vec::new();
+
+        // These logs are reset before any append, so that no subscriber gets a later frame without learning that it is
+        // behind.
+        for (log, serial) in logs_to_reset {
+            log.reset(serial, &mut wakers);
         }
-        for same in appends.chunk_by(|one, other| one.serial == other.serial && one.log.format() == other.log.format())
-        {
-            self.append(same);
+
+        let is_same_frame =
+            |one: &Append<'_>, other: &Append<'_>| one.serial == other.serial && one.log.format() == other.log.format();
+        for same_frame in appends.chunk_by(is_same_frame) {
+            self.append(same_frame);
         }
         self.advance(position);
+
         for Append { log, .. } in appends {
-            // Releases the log's pending events to subscribers. If it has several, the first flush covers them all.
-            if let Some(flush_generation) = log.flush(&mut wake) {
-                // Deferred until subscribers are ready for another batch. Force the flush if that takes too long.
+            // A log appears once for each of its new events, and its first flush covers all of them.
+            if let Some(round) = log.flush(&mut wakers) {
+                // The flush is deferred until the subscribers are ready for another batch. Force it if that takes too
+                // long.
                 let flush_timeout = self.inner.shared.options.round_max;
-                self.send(Job::FlushAfter { log, round: flush_generation, within: flush_timeout });
+                self.send(Job::FlushAfter { log, round, within: flush_timeout });
             }
         }
+
         if self.inner.shared.is_over_budget() {
             self.send(Job::Trim);
         }
-        (!wake.is_empty()).then(|| DeferredWakeups { producer: self, wake })
+
+        if wakers.is_empty() { None } else { Some(DeferredWakeups { producer: self, wakers }) }
     }
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state.
     /// Every subscription is told that it lags ([`super::Delivery::Behind`]), and reads from the new state.
     pub fn reset(&mut self, position: Position) {
-        let mut wake = Vec::new();
+        let mut wakers = Vec::new();
         let (evicted, logs) = self.inner.registry.reset(position);
         for log in logs {
-            log.reset(evicted, &mut wake);
+            log.reset(evicted, &mut wakers);
         }
+
         self.advance(position);
-        self.wake(wake);
+        self.wake(wakers);
     }
 
-    /// Appends one event, in one format, to some logs.
+    /// Encodes an event once and appends it to several logs. All `appends` must have the same event and format.
     fn append(&mut self, appends: &[Append<'_>]) {
         let Some(Append { log, serial, position, event }) = appends.first() else { return };
         let shared = &self.inner.shared;
         self.frame.clear();
         encode(event, shared.epoch, log.format(), &mut self.frame);
         let bytes = self.frame.as_bytes();
-        // A shared frame is a write of its own, so that has to save as much memory as a batch takes.
+
+        // A shared frame can't be batched, and costs a separate socket write. Sharing must therefore save at least a
+        // full batch of memory.
         let is_shared =
             bytes.len() >= SHARED_BYTES_MIN && (appends.len() - 1) * bytes.len() >= shared.options.batch_bytes_max;
-        let chunk = is_shared.then(|| {
+        let chunk = if is_shared {
             shared.counters.update_buffered_bytes(0, bytes.len());
-            Chunk::from(bytes).holding(Counted { shared: Arc::clone(shared), bytes: bytes.len() })
-        });
+            Some(Chunk::from(bytes).with_guard(BudgetGuard { shared: Arc::clone(shared), bytes: bytes.len() }))
+        } else {
+            None
+        };
         let frame = chunk.as_ref().map_or(FrameBytes::Own(bytes), FrameBytes::Shared);
+
         let message = if let Event::Published(message) = event { Some(message) } else { None };
         let info = FrameInfo { serial: *serial, position: *position, published: message.map(|one| one.created_at) };
         for Append { log, .. } in appends {
@@ -131,32 +147,34 @@ impl Producer {
         }
     }
 
-    /// Call it after the frames up to here were appended, since an idle subscription assumes that it has seen them.
+    /// Publishes the broker's new position. All frames up to `position` must already be appended, because an idle
+    /// subscription assumes that it has seen them.
     fn advance(&self, position: Position) {
         self.inner.shared.position.store(position.get(), Ordering::Release);
     }
 
-    /// Each wake-up of a task on another thread may cost a system call and a thread switch. So several are left to
-    /// [`super::FlushTimer`], which runs on the subscribers' threads.
-    fn wake(&self, wake: Vec<Waker>) {
-        if wake.len() <= 1 {
-            wake.into_iter().for_each(Waker::wake);
+    /// Wakes subscribers. Waking a task on another thread may cost a system call and a thread switch, so multiple
+    /// wakers are handed to the [`super::FlushTimer`], which runs on the subscribers' threads.
+    fn wake(&self, wakers: Vec<Waker>) {
+        if wakers.len() <= 1 {
+            wake_all(wakers);
         } else {
-            self.send(Job::Wake(wake));
+            self.send(Job::Wake(wakers));
         }
     }
 
+    /// Sends a job to the background task. If that task is gone, a job's wakers are woken here instead.
     fn send(&self, job: Job) {
-        if let Err(SendError(Job::Wake(wake))) = self.inner.jobs.send(job) {
-            wake.into_iter().for_each(Waker::wake);
+        if let Err(SendError(Job::Wake(wakers))) = self.inner.jobs.send(job) {
+            wake_all(wakers);
         }
     }
 }
 
-/// `epoch` identifies the cluster's history in the SSE id.
+/// Encodes an event as an SSE frame. `epoch` becomes part of the frame's id.
 fn encode(event: &Event, epoch: Epoch, format: Encoding, out: &mut String) {
     match event {
-        // Goes to no log.
+        // The creation of a topic is never routed to a log.
         Event::TopicCreated { .. } => {}
         Event::Published(message) => frame::message_as(message, epoch, format, out),
         Event::TopicDeleted { .. } if format == Encoding::Raw => Cut::Deleted.encode(out),

@@ -6,12 +6,12 @@ use std::task::{Wake, Waker};
 use super::subscriber_set::ReaderId;
 use super::topic_log::TopicLog;
 
-/// One of the logs that a subscription reads, and its key there.
+/// One of the logs that a subscription reads, and the subscription's reader id in that log.
 pub(super) type SubscribedLog = (Arc<TopicLog>, ReaderId);
 
-/// The logs that have something for a subscription. A log adds itself at its first event after the subscription went
-/// idle there, so each log is in the list at most once, and polling costs only as much as has changed. As a waker, the
-/// list wakes the task that polls the subscription. Its lock is the innermost one.
+/// The logs that have new events for a subscription. A log adds itself at its first event after the subscription has
+/// caught up with it. Each log is therefore in the list at most once, and a poll visits only the logs that have
+/// changed. Used as a waker, the list wakes the task that polls the subscription. Its lock is last in the lock order.
 #[derive(Debug, Default)]
 pub(super) struct ReadyList {
     state: Mutex<State>,
@@ -28,12 +28,12 @@ impl ReadyList {
         self.lock().ready.push((log, id));
     }
 
-    /// Moves the logs out.
+    /// Moves all logs from this list to the end of `ready`.
     pub(super) fn take(&self, ready: &mut Vec<SubscribedLog>) {
         ready.append(&mut self.lock().ready);
     }
 
-    /// Sets the task to wake. `false` if a log is already ready.
+    /// Registers the task to wake. Returns `false` if a log is already ready.
     pub(super) fn register(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
         match &mut state.waker {

@@ -16,10 +16,11 @@ use crate::domain::{Position, TopicName};
 use crate::mercure::{Envelope, FilterIndex, StreamFilter};
 use crate::state::Event;
 
-/// Patterns of so many shapes always get their events. There aren't as many shapes of up to five levels.
+/// The number of pattern shapes (wildcard layouts) that are always matched against events, regardless of the memory
+/// budget. It exceeds the number of possible shapes with up to five levels.
 const SHAPES_MIN: usize = 128;
 
-/// What an event takes in a log besides its message, about.
+/// The approximate memory that an event takes in a log in addition to its message.
 const ENVELOPE_BYTES: usize = 128;
 
 /// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
@@ -32,14 +33,14 @@ pub(super) struct Registry {
 
 #[derive(Debug)]
 struct State {
-    /// The last event.
+    /// The serial number and position of the last routed event.
     head: StartPoint,
-    /// One for each of [`Encoding::ALL`].
+    /// One index for each encoding, in the order of [`Encoding::ALL`].
     indexes: [SubscriptionIndex; Encoding::ALL.len()],
     filters: FilterIndex<Arc<TopicLog>>,
 }
 
-/// A subscription gets what comes after this point.
+/// The point in the order of events after which a subscription's deliveries begin.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartPoint {
     pub(super) serial: Serial,
@@ -55,14 +56,14 @@ pub(super) struct Append<'a> {
     pub(super) event: &'a Event,
 }
 
-/// What to do for a group of events.
+/// The result of routing a group of events to the logs.
 #[derive(Debug)]
 pub(super) struct Routed<'a> {
-    /// In the order of their serial numbers.
+    /// The appends to perform, ordered by serial number.
     pub(super) appends: Vec<Append<'a>>,
-    /// Logs whose filters or patterns were too costly to try, each with the event. Their subscribers look for
-    /// themselves, in history.
-    pub(super) undecided: Vec<(Arc<TopicLog>, Serial)>,
+    /// The logs whose filters or patterns were too costly to match, each with the serial number of the event that it
+    /// may miss. These logs are reset, so that their subscribers read from history instead.
+    pub(super) logs_to_reset: Vec<(Arc<TopicLog>, Serial)>,
     /// The position of the last event.
     pub(super) position: Position,
 }
@@ -74,7 +75,7 @@ impl Registry {
         Self { state: Mutex::new(State { head, indexes, filters: FilterIndex::default() }) }
     }
 
-    /// Where a subscription made now starts.
+    /// The point at which a new subscription would start.
     pub(super) fn head(&self) -> StartPoint {
         self.lock().head
     }
@@ -87,7 +88,7 @@ impl Registry {
     ) -> (StartPoint, Arc<TopicLog>, ReaderId) {
         let mut state = self.lock();
         let index = state.index(format);
-        let log = index.add(&index.admit(subject), None);
+        let log = index.add(&index.resolve(subject), None);
         let id = log.add_single_topic_reader();
         (state.head, log, id)
     }
@@ -112,16 +113,21 @@ impl Registry {
         ready_list: &Arc<ReadyList>,
     ) -> (StartPoint, Box<[SubscribedLog]>) {
         let mut state = self.lock();
-        let (index, mut admitted) = (state.index(format), BTreeSet::new());
-        let add = |subject| {
-            let subject = index.admit(subject);
-            // Several patterns may have the same substitute.
-            let log = admitted.insert(subject.clone()).then(|| index.add(&subject, Some(ready_list)))?;
-            let id = log.add_multi_topic_reader(Arc::clone(ready_list));
-            Some((log, id))
-        };
-        let subscribed = subjects.iter().filter_map(add).collect();
-        (state.head, subscribed)
+        let index = state.index(format);
+
+        let mut seen = BTreeSet::new();
+        let mut subscribed = Vec::with_capacity(subjects.len());
+        for subject in subjects {
+            let subject = index.resolve(subject);
+            // Several patterns may have the same substitute, whose log is read only once.
+            if seen.insert(subject.clone()) {
+                let log = index.add(&subject, Some(ready_list));
+                let id = log.add_multi_topic_reader(Arc::clone(ready_list));
+                subscribed.push((log, id));
+            }
+        }
+
+        (state.head, subscribed.into_boxed_slice())
     }
 
     pub(super) fn remove_single_topic_reader(
@@ -129,26 +135,26 @@ impl Registry {
         log: &Arc<TopicLog>,
         id: ReaderId,
         filter: Option<&StreamFilter>,
-        wake: &mut Vec<Waker>,
+        wakers: &mut Vec<Waker>,
     ) {
         let mut state = self.lock();
         match filter {
             Some(filter) => state.filters.release(filter),
             None => state.index(log.format()).remove(log.subject(), None),
         }
-        log.remove(id, wake);
+        log.remove(id, wakers);
     }
 
     pub(super) fn remove_multi_topic_reader(
         &self,
         subscribed: &[SubscribedLog],
         ready_list: &ReadyList,
-        wake: &mut Vec<Waker>,
+        wakers: &mut Vec<Waker>,
     ) {
         let mut state = self.lock();
         for (log, id) in subscribed {
             state.index(log.format()).remove(log.subject(), Some(ready_list));
-            log.remove(*id, wake);
+            log.remove(*id, wakers);
         }
     }
 
@@ -157,10 +163,13 @@ impl Registry {
         let shapes_max = affordable_shapes(events, budget_bytes);
         let mut state = self.lock();
         let State { head, indexes, filters } = &mut *state;
-        let (mut appends, mut undecided) = (Vec::new(), Vec::new());
+
+        let mut appends = Vec::new();
+        let mut logs_to_reset = Vec::new();
         for event in events {
             *head = StartPoint { serial: head.serial.next(), position: event.position() };
             let StartPoint { serial, position } = *head;
+
             let name = &match event {
                 Event::TopicCreated { .. } => continue,
                 Event::TopicDeleted { name, .. } => Cow::Borrowed(name),
@@ -169,6 +178,8 @@ impl Registry {
                 // A user went online or offline. Like presence, this goes to an internal topic.
                 Event::Status { user, .. } => Cow::Owned(TopicName::status_of(user)),
             };
+
+            // Mercure updates are routed by stream filter instead of by topic name.
             if let Event::Published(message) = event
                 && name.is_hub()
             {
@@ -179,27 +190,31 @@ impl Registry {
                         if is_certain {
                             appends.push(Append { log: Arc::clone(log), serial, position, event });
                         } else {
-                            undecided.push((Arc::clone(log), serial));
+                            logs_to_reset.push((Arc::clone(log), serial));
                         }
                     }
                 }
                 continue;
             }
+
             for index in indexes.iter().filter(|index| !index.is_empty()) {
                 let logs = index.find(name, shapes_max);
                 appends.extend(logs.map(|log| Append { log: Arc::clone(log), serial, position, event }));
-                undecided.extend(index.substitutes(name).map(|log| (Arc::clone(log), serial)));
+                logs_to_reset.extend(index.substitutes(name).map(|log| (Arc::clone(log), serial)));
             }
         }
+
+        // The patterns beyond `shapes_max` were not tried, so they may have missed any event of this group.
         for index in indexes.iter().filter(|index| !index.is_empty()) {
             let left_out = index.left_out(events.iter().filter_map(topic_of), shapes_max);
-            undecided.extend(left_out.map(|log| (Arc::clone(log), head.serial)));
+            logs_to_reset.extend(left_out.map(|log| (Arc::clone(log), head.serial)));
         }
-        Routed { appends, undecided, position: head.position }
+
+        Routed { appends, logs_to_reset, position: head.position }
     }
 
-    /// Jumps to a position, after recovery or when a snapshot has replaced the state. Returns the serial number up to which
-    /// everything is evicted, and the logs that must learn it.
+    /// Jumps to a position, after recovery or when a snapshot has replaced the state. Returns the serial number up to
+    /// which all frames count as evicted, and the logs that the caller must reset to that number.
     pub(super) fn reset(&self, position: Position) -> (Serial, Vec<Arc<TopicLog>>) {
         let mut state = self.lock();
         state.head = StartPoint { serial: state.head.serial.next(), position };
@@ -234,7 +249,7 @@ impl State {
     }
 }
 
-/// The topic of an event that patterns can select.
+/// The topic of an event, or `None` if the event is of a kind that pattern subscriptions don't receive.
 pub(super) fn topic_of(event: &Event) -> Option<&TopicName> {
     match event {
         Event::Published(message) => Some(&message.topic),
@@ -243,8 +258,9 @@ pub(super) fn topic_of(event: &Event) -> Option<&TopicName> {
     }
 }
 
-/// For each shape of pattern, an event costs a lookup and perhaps a copy, and subscribers choose how many shapes there are.
-/// With so many, the copies of a group stay within the budget.
+/// The number of pattern shapes (wildcard layouts) for which copies of `events` fit into the memory budget, but at
+/// least [`SHAPES_MIN`]. A limit is needed because each shape costs a lookup and perhaps a copy per event, and
+/// subscribers control how many shapes there are.
 fn affordable_shapes(events: &[Event], budget_bytes: usize) -> usize {
     let bytes = |event: &Event| if let Event::Published(message) = event { message.size_bytes() } else { 0 };
     let group_bytes: usize = events.iter().map(|event| ENVELOPE_BYTES + bytes(event).min(SHARED_BYTES_MIN)).sum();

@@ -18,7 +18,7 @@ pub(super) struct Ring {
     evicted: Serial,
 }
 
-/// What [`Ring::seal`] has sealed.
+/// The number of batches and frames that [`Ring::seal`] has sealed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sealed {
     pub(super) batches: usize,
@@ -44,6 +44,7 @@ impl Ring {
     /// Seals the pending frames, which subscribers are about to take. Drops older batches beyond `keep_bytes_max`.
     pub(super) fn seal(&mut self, keep_bytes_max: usize) -> Sealed {
         self.evict(keep_bytes_max);
+
         let sealed = Sealed { batches: self.pending.len(), frames: self.pending_frames() };
         for batch in std::mem::take(&mut self.pending) {
             let batch = batch.seal();
@@ -52,6 +53,7 @@ impl Ring {
             self.sealed.push_back(batch);
         }
         self.pending_bytes = 0;
+
         sealed
     }
 
@@ -68,7 +70,8 @@ impl Ring {
     /// Drops every batch, once all subscribers have taken them.
     pub(super) fn clear(&mut self) {
         self.sealed = VecDeque::new();
-        (self.sealed_bytes, self.shared_bytes) = (0, 0);
+        self.sealed_bytes = 0;
+        self.shared_bytes = 0;
     }
 
     /// Drops all frames. Subscribers that have not taken everything up to `evicted` are behind.
@@ -93,12 +96,12 @@ impl Ring {
         !self.pending.is_empty()
     }
 
-    /// The last frame.
+    /// The serial number of the last appended frame.
     pub(super) fn appended(&self) -> Serial {
         self.appended
     }
 
-    /// The last frame that was dropped before all subscribers had taken it.
+    /// The serial number of the last frame that was dropped before all subscribers had taken it.
     pub(super) fn evicted(&self) -> Serial {
         self.evicted
     }
@@ -107,12 +110,12 @@ impl Ring {
         self.sealed.back().map(Batch::last)
     }
 
-    /// The last sealed frame, if it comes after `after`.
+    /// The serial number of the last sealed frame, if it is greater than `after`.
     pub(super) fn sealed_after(&self, after: Serial) -> Option<Serial> {
         self.last_flushed_serial().filter(|sealed| *sealed > after)
     }
 
-    /// The first frame after `after`, sealed or not.
+    /// The serial number of the first frame after `after`, whether that frame is sealed or pending.
     pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
         match self.sealed.get(self.batches_until(after)) {
             Some(batch) => batch.first_after(after),
@@ -120,7 +123,7 @@ impl Ring {
         }
     }
 
-    /// The sealed frames after `after` that are in one batch.
+    /// The next sealed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         self.sealed.get(self.batches_until(after))?.after(after)
     }

@@ -6,7 +6,7 @@ use super::batch::BatchSlice;
 use crate::domain::Timestamp;
 use crate::histogram::DurationHistogram;
 
-/// Counters since the start, and some current values. They are not read at the same instant.
+/// The broker's counters since startup, and some current values. The fields are not read at the same instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerStats {
     /// Open subscriptions.

@@ -11,15 +11,16 @@ use super::ready_list::ReadyList;
 /// What a subscription is doing, as one of its logs sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderState {
-    /// Caught up; the next event puts the log on the subscription's ready list. Only for multi-log subscriptions.
+    /// The reader has caught up, and the next event puts the log on its ready list. Only subscriptions to several logs
+    /// use this state.
     Idle,
-    /// It has read all flushed events; the next flush wakes it.
+    /// The reader has read all flushed events, and the next flush wakes it.
     Waiting,
-    /// The last flush woke it, and it is not ready for more yet. The flush cycle lasts until it is.
+    /// The last flush woke the reader, which is not ready for more yet. The next flush waits for it.
     Writing,
-    /// It reads at its own pace; no flush waits for it.
+    /// The reader proceeds at its own pace, and no flush waits for it.
     CatchingUp,
-    /// A [shared task](super::write_group) reads the log on its behalf, and writes to its socket.
+    /// A [write group](super::write_group) reads the log on the subscription's behalf, and writes to its socket.
     Suspended,
 }
 
@@ -30,7 +31,7 @@ pub(super) enum ReaderId {
     MultiTopic(u32),
 }
 
-/// The subscriptions that read one log. Those that read several are notified through a ready list.
+/// The subscriptions that read one log. Subscriptions that also read other logs are notified through their ready lists.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberSet {
     single_topic: Slab<Reader<Option<Waker>>>,
@@ -55,7 +56,7 @@ struct StateCounts {
 }
 
 impl StateCounts {
-    fn of(&mut self, state: ReaderState) -> &mut usize {
+    fn count_mut(&mut self, state: ReaderState) -> &mut usize {
         match state {
             ReaderState::Idle => &mut self.idle,
             ReaderState::Waiting => &mut self.waiting,
@@ -65,15 +66,15 @@ impl StateCounts {
         }
     }
 
-    fn change(&mut self, state: &mut ReaderState, to: ReaderState) {
-        *self.of(*state) -= 1;
-        *self.of(to) += 1;
+    fn transition(&mut self, state: &mut ReaderState, to: ReaderState) {
+        *self.count_mut(*state) -= 1;
+        *self.count_mut(to) += 1;
         *state = to;
     }
 }
 
 impl SubscriberSet {
-    /// It starts catching up, since it may have history to read first.
+    /// Adds a reader in the `CatchingUp` state, since it may have to read history first.
     pub(super) fn add_single_topic_reader(&mut self) -> ReaderId {
         self.counts.catching_up += 1;
         ReaderId::SingleTopic(key(self.single_topic.insert(Reader { notify: None, state: ReaderState::CatchingUp })))
@@ -81,9 +82,8 @@ impl SubscriberSet {
 
     pub(super) fn add_multi_topic_reader(&mut self, ready_list: Arc<ReadyList>) -> ReaderId {
         self.counts.catching_up += 1;
-        ReaderId::MultiTopic(key(self
-            .multi_topic
-            .insert(Reader { notify: ready_list, state: ReaderState::CatchingUp })))
+        let slot = self.multi_topic.insert(Reader { notify: ready_list, state: ReaderState::CatchingUp });
+        ReaderId::MultiTopic(key(slot))
     }
 
     pub(super) fn remove(&mut self, id: ReaderId) {
@@ -92,7 +92,7 @@ impl SubscriberSet {
             ReaderId::MultiTopic(key) => self.multi_topic.try_remove(key as usize).map(|reader| reader.state),
         };
         if let Some(state) = state {
-            *self.counts.of(state) -= 1;
+            *self.counts.count_mut(state) -= 1;
         }
     }
 
@@ -110,11 +110,12 @@ impl SubscriberSet {
             ReaderId::MultiTopic(key) => self.multi_topic.get_mut(key as usize).map(|reader| &mut reader.state),
         };
         if let Some(state) = state {
-            self.counts.change(state, to);
+            self.counts.transition(state, to);
         }
     }
 
-    /// Sets what the next flush wakes. Subscriptions to several logs have it in their ready list.
+    /// Sets the waker that the next flush wakes. This does nothing for a subscription to several logs, whose waker is
+    /// in its ready list.
     pub(super) fn set_waker(&mut self, id: ReaderId, waker: &Waker) {
         if let ReaderId::SingleTopic(key) = id
             && let Some(reader) = self.single_topic.get_mut(key as usize)
@@ -131,30 +132,33 @@ impl SubscriberSet {
         if self.counts.idle == 0 {
             return;
         }
+
         for (at, reader) in &mut self.multi_topic {
             if reader.state == ReaderState::Idle {
-                self.counts.change(&mut reader.state, ReaderState::Waiting);
+                self.counts.transition(&mut reader.state, ReaderState::Waiting);
                 notify(&reader.notify, ReaderId::MultiTopic(key(at)));
             }
         }
     }
 
     /// Moves all waiting readers to `Writing`, and collects their wakers.
-    pub(super) fn wake_waiting(&mut self, wake: &mut Vec<Waker>) {
+    pub(super) fn wake_waiting(&mut self, wakers: &mut Vec<Waker>) {
         if self.counts.waiting == 0 {
             return;
         }
-        wake.reserve(self.counts.waiting);
+
+        wakers.reserve(self.counts.waiting);
         for (_, reader) in &mut self.single_topic {
             if reader.state == ReaderState::Waiting {
-                self.counts.change(&mut reader.state, ReaderState::Writing);
-                wake.extend(reader.notify.take());
+                self.counts.transition(&mut reader.state, ReaderState::Writing);
+                wakers.extend(reader.notify.take());
             }
         }
+
         for (_, reader) in &mut self.multi_topic {
             if reader.state == ReaderState::Waiting {
-                self.counts.change(&mut reader.state, ReaderState::Writing);
-                wake.push(Waker::from(Arc::clone(&reader.notify)));
+                self.counts.transition(&mut reader.state, ReaderState::Writing);
+                wakers.push(Waker::from(Arc::clone(&reader.notify)));
             }
         }
     }
@@ -164,7 +168,7 @@ impl SubscriberSet {
         let single_topic = self.single_topic.iter_mut().map(|(_, reader)| &mut reader.state);
         for state in single_topic.chain(self.multi_topic.iter_mut().map(|(_, reader)| &mut reader.state)) {
             if *state == ReaderState::Writing {
-                self.counts.change(state, ReaderState::CatchingUp);
+                self.counts.transition(state, ReaderState::CatchingUp);
             }
         }
     }

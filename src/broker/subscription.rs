@@ -1,16 +1,15 @@
 //! The broker's output: a subscriber's read handle.
-//! A *log* is the in-memory buffer of the latest events of a topic or a pattern, kept while that has subscribers.
+//! A *log* is the in-memory buffer of the latest events of a topic or a pattern. It exists while it has subscribers.
 //! A *write group* is one task that writes to the sockets of several subscribers that have caught up.
 
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
 
-use super::Inner;
 use super::batch::Serial;
 use super::chunk::Chunk;
 use super::frame::Encoding;
@@ -19,26 +18,29 @@ use super::registry::StartPoint;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, Subject, TopicLog};
 use super::write_group::{GroupMember, GroupMembership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
+use super::{Inner, wake_all};
 use crate::domain::{Position, Selection};
 use crate::mercure::StreamFilter;
 
-/// What a subscription gets.
+/// The result of reading from a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// Complete SSE frames, ready to be written. Subscribers of one name or pattern share the same bytes.
     Frames {
-        /// One batch. If there are more, the next call returns the next one at once.
+        /// One batch of frames. If more batches are ready, the next call returns immediately.
         chunk: Chunk,
         /// The position of the last frame. A client that has these frames resumes after it.
         position: Position,
     },
-    /// Some frames after the last delivery have been dropped. Read them from history: after the last position delivered, up
-    /// to the one that [`Subscription::resubscribe`] returns. Until then every call returns this.
+    /// Some frames after the last delivery have been dropped. Read them from history: after the last delivered
+    /// position, up to the position that [`Subscription::resubscribe`] returns. Every read returns `Behind` until
+    /// `resubscribe` is called.
     Behind,
 }
 
-/// A cursor into the logs of the selected names and patterns. While idle, it takes 80 bytes for one of them, else about 400 and
-/// 60 for each, however much is published, and to however many topics.
+/// A cursor into the logs of the selected names and patterns. An idle subscription to one log takes 80 bytes. A
+/// subscription to several logs takes about 400 bytes plus 60 per log. These sizes don't depend on how much is
+/// published, or to how many topics.
 pub struct Subscription {
     inner: Arc<Inner>,
     source: Source,
@@ -47,7 +49,8 @@ pub struct Subscription {
     position: Position,
     start_position: Position,
     behind: bool,
-    /// Whether `serial` is the end of a batch (a subscription may start in the middle of one), and that batch was small.
+    /// Whether the subscription may join a write group. That requires `serial` to be at the end of a small batch,
+    /// whereas a new subscription may start in the middle of a batch.
     may_join_group: bool,
 }
 
@@ -87,13 +90,13 @@ impl Subscription {
         Self { inner, source, serial, position, start_position: position, behind: false, may_join_group: false }
     }
 
-    /// What comes after this position is delivered; everything up to it is history.
+    /// The subscription delivers the events after this position. Earlier events must be read from history.
     #[must_use]
     pub fn start_position(&self) -> Position {
         self.start_position
     }
 
-    /// The next frames. Cancel-safe: what a dropped call would have returned, the next one returns.
+    /// Waits for the next frames. This method is cancel-safe: dropping its future loses no frames.
     pub async fn next(&mut self) -> Delivery {
         poll_fn(|context| self.poll_next(context)).await
     }
@@ -106,21 +109,23 @@ impl Subscription {
         position: &'a mut Position,
         sent_at: &'a mut Instant,
     ) -> impl Future<Output = Delivery> {
-        let mut waiting = Waiting { subscription: self, membership: None, position, sent_at };
-        poll_fn(move |context| waiting.poll(context, &sink))
+        let mut call = NextOrSend { subscription: self, membership: None, position, sent_at };
+        poll_fn(move |context| call.poll(context, &sink))
     }
 
-    /// As [`Self::next`], for callers that poll.
+    /// Polls for the next frames. This is the poll-based form of [`Self::next`].
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Delivery> {
         if self.behind {
             return Poll::Ready(Delivery::Behind);
         }
-        let mut wake = Vec::new();
+
+        let mut wakers = Vec::new();
         let polled = match &mut self.source {
-            Source::Topic { log, id, .. } => log.take(*id, self.serial, context.waker(), &mut wake),
-            Source::Merge(merge) => merge.take(self.serial, context.waker(), &mut wake),
+            Source::Topic { log, id, .. } => log.take(*id, self.serial, context.waker(), &mut wakers),
+            Source::Merge(merge) => merge.take(self.serial, context.waker(), &mut wakers),
         };
-        wake.into_iter().for_each(Waker::wake);
+        wake_all(wakers);
+
         match polled {
             Polled::Pending => Poll::Pending,
             Polled::Behind => {
@@ -129,7 +134,8 @@ impl Subscription {
                 Poll::Ready(Delivery::Behind)
             }
             Polled::Ready(batch) => {
-                (self.serial, self.position) = (batch.serial, batch.position);
+                self.serial = batch.serial;
+                self.position = batch.position;
                 self.may_join_group = is_small(&batch);
                 self.inner.shared.counters.delivered(&batch, 1);
                 Poll::Ready(Delivery::Frames { chunk: batch.chunk, position: batch.position })
@@ -140,39 +146,47 @@ impl Subscription {
     /// A position from which a client may resume without missing anything, for subscriptions that had no message for a
     /// while. `None` if there is something to deliver.
     pub fn resume_position(&mut self) -> Option<Position> {
-        // Read first: a frame that arrives later only makes the result older than it could be.
+        // The position is read before the logs are checked. A frame that arrives in between can then never be skipped.
         let arrived = self.inner.shared.position();
         let has_more = match &mut self.source {
             Source::Topic { log, .. } => log.has_after(self.serial),
             Source::Merge(merge) => merge.has_after(self.serial),
         };
-        (!self.behind && !has_more).then(|| arrived.max(self.position))
+
+        if self.behind || has_more { None } else { Some(arrived.max(self.position)) }
     }
 
-    /// After [`Delivery::Behind`]: continues after the returned position. Everything up to it is history.
+    /// Restarts the subscription after [`Delivery::Behind`]. Deliveries continue after the returned position, and the
+    /// events up to it must be read from history.
     pub fn resubscribe(&mut self) -> Position {
         let StartPoint { serial, position } = self.inner.registry.head();
-        (self.serial, self.position, self.start_position, self.behind) = (serial, position, position, false);
+        self.serial = serial;
+        self.position = position;
+        self.start_position = position;
+        self.behind = false;
         self.may_join_group = false;
         position
     }
 }
 
-/// A call of [`Subscription::next_or_send`].
-struct Waiting<'a> {
+/// The state of a pending call of [`Subscription::next_or_send`]. Dropping it leaves the write group.
+struct NextOrSend<'a> {
     subscription: &'a mut Subscription,
     membership: Option<GroupMembership>,
     position: &'a mut Position,
     sent_at: &'a mut Instant,
 }
 
-impl Waiting<'_> {
+impl NextOrSend<'_> {
     fn poll(&mut self, context: &mut Context<'_>, sink: impl Fn() -> Option<Box<dyn Sink>>) -> Poll<Delivery> {
         if let Some(membership) = &self.membership {
             ready!(membership.poll_resumed(context));
-            self.leave();
+            self.leave_group();
         }
+
         let polled = self.subscription.poll_next(context);
+
+        // A subscription that has caught up with a popular log lets a write group send the next batches.
         let Subscription { inner, source, serial, may_join_group, .. } = &*self.subscription;
         if polled.is_pending()
             && *may_join_group
@@ -187,30 +201,33 @@ impl Waiting<'_> {
         polled
     }
 
-    fn leave(&mut self) {
+    /// Leaves the write group, if any, and advances the subscription past the batches that the group has sent.
+    fn leave_group(&mut self) {
         if let Some(Sent { serial, position, at }) = self.membership.take().and_then(GroupMembership::leave) {
-            (self.subscription.serial, self.subscription.position) = (serial, position);
-            (*self.position, *self.sent_at) = (position.max(*self.position), at);
+            self.subscription.serial = serial;
+            self.subscription.position = position;
+            *self.position = position.max(*self.position);
+            *self.sent_at = at;
         }
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for NextOrSend<'_> {
     fn drop(&mut self) {
-        self.leave();
+        self.leave_group();
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut wake = Vec::new();
+        let mut wakers = Vec::new();
         match &mut self.source {
             Source::Topic { log, id, filter } => {
-                self.inner.registry.remove_single_topic_reader(log, *id, filter.as_deref(), &mut wake);
+                self.inner.registry.remove_single_topic_reader(log, *id, filter.as_deref(), &mut wakers);
             }
-            Source::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wake),
+            Source::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wakers),
         }
-        wake.into_iter().for_each(Waker::wake);
+        wake_all(wakers);
         self.inner.shared.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
     }
 }

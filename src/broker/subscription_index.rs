@@ -1,4 +1,5 @@
-//! Finds the in-memory logs that an event goes to: that of its topic, and those of the patterns that match it.
+//! Finds the in-memory logs that an event goes to: the log of its topic, and the logs of the patterns that match the
+//! topic.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use super::ready_list::ReadyList;
 use super::topic_log::{Subject, TopicLog};
 use crate::domain::{PatternIndex, TopicName};
 
-/// The names and patterns that have subscribers here in one payload format, each with its log. It knows nothing of the topics
-/// that a pattern has matched.
+/// The topic names and patterns that have subscribers on this node in one payload format, each with its log. The index
+/// keeps no state for the topics that a pattern has matched.
 #[derive(Debug)]
 pub(super) struct SubscriptionIndex {
     format: Encoding,
@@ -23,10 +24,10 @@ pub(super) struct SubscriptionIndex {
 #[derive(Debug)]
 struct Entry {
     log: Arc<TopicLog>,
-    /// The subscriptions that read no other log.
-    singles: usize,
-    /// The others, by the addresses of their ready lists.
-    merges: BTreeSet<usize>,
+    /// The number of subscriptions that read only this log.
+    single_log_readers: usize,
+    /// The subscriptions that also read other logs, identified by the addresses of their ready lists.
+    multi_log_readers: BTreeSet<usize>,
 }
 
 impl SubscriptionIndex {
@@ -40,48 +41,57 @@ impl SubscriptionIndex {
         }
     }
 
-    /// The subject whose log a subscription reads in place of this one.
-    pub(super) fn admit(&self, subject: &Subject) -> Subject {
+    /// Returns `subject` itself, or a [substitute](Subject::Substitute) if it is a pattern for which the index has no
+    /// room.
+    pub(super) fn resolve(&self, subject: &Subject) -> Subject {
         let substitute = if let Subject::Pattern(pattern) = subject { self.patterns.substitute(pattern) } else { None };
         substitute.map_or_else(|| subject.clone(), Subject::Substitute)
     }
 
-    /// The log for one more subscription, which has a ready list if it reads several.
+    /// Registers a subscription and returns the subject's log, which is created if necessary. `ready_list` is given if
+    /// the subscription reads several logs.
     pub(super) fn add(&mut self, subject: &Subject, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
         let new = || {
             let log = Arc::new(TopicLog::new(subject.clone(), self.format, Arc::clone(&self.shared)));
-            Entry { log, singles: 0, merges: BTreeSet::new() }
+            Entry { log, single_log_readers: 0, multi_log_readers: BTreeSet::new() }
         };
         let entry = match subject {
             Subject::Topic(name) => self.topics.entry(name.clone()).or_insert_with(new),
             Subject::Pattern(pattern) => self.patterns.get_or_insert_with(pattern, new),
             Subject::Substitute(pattern) => self.substitutes.get_or_insert_with(pattern, new),
         };
+
         match ready_list {
-            Some(ready_list) => _ = entry.merges.insert(address(ready_list)),
-            None => entry.singles += 1,
+            Some(ready_list) => _ = entry.multi_log_readers.insert(address(ready_list)),
+            None => entry.single_log_readers += 1,
         }
         Arc::clone(&entry.log)
     }
 
-    /// Undoes [`Self::add`]. A log goes with its last subscription.
+    /// Undoes [`Self::add`]. A log is removed when its last subscription is removed.
     pub(super) fn remove(&mut self, subject: &Subject, ready_list: Option<&ReadyList>) {
-        let was_last = |entry: &mut Entry| {
+        let remove_reader = |entry: &mut Entry| {
             match ready_list {
-                Some(ready_list) => _ = entry.merges.remove(&address(ready_list)),
-                None => entry.singles -= 1,
+                Some(ready_list) => _ = entry.multi_log_readers.remove(&address(ready_list)),
+                None => entry.single_log_readers -= 1,
             }
-            entry.singles == 0 && entry.merges.is_empty()
+            entry.single_log_readers == 0 && entry.multi_log_readers.is_empty()
         };
+
         match subject {
-            Subject::Topic(name) if self.topics.get_mut(name).is_some_and(was_last) => _ = self.topics.remove(name),
-            Subject::Topic(_) => {}
-            Subject::Pattern(pattern) => self.patterns.remove_if(pattern, was_last),
-            Subject::Substitute(pattern) => self.substitutes.remove_if(pattern, was_last),
+            Subject::Topic(name) => {
+                let is_unused = self.topics.get_mut(name).is_some_and(remove_reader);
+                if is_unused {
+                    self.topics.remove(name);
+                }
+            }
+            Subject::Pattern(pattern) => self.patterns.remove_if(pattern, remove_reader),
+            Subject::Substitute(pattern) => self.substitutes.remove_if(pattern, remove_reader),
         }
     }
 
-    /// The logs for an event of a topic. Only patterns of the first `shapes_max` shapes are tried.
+    /// Finds the logs that get the events of the topic `name`. Only patterns with the first `shapes_max` shapes
+    /// (wildcard layouts) are tried.
     pub(super) fn find(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &Arc<TopicLog>> {
         self.entries(name, shapes_max).map(|entry| &entry.log)
     }
@@ -112,14 +122,17 @@ impl SubscriptionIndex {
         self.topics.len() + self.patterns.len() + self.substitutes.len()
     }
 
-    /// A subscription counts once, however many of its patterns match. The readers of the most popular log aren't visited.
+    /// Counts the subscriptions to a topic. A subscription counts once, however many of its patterns match.
     pub(super) fn subscribers(&self, name: &TopicName) -> usize {
         let mut entries: Vec<_> = self.entries(name, usize::MAX).collect();
-        let singles: usize = entries.iter().map(|entry| entry.singles).sum();
-        entries.sort_unstable_by_key(|entry| entry.merges.len());
-        let Some(Entry { merges: most, .. }) = entries.pop() else { return 0 };
-        let others: BTreeSet<_> = entries.iter().flat_map(|entry| entry.merges.difference(most)).collect();
-        singles + most.len() + others.len()
+        let single_log_readers: usize = entries.iter().map(|entry| entry.single_log_readers).sum();
+
+        // Count the union of the sets, without copying the largest set.
+        entries.sort_unstable_by_key(|entry| entry.multi_log_readers.len());
+        let Some(Entry { multi_log_readers: largest, .. }) = entries.pop() else { return 0 };
+        let others: BTreeSet<_> =
+            entries.iter().flat_map(|entry| entry.multi_log_readers.difference(largest)).collect();
+        single_log_readers + largest.len() + others.len()
     }
 
     fn entries(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &Entry> {

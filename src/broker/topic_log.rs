@@ -18,24 +18,26 @@ use super::write_group::JoinableGroup;
 use super::{BrokerOptions, BrokerShared};
 use crate::domain::{Pattern, Position, Selection, TopicName, lookup_hash};
 
-/// Timers count whole milliseconds, so there is no shorter delay.
+/// The shortest coalescing delay. Timers have a resolution of one millisecond.
 const DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// If fewer frames arrived during a round, a coalescing delay is not worthwhile.
+/// The minimum number of frames that must arrive during a round for a coalescing delay to be worthwhile.
 const DELAY_FRAMES_MIN: usize = 8;
 
-/// Whose events a log holds.
+/// The topic or pattern whose events a log holds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Topic(TopicName),
-    /// Those of all topics that match.
+    /// The log holds the events of all topics that match the pattern.
     Pattern(Pattern),
-    /// None. It stands in for patterns that the index has no room for, and is reset by each event that may concern them.
+    /// A broader pattern that stands in for patterns for which the index has no room. Its log holds no events. Each
+    /// matching event resets the log, so that its subscribers read from history.
     Substitute(Pattern),
 }
 
 impl Subject {
-    /// The logs that a selection reads. A name that one of its patterns matches needs none.
+    /// The subjects of the logs that a selection reads. A topic name is omitted if one of the selection's patterns
+    /// already matches it.
     pub(super) fn all_of(Selection { topics, patterns }: Selection) -> Vec<Self> {
         let named = topics.into_iter().filter(|name| !patterns.iter().any(|pattern| pattern.matches(name)));
         named.map(Self::Topic).chain(patterns.iter().cloned().map(Self::Pattern)).collect()
@@ -71,15 +73,16 @@ pub(super) struct TopicLog {
 #[derive(Debug, Default)]
 struct State {
     ring: Ring,
-    /// For a pattern: a bit for the hash of each topic that has had a frame since the ring was empty.
+    /// Estimates how many topics a pattern's log holds. Each topic that has had a frame since the ring was last empty
+    /// sets one bit, chosen by its hash.
     topic_bits: u64,
     readers: SubscriberSet,
     /// The number of the current round.
     round: u64,
-    /// A timeout is scheduled for this round.
+    /// Whether a flush timeout is scheduled for this round.
     has_timer: bool,
     round_began: Option<Instant>,
-    /// The round has ended; the next flush waits this long for more frames.
+    /// The coalescing delay, which is set while the round has ended and the next flush is waiting for more frames.
     delay: Option<Duration>,
     /// The position of the last message that closed a topic, if any.
     final_message: Option<Position>,
@@ -98,11 +101,11 @@ pub(super) enum Polled<T> {
 /// The result of registering a multi-topic subscription as a waiter on one of its logs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ParkResult {
-    /// Caught up. The next frame puts the log on the ready list.
+    /// The subscription has caught up. The next frame puts the log on its ready list.
     Idle,
     /// Frames are pending. The next flush wakes the subscription.
     AwaitingFlush,
-    /// Not parked: poll again.
+    /// The subscription was not parked, and must poll the log again.
     HasData,
 }
 
@@ -126,41 +129,52 @@ impl TopicLog {
         if state.readers.is_empty() || info.serial <= state.ring.evicted() {
             return;
         }
+
         let topic = match &self.subject {
             Subject::Topic(name) => Some(name),
             Subject::Pattern(_) | Subject::Substitute(_) => {
-                topic.inspect(|name| state.topic_bits |= 1 << (lookup_hash(name) % 64))
+                if let Some(name) = topic {
+                    state.topic_bits |= 1 << (lookup_hash(name) % 64);
+                }
+                topic
             }
         };
+
         state.ring.push(info, topic, frame, self.shared.options.batch_bytes_max);
         state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
     }
 
-    /// Flushes the pending frames unless they have to wait. In that case, returns the round to [end](Self::force_flush)
-    /// after [`BrokerOptions::round_max`], once for each round.
-    pub(super) fn flush(self: &Arc<Self>, wake: &mut Vec<Waker>) -> Option<u64> {
+    /// Flushes the pending frames, unless they have to wait for the current round to end. The first time that a round
+    /// defers a flush, this returns the round's number, and the caller must schedule [`Self::force_flush`] after
+    /// [`BrokerOptions::round_max`].
+    pub(super) fn flush(self: &Arc<Self>, wakers: &mut Vec<Waker>) -> Option<u64> {
         self.change(|state, shared| {
             if !state.ring.has_pending() {
                 return None;
             }
             if state.ring.pending_bytes() >= shared.options.ring_bytes_max {
-                state.force_flush(shared, wake);
+                state.force_flush(shared, wakers);
                 return None;
             }
             if state.readers.has_waiting() && !state.readers.has_writing() && state.delay.is_none() {
-                state.start_round(shared, wake);
+                state.start_round(shared, wakers);
                 return None;
             }
-            // If no subscriber is waiting, the next frames may as well join the batch.
-            (!std::mem::replace(&mut state.has_timer, true)).then_some(state.round)
+
+            // The flush is deferred even if no subscriber is waiting, since the next frames may as well join the batch.
+            if state.has_timer {
+                return None;
+            }
+            state.has_timer = true;
+            Some(state.round)
         })
     }
 
     /// Ends a round, if it is still the current one.
-    pub(super) fn force_flush(self: &Arc<Self>, round: u64, wake: &mut Vec<Waker>) {
+    pub(super) fn force_flush(self: &Arc<Self>, round: u64, wakers: &mut Vec<Waker>) {
         self.change(|state, shared| {
             if state.round == round && state.ring.has_pending() {
-                state.force_flush(shared, wake);
+                state.force_flush(shared, wakers);
             }
         });
     }
@@ -169,17 +183,17 @@ impl TopicLog {
         self.lock().readers.add_single_topic_reader()
     }
 
-    /// Adds a subscription to several logs, which polls this one once it has read its history.
+    /// Adds a subscription that reads several logs. It polls this log once it has read its history.
     pub(super) fn add_multi_topic_reader(&self, ready_list: Arc<ReadyList>) -> ReaderId {
         self.lock().readers.add_multi_topic_reader(ready_list)
     }
 
-    /// Call it before the topic's final message is appended.
+    /// Records the position of a message that closes its topic. It must be called before that message is appended.
     pub(super) fn set_final_message(&self, position: Position) {
         self.lock().final_message = Some(position);
     }
 
-    /// `position` is that of a batch's last frame.
+    /// Whether a batch whose last frame is at `position` may include a message that closes its topic.
     pub(super) fn may_include_final_message(&self, position: Position) -> bool {
         self.lock().final_message >= Some(position)
     }
@@ -192,7 +206,8 @@ impl TopicLog {
         &self.joinable_group
     }
 
-    /// Neither wakes a reader nor keeps batches for it until [`Self::resume`]. `false` if it has a batch to take.
+    /// Suspends a reader: until [`Self::resume`], the log neither wakes it nor keeps batches for it. Returns `false`,
+    /// and does nothing, unless the reader is waiting for the next flush.
     pub(super) fn suspend(&self, id: ReaderId) -> bool {
         let readers = &mut self.lock().readers;
         let is_waiting = readers.is_waiting(id);
@@ -206,8 +221,8 @@ impl TopicLog {
         self.lock().readers.set_state(id, ReaderState::CatchingUp);
     }
 
-    pub(super) fn remove(self: &Arc<Self>, id: ReaderId, wake: &mut Vec<Waker>) {
-        self.change(|state, shared| state.remove(id, shared, wake));
+    pub(super) fn remove(self: &Arc<Self>, id: ReaderId, wakers: &mut Vec<Waker>) {
+        self.change(|state, shared| state.remove(id, shared, wakers));
     }
 
     /// The next batch after `after`, for a single-log subscription. If there is none, registers `waker`.
@@ -216,10 +231,10 @@ impl TopicLog {
         id: ReaderId,
         after: Serial,
         waker: &Waker,
-        wake: &mut Vec<Waker>,
+        wakers: &mut Vec<Waker>,
     ) -> Polled<BatchSlice> {
         self.change(|state, shared| {
-            let polled = state.poll(id, after, shared, wake, |ring| ring.batch_after(after));
+            let polled = state.poll(id, after, shared, wakers, |ring| ring.batch_after(after));
             if let Polled::Pending = polled {
                 state.readers.set_state(id, ReaderState::Waiting);
                 state.readers.set_waker(id, waker);
@@ -229,7 +244,7 @@ impl TopicLog {
         })
     }
 
-    /// The last sealed frame, if it comes after `after`.
+    /// The serial number of the last sealed frame, if it is greater than `after`.
     pub(super) fn peek(&self, after: Serial) -> Polled<Serial> {
         let state = self.lock();
         if state.ring.evicted() > after {
@@ -238,7 +253,7 @@ impl TopicLog {
         state.ring.sealed_after(after).map_or(Polled::Pending, Polled::Ready)
     }
 
-    /// The first frame after `after`, sealed or not.
+    /// The serial number of the first frame after `after`, whether that frame is sealed or pending.
     pub(super) fn first_after(&self, after: Serial) -> Polled<Serial> {
         let state = self.lock();
         if state.ring.evicted() > after {
@@ -247,20 +262,22 @@ impl TopicLog {
         state.ring.first_after(after).map_or(Polled::Pending, Polled::Ready)
     }
 
-    /// The sealed frames after `after` that are in one batch.
+    /// The next sealed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         let state = self.lock();
         if state.ring.evicted() > after { None } else { state.ring.batch_after(after) }
     }
 
-    /// Copies frames that follow those in `out`, up to and including `until`, sealed or not. Continues with the serial number of
-    /// the next frame. Breaks if `out` is full, or the log has dropped frames that it lacks.
+    /// Appends to `out` the sealed or pending frames after its last frame, up to and including `until`. Returns
+    /// `Continue` with the serial number of this log's next frame. Returns `Break` if `out` is full, or if the log has
+    /// evicted frames that `out` still needs.
     pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> ControlFlow<(), Option<Serial>> {
         let ring = &self.lock().ring;
         let after = out.serial();
         if ring.evicted() > after {
             return ControlFlow::Break(());
         }
+
         match ring.copy(until, bytes_max, out).or_else(|| ring.first_after(out.serial())) {
             Some(next) if next <= until && out.serial() == after => ControlFlow::Break(()),
             next => ControlFlow::Continue(next),
@@ -272,35 +289,40 @@ impl TopicLog {
         self.lock().ring.appended() > after
     }
 
-    /// Parks a subscription to several logs that has everything up to `after`, if there is nothing new.
-    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wake: &mut Vec<Waker>) -> ParkResult {
+    /// Registers a subscription to several logs as a waiter on this log, unless there is something to read after the
+    /// serial number `after`.
+    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wakers: &mut Vec<Waker>) -> ParkResult {
         self.change(|state, shared| {
-            let Polled::Pending = state.poll(id, after, shared, wake, |ring| ring.sealed_after(after)) else {
+            let Polled::Pending = state.poll(id, after, shared, wakers, |ring| ring.sealed_after(after)) else {
                 return ParkResult::HasData;
             };
-            let (to, parked) = if state.ring.appended() > after {
-                (ReaderState::Waiting, ParkResult::AwaitingFlush)
+
+            let parked = if state.ring.appended() > after {
+                state.readers.set_state(id, ReaderState::Waiting);
+                ParkResult::AwaitingFlush
             } else {
-                (ReaderState::Idle, ParkResult::Idle)
+                state.readers.set_state(id, ReaderState::Idle);
+                ParkResult::Idle
             };
-            state.readers.set_state(id, to);
             state.clear_if_taken();
             parked
         })
     }
 
     /// Drops all frames. Subscriptions that have not taken everything up to `evicted` are behind.
-    pub(super) fn reset(self: &Arc<Self>, evicted: Serial, wake: &mut Vec<Waker>) {
+    pub(super) fn reset(self: &Arc<Self>, evicted: Serial, wakers: &mut Vec<Waker>) {
         self.change(|state, _| {
             state.ring.reset(evicted);
             state.round += 1;
-            (state.has_timer, state.delay) = (false, None);
+            state.has_timer = false;
+            state.delay = None;
+
             state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
-            state.readers.wake_waiting(wake);
+            state.readers.wake_waiting(wakers);
         });
     }
 
-    /// The last sealed frame, if any batch is kept.
+    /// The serial number of the last sealed frame, if the log still holds any batch.
     pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
         self.lock().ring.last_flushed_serial()
     }
@@ -310,16 +332,21 @@ impl TopicLog {
         self.change(|state, _| state.ring.evict(0));
     }
 
-    /// Changes the state, and counts the memory that it uses. Sets a timer if a delay began.
+    /// Runs `change` under the lock, and updates the broker's memory counter. Schedules a flush if `change` has started
+    /// a coalescing delay.
     fn change<R>(self: &Arc<Self>, change: impl FnOnce(&mut State, &BrokerShared) -> R) -> R {
         let mut state = self.lock();
-        let (buffered_bytes, was_delayed) = (state.ring.buffered_bytes(), state.delay.is_some());
+        let buffered_bytes = state.ring.buffered_bytes();
+        let was_delayed = state.delay.is_some();
+
         let result = change(&mut state, &self.shared);
         self.shared.counters.update_buffered_bytes(buffered_bytes, state.ring.buffered_bytes());
-        if let Some(within) = state.delay.filter(|_| !was_delayed)
+
+        if !was_delayed
+            && let Some(within) = state.delay
             && let Some(jobs) = self.shared.jobs.upgrade()
         {
-            // Fails if the timer was dropped.
+            // Sending fails only if the `FlushTimer` was dropped.
             let _ = jobs.send(Job::FlushAfter { log: Arc::clone(self), round: state.round, within });
         }
         result
@@ -337,27 +364,30 @@ impl fmt::Debug for TopicLog {
 }
 
 impl State {
-    /// Calls `read` for a subscription that has read up to `after`. If it was the last one writing, the round may end.
+    /// Calls `read` for a subscription that has read up to `after`. If this subscription was the last one that was
+    /// still writing, the round may end.
     fn poll<T>(
         &mut self,
         id: ReaderId,
         after: Serial,
         shared: &BrokerShared,
-        wake: &mut Vec<Waker>,
+        wakers: &mut Vec<Waker>,
         read: impl Fn(&Ring) -> Option<T>,
     ) -> Polled<T> {
         if self.ring.evicted() > after {
             self.readers.set_state(id, ReaderState::CatchingUp);
-            self.end_round_if_over(shared, wake);
+            self.end_round_if_over(shared, wakers);
             return Polled::Behind;
         }
         if let Some(found) = read(&self.ring) {
             return Polled::Ready(found);
         }
+
         if !self.readers.is_waiting(id) {
             self.readers.set_state(id, ReaderState::CatchingUp);
-            if self.end_round_if_over(shared, wake) {
-                // The others have been woken for the next round. This one takes part without being woken.
+            if self.end_round_if_over(shared, wakers) {
+                // The other readers have been woken for the new round. This reader is already running, and joins the
+                // round directly.
                 self.readers.set_state(id, ReaderState::Writing);
                 return read(&self.ring).map_or(Polled::Pending, Polled::Ready);
             }
@@ -366,26 +396,30 @@ impl State {
     }
 
     /// Seals the pending frames and wakes all waiting subscribers.
-    fn start_round(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) {
+    fn start_round(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
         let sealed = self.ring.seal(self.keep_bytes_max(shared));
         shared.counters.flushed(sealed.batches, sealed.frames);
+
         self.round += 1;
         self.has_timer = false;
         self.round_began = Some(Instant::now());
         self.delay = None;
-        self.readers.wake_waiting(wake);
+
+        self.readers.wake_waiting(wakers);
         self.clear_if_taken();
     }
 
-    /// What the ring keeps for subscribers that are catching up.
+    /// The number of bytes that the ring keeps for subscribers that are catching up.
     ///
-    /// The log of a pattern keeps about as much as those of its topics would, but no more than is free in the first half of the
-    /// budget. So the logs of stalled subscribers even out, and leave room for others.
+    /// The log of a pattern keeps about as much as separate logs for its topics would, but beyond one log's share, no
+    /// more than is free in the first half of the budget. The logs of stalled subscribers therefore converge to similar
+    /// sizes, and leave room for other logs.
     fn keep_bytes_max(&self, shared: &BrokerShared) -> usize {
         let BrokerOptions { ring_bytes_max, budget_bytes_max, .. } = shared.options;
         if shared.is_over_budget() {
             return 0;
         }
+
         let for_topics = ring_bytes_max.saturating_mul(self.topic_bits.count_ones() as usize);
         let free = (budget_bytes_max / 2).saturating_sub(shared.counters.buffered_bytes());
         for_topics.min(free).max(ring_bytes_max)
@@ -401,39 +435,42 @@ impl State {
     }
 
     /// Starts the next round although some subscribers are still writing.
-    fn force_flush(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) {
+    fn force_flush(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
         if self.readers.has_writing() {
             shared.counters.forced_flush();
         }
         self.readers.stop_waiting_for_writers();
-        self.start_round(shared, wake);
+        self.start_round(shared, wakers);
     }
 
     /// Starts the next round, or the delay before it, if no subscriber is writing and frames are pending. Returns whether a
     /// round has started.
-    fn end_round_if_over(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) -> bool {
+    fn end_round_if_over(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) -> bool {
         if !self.ring.has_pending() || self.readers.has_writing() || self.delay.is_some() {
             return false;
         }
+
         self.delay = self.delay_after_round(&shared.options);
         if self.delay.is_none() {
-            self.start_round(shared, wake);
+            self.start_round(shared, wakers);
         }
         self.delay.is_none()
     }
 
-    fn remove(&mut self, id: ReaderId, shared: &BrokerShared, wake: &mut Vec<Waker>) {
+    fn remove(&mut self, id: ReaderId, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
         self.readers.remove(id);
         if self.readers.is_empty() {
             self.ring.reset(self.ring.appended());
             return;
         }
+
         if self.readers.has_waiting() {
-            self.end_round_if_over(shared, wake);
+            self.end_round_if_over(shared, wakers);
         }
         self.clear_if_taken();
     }
 
+    /// Frees the sealed batches if every reader has taken them.
     fn clear_if_taken(&mut self) {
         if self.readers.has_taken_all() {
             self.ring.clear();

@@ -20,39 +20,41 @@ use tokio::task::AbortHandle;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
-use super::BrokerShared;
 use super::batch::{BatchSlice, Serial};
 use super::chunk::Chunk;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, TopicLog};
+use super::{BrokerShared, wake_all};
 use crate::domain::Position;
 
-/// With fewer subscribers to a topic, a group's task and memory don't pay off.
+/// The number of subscribers from which a log uses write groups. With fewer, a group's task and memory don't pay off.
 pub(crate) const SUBSCRIBERS_MIN: usize = 8;
 
-/// Keeps a group's turn on its thread short. Larger groups would save little more.
+/// The maximum size of a group, which keeps its task from occupying a thread for long. Larger groups would save little
+/// more.
 pub(super) const MEMBERS_MAX: usize = 16;
 
-/// Groups don't write larger batches. Compared with such a write, waking a task costs little.
+/// The largest batch that a group writes. Compared with a larger write, waking the subscriber's own task costs little.
 const BATCH_BYTES_MAX: usize = 4 * 1024;
 
-const LOCK: &str = "nothing panics under these locks";
+const NOT_POISONED: &str = "nothing panics under these locks";
 
-/// Whether groups write such a batch. Several messages in one are a sign of load.
+/// Whether a batch is small enough for a write group. A batch with several messages never is, because it is a sign of
+/// load.
 pub(super) fn is_small(batch: &BatchSlice) -> bool {
     batch.frames == 1 && batch.chunk.as_ref().len() <= BATCH_BYTES_MAX
 }
 
 /// A subscriber's connection.
 pub(crate) trait Sink: Send + Sync {
-    /// Accepts a whole chunk, which ends at `position`, or nothing of it (`false`). Never waits.
+    /// Sends a whole chunk, whose last event is at `position`, or sends nothing and returns `false`. It never waits.
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool;
 }
 
 /// The last batch that a sink has accepted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sent {
-    /// The node-local number and the position of its last event.
+    /// The serial number of the batch's last event.
     pub(super) serial: Serial,
     pub(super) position: Position,
     pub(super) at: Instant,
@@ -61,10 +63,11 @@ pub(super) struct Sent {
 /// A subscription in a group.
 pub(super) struct GroupMember {
     pub(super) reader: ReaderId,
-    /// The end of the last batch that it took before it joined. The group may not be there yet.
+    /// The serial number of the last frame that the member took before it joined. The group may not have reached that
+    /// frame yet.
     pub(super) joined_after: Serial,
     pub(super) sent: Option<Sent>,
-    /// `None` once its reader is resumed.
+    /// The member's connection, or `None` once the member reads the log for itself again.
     pub(super) sink: Option<Box<dyn Sink>>,
     pub(super) task: Waker,
 }
@@ -81,29 +84,32 @@ struct WriteGroup {
 }
 
 struct State {
-    /// Everything up to here was offered to the members.
+    /// The serial number up to which all frames were offered to the members.
     serial: Serial,
     members: Slab<GroupMember>,
-    /// `None` once the group is closed.
+    /// The group's task, or `None` once the group is closed.
     task: Option<AbortHandle>,
 }
 
-/// A member's handle, with which it must [leave](Self::leave).
+/// A subscription's handle to its write group. The owner must call [`Self::leave`], because dropping the handle doesn't
+/// leave the group.
 pub(super) struct GroupMembership {
     group: Arc<WriteGroup>,
     key: usize,
 }
 
 impl GroupMembership {
-    /// Joins the newest group of a log, or starts one. `None` if a new batch has woken the member in the meantime.
+    /// Joins the newest group of a log, or starts one. Returns `None` if a new batch has woken the member in the
+    /// meantime.
     pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupMember) -> Option<Self> {
-        let mut joinable = log.joinable_group().0.lock().expect(LOCK);
+        let mut joinable = log.joinable_group().0.lock().expect(NOT_POISONED);
         if let Some(group) = joinable.upgrade() {
             let mut state = group.lock();
             if state.task.is_some() && state.members.len() < MEMBERS_MAX {
                 return group.admit(&mut state, member);
             }
         }
+
         let state = Mutex::new(State { serial: member.joined_after, members: Slab::new(), task: None });
         let group = Arc::new(WriteGroup {
             log: Arc::clone(log),
@@ -112,12 +118,13 @@ impl GroupMembership {
             state,
         });
         *joinable = Arc::downgrade(&group);
+
         let mut state = group.lock();
         state.task = Some(tokio::spawn(Arc::clone(&group).run()).abort_handle());
         group.admit(&mut state, member)
     }
 
-    /// Ready once the group no longer writes for this member.
+    /// Returns `Ready` once the group no longer writes for this member.
     pub(super) fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.group.lock();
         match state.members.get_mut(self.key).filter(|member| member.sink.is_some()) {
@@ -165,40 +172,50 @@ impl WriteGroup {
         if state.task.is_none() {
             return Poll::Pending;
         }
-        let mut wake = Vec::new();
-        let polled = self.log.take(self.reader, state.serial, cx.waker(), &mut wake);
-        // The other readers that this flush woke write at the same time.
-        wake.drain(..).for_each(Waker::wake);
+
+        let mut wakers = Vec::new();
+        let polled = self.log.take(self.reader, state.serial, cx.waker(), &mut wakers);
+        // Wake the other readers first, so that they write in parallel with this group.
+        wake_all(wakers.drain(..));
+
         match polled {
             Polled::Pending => return Poll::Pending,
-            Polled::Ready(batch) if self.may_write(&batch) => self.write(&mut state, &batch, &mut wake),
+            Polled::Ready(batch) if self.may_write(&batch) => self.write(&mut state, &batch, &mut wakers),
             Polled::Ready(_) | Polled::Behind => self.close(&mut state),
         }
+
         drop(state);
-        wake.into_iter().for_each(Waker::wake);
+        wake_all(wakers);
         Poll::Ready(())
     }
 
-    /// `false` under overload, or if the batch may hold the topic's final message: each subscriber ends its own stream.
+    /// Whether the group may write this batch. It may not under load, or if the batch may hold the topic's final
+    /// message, since each subscriber has to end its own stream.
     fn may_write(&self, batch: &BatchSlice) -> bool {
         is_small(batch)
             && matches!(self.log.peek(batch.serial), Polled::Pending)
             && !self.log.may_include_final_message(batch.position)
     }
 
-    fn write(&self, state: &mut State, batch: &BatchSlice, wake: &mut Vec<Waker>) {
+    fn write(&self, state: &mut State, batch: &BatchSlice, wakers: &mut Vec<Waker>) {
         let sent = Sent { serial: batch.serial, position: batch.position, at: Instant::now() };
         let mut accepted = 0;
+
         for (_, member) in &mut state.members {
-            let Some(sink) = member.sink.as_ref().filter(|_| member.joined_after < sent.serial) else { continue };
+            let Some(sink) = &member.sink else { continue };
+            if member.joined_after >= sent.serial {
+                continue;
+            }
+
             if sink.try_send(&batch.chunk, sent.position, sent.at) {
                 member.sent = Some(sent);
                 accepted += 1;
             } else {
                 member.resume(&self.log);
-                wake.push(member.task.clone());
+                wakers.push(member.task.clone());
             }
         }
+
         state.serial = sent.serial;
         self.shared.counters.delivered(batch, accepted);
     }
@@ -207,17 +224,19 @@ impl WriteGroup {
     fn close(&self, state: &mut State) {
         let Some(task) = state.task.take() else { return };
         task.abort();
-        let mut wake = Vec::new();
+
+        let mut wakers = Vec::new();
         for (_, member) in &mut state.members {
             member.resume(&self.log);
-            wake.push(member.task.clone());
+            wakers.push(member.task.clone());
         }
-        self.log.remove(self.reader, &mut wake);
-        wake.into_iter().for_each(Waker::wake);
+
+        self.log.remove(self.reader, &mut wakers);
+        wake_all(wakers);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect(LOCK)
+        self.state.lock().expect(NOT_POISONED)
     }
 }
 
