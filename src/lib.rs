@@ -7,10 +7,11 @@
 //! - [`client`], to publish and subscribe over HTTP;
 //! - [`server::Server`], with a [`config::Config`], to run a node in its own process, and [`logging::init`] for its log;
 //! - [`cli::run`], which is the whole `repl` program;
-//! - the types that their signatures name.
+//! - the types that their signatures name, some of which are in [`domain`] and [`server::causes`].
 //!
-//! The rest is the inside of a node, and is public only because it was released that way. It keeps compiling, which
-//! `tests/it/released` checks, but don't build on it. New items are `pub(crate)`, unless they are meant for that list.
+//! The other modules are a node's internals, and are hidden from this documentation. They are public only because they
+//! were released that way. Code that uses them keeps compiling, which `tests/it/released` checks, but don't build on
+//! them. New items are `pub(crate)`, unless they are meant for the list above.
 //!
 //! # Running a node
 //!
@@ -45,13 +46,16 @@
 //! The modules are layers: each uses only lower ones, which a test checks. `ARCHITECTURE.md` describes them.
 
 mod api;
+#[doc(hidden)]
 pub mod auth;
 mod backoff;
+#[doc(hidden)]
 pub mod broker;
 pub mod cli;
 pub mod client;
 mod compat;
 pub mod config;
+#[doc(hidden)]
 pub mod consensus;
 mod control;
 mod diagnosis;
@@ -60,24 +64,34 @@ mod forward_auth;
 #[cfg(test)]
 mod fuzz;
 mod health;
+#[doc(hidden)]
 pub mod histogram;
+#[doc(hidden)]
 pub mod http;
 pub mod logging;
 mod mercure;
+#[doc(hidden)]
 pub mod node;
 mod outbox;
+#[doc(hidden)]
 pub mod peer;
 mod platform;
 mod proxy;
+#[doc(hidden)]
 pub mod rpc;
 pub mod server;
+#[doc(hidden)]
 pub mod state;
+#[doc(hidden)]
 pub mod storage;
 mod task;
 mod text;
+#[doc(hidden)]
 pub mod tls;
 mod token_buckets;
+#[doc(hidden)]
 pub mod trace;
 mod webhook;
 
+#[doc(hidden)]
 pub use crate::compat::root::*;

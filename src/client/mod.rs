@@ -47,6 +47,7 @@ pub use self::subscription::{Event, Message, Subscription};
 pub use crate::compat::client::*;
 use crate::proxy;
 // Why a TLS handshake failed.
+#[doc(inline)]
 pub use crate::tls::TlsFault;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,6 +6,7 @@
 //! two events, consensus stops, and the state is saved.
 
 mod admin;
+pub mod causes;
 mod descriptors;
 mod error;
 mod health_checks;
@@ -53,6 +54,7 @@ use crate::http::{self, Api};
 use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
 // `Expelled` is the reason why the cluster rejects a node.
 pub(crate) use crate::node::remedy::Remedy;
+#[doc(inline)]
 pub use crate::node::{
     BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,
     restore_backup,

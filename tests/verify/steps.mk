@@ -68,7 +68,7 @@ check-python: setup
 check-lints:
 	$(STEP) $(CARGO) clippy --workspace --locked --all-targets -- -D warnings
 
-# Private items too, and links to them: the readers of these pages are those who change the code.
+# This also checks the links of private items, and of hidden modules, for which rustdoc writes no pages.
 # There are no examples, but asking for them gives the dependencies the features that clippy has checked them with.
 check-docs:
 	$(STEP) env RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" \
