@@ -39,7 +39,7 @@ pub(super) enum Caller {
     Unrestricted,
     /// No token was sent.
     Anonymous(Arc<Credential>),
-    /// Its cookies can't be used. It gets this problem wherever an anonymous client would be refused, or shown less.
+    /// The request's cookies can't be used. The caller gets this problem wherever an anonymous client would be refused, or shown less.
     Unidentified(Arc<Credential>, Arc<Problem>),
     /// A valid token, ticket or session was sent.
     Authenticated(Arc<Credential>),
@@ -53,6 +53,7 @@ impl FromRequestParts<Arc<App>> for Caller {
         if let Some(known) = parts.extensions.get::<Self>() {
             return Ok(known.clone());
         }
+
         let caller = Self::identify(app, verifier, parts).await.map_err(|problem| retry_if_stream(problem, parts))?;
         if let Self::Authenticated(credential) = &caller
             && (credential.is_service || credential.is_publisher())
@@ -60,6 +61,7 @@ impl FromRequestParts<Arc<App>> for Caller {
         {
             connection.recognize_backend(credential.is_service);
         }
+
         parts.extensions.insert(caller.clone());
         Ok(caller)
     }
@@ -71,16 +73,18 @@ impl Caller {
         if let Some(token) = credentials::bearer(&parts.headers)? {
             match verify(app, verifier, parts, token) {
                 Ok(credential) => return Ok(Self::Authenticated(credential)),
-                // A gateway may have added it for another application.
+                // A gateway may have added the token for another application.
                 Err(error) if error.may_be_for_another_service() => rejections.push(error),
                 Err(error) => return Err(error.reject(app)),
             }
         }
+
         if let Some(text) = credentials::ticket(parts) {
             return Box::pin(ticket::credential(app, verifier, parts, &text)).await.map(Self::Authenticated);
         }
+
         let has_token = !rejections.is_empty();
-        match Self::by_cookies(app, verifier, parts, rejections).await {
+        match Self::identify_by_cookies(app, verifier, parts, rejections).await {
             Err(problem) if !has_token => {
                 let problem = Arc::new(retry_if_stream(problem, parts));
                 Ok(Self::Unidentified(verifier.anonymous_credential(), problem))
@@ -89,8 +93,8 @@ impl Caller {
         }
     }
 
-    /// By a token in a cookie, else by a session.
-    async fn by_cookies(
+    /// Identifies the caller by a token in a cookie, or else by their session.
+    async fn identify_by_cookies(
         app: &App,
         verifier: &TokenVerifier,
         parts: &Parts,
@@ -100,6 +104,7 @@ impl Caller {
         if !cookies.is_empty() {
             origin::check_cookie(&app.options, parts)?;
         }
+
         // Another host of the same site, or an earlier visit, may have left another cookie beside the valid one.
         let mut valid = Vec::new();
         for token in cookies {
@@ -108,6 +113,7 @@ impl Caller {
                 Err(error) => rejections.push(error),
             }
         }
+
         let Some(newest) = valid.iter().max_by_key(|credential| credential.principal.expires_at) else {
             if let Some(user) = session::user(app, parts).await? {
                 check_revocation(app, parts, &user.principal.bearer).map_err(|revoked| revoked.reject(app))?;
@@ -119,6 +125,7 @@ impl Caller {
                 None => Ok(Self::Anonymous(verifier.anonymous_credential())),
             };
         };
+
         if valid.iter().any(|other| other.principal.bearer.subject != newest.principal.bearer.subject) {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::of(ErrorCode::InvalidToken, detail));
@@ -127,7 +134,7 @@ impl Caller {
         Ok(Self::Authenticated(Arc::clone(newest)))
     }
 
-    /// Whether the caller may do this with a topic. Without an action: whether it may inspect it.
+    /// Whether the caller may do this with a topic. Without an action, this checks whether they may inspect the topic.
     pub(super) fn check(&self, action: Option<Action>, topic: &TopicName) -> Result<(), Problem> {
         let allows = |principal: &Principal| match action {
             Some(action) => principal.rights.allow(action, topic),
@@ -141,7 +148,7 @@ impl Caller {
         }
     }
 
-    /// Notes that the token lacks a topic, since the client may only be told that there is no such topic.
+    /// Records that the token has no permission for a topic, since the client may only be told that there is no such topic.
     pub(super) fn attribute_denial(&self, parts: &Parts, topic: TopicName) {
         if let Self::Authenticated(credential) = self {
             let reason = RefusalReason::Forbidden(Name::Topic(topic));
@@ -149,7 +156,7 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may create a topic. The result is the same if it exists.
+    /// Whether the caller may create a topic. The result doesn't reveal whether the topic exists.
     pub(super) fn check_creation(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
         self.require(may_manage, "Creating a topic of this name isn't allowed")
@@ -160,16 +167,18 @@ impl Caller {
         self.require(|principal| !principal.rights.publish.is_empty(), "Publishing isn't allowed")
     }
 
-    /// Whether the caller may have the joins and leaves of some topics appended to a log. The setting outlasts their token,
-    /// so it isn't for users. An inbox is for messages that name their sender, and any topic of such a name becomes one with
-    /// `--inboxes`. Nor may the caller come to see members that they couldn't before.
+    /// Checks whether the caller may make `log` the presence log of the `logged` topics.
     pub(super) fn check_presence_log(&self, log: &TopicName, logged: &Selection) -> Result<(), Problem> {
+        // The setting outlasts the caller's token, so ordinary users may not change it.
         self.require(
             |_| matches!(self, Self::Authenticated(credential) if credential.is_operator_or_backend()),
             "`presenceLog` is for operators and backends (`admin` or `service`), and isn't allowed",
         )?;
+
+        // Messages in an inbox are expected to name their sender. Any topic with such a name becomes an inbox with `--inboxes`.
         let may_name = |principal: &Principal| principal.rights.admin || !log.is_inbox();
         self.require(may_name, "An inbox as `presenceLog` needs the `admin` permission, and isn't allowed")?;
+
         let may_publish = |principal: &Principal| principal.rights.allow(Action::Publish, log);
         self.require(may_publish, "`presenceLog` needs the permission to publish to that topic, and isn't allowed")?;
         let is_implied = self.credential().is_some_and(|credential| credential.relies_on_inboxes(log));
@@ -177,6 +186,8 @@ impl Caller {
             |_| !is_implied,
             "An inbox as `presenceLog` needs `publish` for it in the token, and isn't allowed",
         )?;
+
+        // The log must not show the caller members whom they couldn't see before.
         let learns_nothing = |Principal { rights, .. }: &Principal| {
             !rights.allow(Action::Subscribe, log)
                 || rights.readable(logged.clone()).is_ok_and(|readable| readable.patterns == logged.patterns)
@@ -187,7 +198,7 @@ impl Caller {
         )
     }
 
-    /// Whether the caller may end a topic for which that is reserved.
+    /// Whether the caller may end a topic that only managers may end.
     pub(super) fn check_end(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
         self.require(may_manage, "`end` needs the `manage` permission for this topic, and isn't allowed")
@@ -202,7 +213,7 @@ impl Caller {
         self.check_identified().map(|()| parts)
     }
 
-    /// For a request whose result depends on who has sent it.
+    /// Fails if the caller's cookies couldn't be used. Call it when the result depends on who the caller is.
     fn check_identified(&self) -> Result<(), Problem> {
         if let Self::Unidentified(_, problem) = self { Err(Problem::clone(problem)) } else { Ok(()) }
     }
@@ -219,6 +230,7 @@ impl Caller {
         if !readable.as_ref().is_ok_and(|readable| readable.patterns == patterns) {
             self.check_identified()?;
         }
+
         readable.map_err(|refused| match refused {
             Refused::Topic(topic) => self.refuse("Reading this topic isn't allowed").with("topic", topic.as_str()),
             Refused::Pattern(pattern) => {
@@ -274,7 +286,7 @@ impl Caller {
         }
     }
 
-    /// Identity and expiry of the credential that authorizes a stream. `None`: the stream doesn't expire.
+    /// Identity and expiry of the credential that authorizes a stream. Returns `None` if the stream doesn't expire.
     pub(super) fn stream_auth(&self) -> Option<StreamAuth> {
         match self {
             Self::Unrestricted | Self::Anonymous(_) | Self::Unidentified(..) => None,
@@ -285,7 +297,7 @@ impl Caller {
         }
     }
 
-    /// `None`: everything is allowed.
+    /// The caller's credential, or `None` if the caller is unrestricted.
     pub(super) fn credential(&self) -> Option<&Credential> {
         match self {
             Self::Unrestricted => None,
@@ -295,7 +307,7 @@ impl Caller {
         }
     }
 
-    /// The key that has verified its token.
+    /// The key that verified the caller's token.
     pub(super) fn key(&self) -> Option<TokenKey> {
         self.credential()?.key.clone()
     }
@@ -324,7 +336,7 @@ impl Caller {
 
 /// Marker type for the permission that a handler requires on a topic.
 pub(super) trait RequiredRight {
-    /// `None`: any permission on the topic.
+    /// The required action, or `None` if any permission on the topic is enough.
     const ACTION: Option<Action>;
 }
 
@@ -463,7 +475,7 @@ fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Re
 }
 
 /// Whether the credential that a request began with has neither expired nor been revoked since.
-pub(super) fn check_again(app: &App, parts: &Parts) -> Result<(), Problem> {
+pub(super) fn recheck_credential(app: &App, parts: &Parts) -> Result<(), Problem> {
     let Some(Caller::Authenticated(credential)) = parts.extensions.get() else { return Ok(()) };
     let Principal { bearer, expires_at, .. } = &*credential.principal;
     let checked = match expires_at {
@@ -475,16 +487,18 @@ pub(super) fn check_again(app: &App, parts: &Parts) -> Result<(), Problem> {
     checked.map_err(|rejection| rejection.reject(app))
 }
 
-/// The last check of a verified credential, to whose subject it attributes the request.
+/// Rejects a verified credential if it was revoked. In either case, the request is attributed to its subject.
 pub(super) fn check_revocation(app: &App, parts: &Parts, identity: &TokenIdentity) -> Result<(), TokenRejection> {
     let is_revoked = app.node.is_revoked(identity);
     Attribution::set(parts, identity.subject.as_deref(), is_revoked.then_some(RefusalReason::Revoked));
     if !is_revoked {
         return Ok(());
     }
-    let if_new = TokenIdentity { issued_at: Some(Timestamp::MAX), ..identity.clone() };
-    let lacks_iat = identity.issued_at.is_none() && !app.node.is_revoked(&if_new);
-    Err(if lacks_iat { TokenRejection::Undated } else { TokenRejection::Revoked })
+
+    // If a newer token would be accepted, the error should point out a missing `iat`.
+    let newer_token = TokenIdentity { issued_at: Some(Timestamp::MAX), ..identity.clone() };
+    let lacks_iat = identity.issued_at.is_none() && !app.node.is_revoked(&newer_token);
+    Err(if lacks_iat { TokenRejection::RevokedWithoutIat } else { TokenRejection::Revoked })
 }
 
 /// Why a token is not accepted.
@@ -492,8 +506,8 @@ pub(super) fn check_revocation(app: &App, parts: &Parts, identity: &TokenIdentit
 pub(super) enum TokenRejection {
     Token(RefusedToken),
     Revoked,
-    /// Its subject was revoked, and it doesn't say when it was issued.
-    Undated,
+    /// The token's subject was revoked, and the token doesn't say when it was issued.
+    RevokedWithoutIat,
 }
 
 impl TokenRejection {
@@ -503,19 +517,19 @@ impl TokenRejection {
 
     /// Whether the token may be accepted in a moment.
     fn is_temporary(&self) -> bool {
-        // Its verification key is still being fetched from the issuer.
+        // The token's verification key is still being fetched from the issuer.
         matches!(self, Self::Token(RefusedToken::Token(TokenError::NewKey)))
     }
 
     pub(super) fn reject(self, app: &App) -> Problem {
         app.metrics.token_refused(match &self {
             Self::Token(refused) => refused.error().reason(),
-            Self::Revoked | Self::Undated => "revoked",
+            Self::Revoked | Self::RevokedWithoutIat => "revoked",
         });
         match self {
             Self::Token(error) => error.into(),
             Self::Revoked => Refusal::Revoked.into(),
-            Self::Undated => Problem::of(
+            Self::RevokedWithoutIat => Problem::of(
                 ErrorCode::InvalidToken,
                 "The token's subject was revoked, and the token has no `iat` to show that it is newer. Sign tokens with `iat`, in seconds.",
             ),

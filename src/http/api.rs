@@ -43,7 +43,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Every route, the Mercure hub, the console and the manual.
+    /// Builds the API with all routes, the Mercure hub, the console and the manual.
     #[must_use]
     pub fn new(app: App) -> Self {
         Self::with_routes(
@@ -56,10 +56,15 @@ impl Api {
         routes: impl IntoIterator<Item = (&'static str, MethodRouter<Arc<App>>)>,
         app: App,
     ) -> Self {
-        let (app, mut paths) = (Arc::new(app), Vec::new());
-        let routes = routes.into_iter().inspect(|(path, _)| paths.push(*path));
-        let router = routes
-            .fold(Router::new(), |router, (path, methods)| router.route(path, methods))
+        let mut paths = Vec::new();
+        let mut router = Router::new();
+        for (path, methods) in routes {
+            paths.push(path);
+            router = router.route(path, methods);
+        }
+
+        let app = Arc::new(app);
+        let router = router
             .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See /openapi.json for the routes of this API."))
             .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
@@ -71,7 +76,7 @@ impl Api {
         &self.app
     }
 
-    /// Handles a request: counted, timed and traced. A panic becomes an error response.
+    /// Handles a request, and records its metrics and its trace. A panic becomes an error response.
     pub async fn handle(&self, request: Request) -> Response {
         self.handle_streaming(request).await.into_response()
     }
@@ -83,36 +88,44 @@ impl Api {
         let timer = self.app.metrics.request(request.method(), route);
         let method = timer.method();
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
-        // The hub has keys of its own, and a proxy may pass on nothing else.
+
+        // A proxied request to the hub doesn't show that the API is exposed: the hub has its own keys, and the proxy may
+        // forward only the hub's paths.
         let is_for_hub = route.starts_with("/.well-known/");
         if self.app.options.auth.is_none() && !is_for_hub && limits::is_forwarded(request.headers()) {
             self.app.metrics.forwarded_without_auth();
         }
+
+        // The router consumes the request, so keep what is needed to finish the response.
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-        let (uri, page) =
-            (request.uri().clone(), origin::page_among_all(&self.app.options.cors_origins, request.headers()));
-        let foreign_page = origin::foreign_page(&uri, request.headers());
+        let uri = request.uri().clone();
+        let page = origin::credentialed_origin(&self.app.options.cors_origins, request.headers());
+        let foreign_origin = origin::foreign_origin(&uri, request.headers());
         let attribution = Attribution::default();
         request.extensions_mut().insert(attribution.clone());
+
         let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
         let response = response.map(|response| response.unwrap_or_else(panicked).into_response());
         let response = response.inspect(|response| self.app.note_refusal(method, target, &uri, &attribution, response));
         let mut response = span.scope(response).await;
+
         // The client will fetch another token at once, and give up if that is refused too.
         if response.status() == StatusCode::UNAUTHORIZED
             && let Some(user) = attribution.user()
         {
             self.app.node.wait_until_new_tokens_are_valid(user.as_str().to_owned()).await;
         }
+
         if is_for_hub {
             hub::adapt_cors(method, is_preflight, &mut response);
         }
         origin::allow_credentials(page, &mut response);
         echo::bound_cors_headers(&mut response);
-        if let Some(page) = &foreign_page {
+        if let Some(page) = &foreign_origin {
             self.refused_origins.note(page, &response);
         }
         default_to_no_store(&mut response);
+
         timer.finish(&response);
         span.set_attribute("http.request.method", method);
         span.set_attribute("http.route", route);
@@ -120,12 +133,16 @@ impl Api {
         if response.status().is_server_error() {
             span.fail();
         }
+
         let Some(events) = response.extensions_mut().remove::<PendingEvents>() else {
             return ServiceResponse::Complete(response);
         };
-        // The router saw an empty body.
+        // The router has set the length of the empty placeholder body.
         response.headers_mut().remove(CONTENT_LENGTH);
-        match events.take().filter(|_| method != "HEAD") {
+        if method == "HEAD" {
+            return ServiceResponse::Complete(response);
+        }
+        match events.take() {
             Some(events) if events.needs_keep_alive() => {
                 ServiceResponse::Complete(ServiceResponse::Stream(response.map(|_| events)).into_response())
             }
@@ -145,10 +162,10 @@ pub(super) fn default_to_no_store(response: &mut Response) {
 fn trace_context(headers: &HeaderMap) -> Option<TraceContext> {
     let mut values = headers.get_all(TRACEPARENT).into_iter();
     let context = TraceContext::parse(values.next()?.to_str().ok()?);
-    context.filter(|_| values.next().is_none())
+    if values.next().is_none() { context } else { None }
 }
 
-/// A handler panicked. The panic hook has logged where and why.
+/// The response after a handler has panicked. The panic hook has logged where and why.
 fn panicked(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallible> {
     Ok(Problem::failed().into_response())
 }

@@ -14,9 +14,9 @@ pub(super) struct Asset(pub(super) &'static str);
 /// Like an [`Asset`], for a file that need not be text. Made by [`picture!`].
 #[derive(Clone, Copy)]
 pub(super) struct Picture {
-    /// From the root of the repository.
+    /// The file's path from the root of the repository.
     pub(super) file: &'static str,
-    /// Empty in a debug build.
+    /// The file's contents, which are empty in a debug build.
     pub(super) embedded: &'static [u8],
 }
 

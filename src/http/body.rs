@@ -18,8 +18,8 @@ use super::{ErrorCode, Problem};
 use crate::api::Object;
 use crate::text;
 
-/// A request body has this time for each [`READ_STEP_BYTES`], so that a slow link carries any body, and a slowloris attack has
-/// to pay for the time that it holds a connection.
+/// The time allowed for each [`READ_STEP_BYTES`] of a request body. A slow link can thus upload a body of any size, while a
+/// slowloris attack has to keep sending data to hold its connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_STEP_BYTES: usize = 16 * 1024;
 
@@ -47,7 +47,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
         let mut text = serde_json::to_vec(&self.0).expect("serialization can't fail: all map keys are strings");
-        // For terminals.
+        // The newline keeps a terminal's prompt off the last line.
         text.push(b'\n');
         ([(CONTENT_TYPE, JSON)], text).into_response()
     }
@@ -59,6 +59,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
         Ok(Object(body)) => return Ok(body),
         Err(error) => error,
     };
+
     if error.is_syntax()
         && let Err(invalid) = str::from_utf8(text)
     {
@@ -72,7 +73,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, Problem
 
 /// The media type of a body, without parameters and in lower case; empty if there is none.
 ///
-/// Requiring one is a protection: pages of any origin can send forms and plain text without a CORS preflight, but not
+/// Requiring a media type prevents forged requests: pages of any origin can send forms and plain text without a CORS preflight, but not
 /// `application/json`.
 pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
     if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
@@ -87,8 +88,8 @@ pub(super) fn unsupported(expected: &str) -> Problem {
     Problem::of(ErrorCode::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
 }
 
-/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A body that takes
-/// several steps may outlast its sender's token: `authenticate` then has to accept that once more.
+/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read. A slow upload
+/// may outlast its sender's token, so `authenticate` is called after one that took longer than [`READ_TIMEOUT`].
 pub(super) async fn read(
     body: Body,
     bytes_max: usize,
@@ -97,10 +98,12 @@ pub(super) async fn read(
     if body.size_hint().lower() > u64::try_from(bytes_max).unwrap_or(u64::MAX) {
         return Err(too_large(bytes_max));
     }
+
     let mut body = Limited::new(body, bytes_max);
     let mut buffer = BodyBuffer::default();
     let first_deadline = Instant::now() + READ_TIMEOUT;
-    let (mut deadline, mut step_end) = (first_deadline, READ_STEP_BYTES);
+    let mut deadline = first_deadline;
+    let mut step_end = READ_STEP_BYTES;
     while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| too_slow())? {
         let chunk = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
@@ -108,14 +111,18 @@ pub(super) async fn read(
             Err(_) => return Err(Problem::of(ErrorCode::IncompleteBody, "Send the whole body.")),
         };
         buffer.push(chunk);
+
         let bytes = buffer.len();
         if bytes > step_end {
-            (deadline, step_end) = (Instant::now() + READ_TIMEOUT, bytes.next_multiple_of(READ_STEP_BYTES));
+            deadline = Instant::now() + READ_TIMEOUT;
+            step_end = bytes.next_multiple_of(READ_STEP_BYTES);
         }
     }
+
     if deadline != first_deadline && Instant::now() > first_deadline {
         authenticate()?;
     }
+
     let body = buffer.into_bytes();
     let text = text::strip_bom(&body);
     let text = text.map_err(|_| Problem::of(ErrorCode::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
@@ -154,7 +161,8 @@ impl BodyBuffer {
 }
 
 fn too_slow() -> Problem {
-    let (kibibytes, seconds) = (READ_STEP_BYTES / 1024, READ_TIMEOUT.as_secs());
+    let kibibytes = READ_STEP_BYTES / 1024;
+    let seconds = READ_TIMEOUT.as_secs();
     Problem::of(ErrorCode::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
 }
 

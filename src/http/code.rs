@@ -38,14 +38,14 @@ macro_rules! catalogue {
                 }
             }
 
-            /// When it occurs, for the reference.
+            /// When the error occurs, for the reference.
             pub(crate) const fn condition(self) -> &'static str {
                 match self {
                     $(Self::$code => $condition,)*
                 }
             }
 
-            /// What to do about it, for the reference.
+            /// What to do about the error, for the reference.
             pub(crate) const fn advice(self) -> &'static str {
                 match self {
                     $(Self::$code => $advice,)*
@@ -242,8 +242,8 @@ impl ErrorCode {
         }
     }
 
-    /// After how many seconds a retry may help, at the earliest: a rate limit may say more. An election takes one or two; a full quota only frees up once something
-    /// is deleted or expires.
+    /// The minimum value of the `Retry-After` header, if a retry may help. An election takes a second or two, while a full
+    /// cluster has room again only after something is deleted or expires.
     pub(crate) fn retry_after_seconds(self) -> Option<u64> {
         if matches!(self, Self::TopicsFull | Self::PoliciesFull | Self::SubjectTicketsFull | Self::StorageFull) {
             return Some(60);

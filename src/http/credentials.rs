@@ -15,7 +15,7 @@ use super::{ErrorCode, Problem};
 /// accept and send it only over TLS.
 pub(super) const COOKIE_NAME: &str = "__Secure-repl_token";
 
-/// Other hosts of a site, and paths of this one, may each have set a token cookie. Each costs a signature to verify.
+/// Limit on token cookies per request, since each costs a signature check. Several hosts and paths of a site may have set one.
 const COOKIES_MAX: usize = 8;
 
 /// The query parameter for tickets.
@@ -23,7 +23,10 @@ pub(super) const TICKET: &str = "ticket";
 
 /// The ticket in the URL of a stream. For other routes it is an unknown parameter.
 pub(super) fn ticket(parts: &Parts) -> Option<String> {
-    let query = parts.uri.query().filter(|_| RequestKind::of(parts).is_stream())?;
+    if !RequestKind::of(parts).is_stream() {
+        return None;
+    }
+    let query = parts.uri.query()?;
     let mut tickets = form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == TICKET);
     tickets.next().map(|(_, ticket)| ticket.into_owned())
 }

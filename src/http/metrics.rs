@@ -26,7 +26,7 @@ use crate::histogram::DurationHistogram;
 use crate::mercure;
 use crate::node::NodeMetrics;
 
-/// Spans from an in-memory read to beyond the write timeout.
+/// The buckets range from an in-memory read to beyond the write timeout.
 const DURATION_BUCKETS_SECONDS: [f64; 11] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0];
 
 /// The metrics of the clients' port.
@@ -36,7 +36,7 @@ pub struct Metrics {
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     /// Latencies of successful publishes.
     publishes: DurationHistogram,
-    /// The other publishes.
+    /// The number of failed publishes.
     refused: Counter,
     in_flight: Gauge,
     streams: Gauge,
@@ -93,15 +93,15 @@ struct LimitLabels {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamResult {
     Served,
-    /// It was served as a long poll.
+    /// The request was served as a long poll.
     Polled,
     /// The node can't serve streams now.
     Refused,
-    /// The client has too many.
+    /// The client has too many open streams.
     TooMany,
-    /// All clients together have too many.
+    /// The node, or the client's address, has no connection left for streams.
     Full,
-    /// Too many came at once.
+    /// The node shed the stream because it is overloaded.
     Overloaded,
 }
 
@@ -126,8 +126,10 @@ impl Metrics {
             recent_refusals: Arc::default(),
             was_forwarded_without_auth: Arc::default(),
         };
+
         let help = "Messages published through this node, by outcome";
         registry.register("messages_published", help, metrics.messages.clone());
+
         let registry = registry.sub_registry_with_prefix("http");
         registry.register("requests", "Completed requests, by status class", metrics.requests.clone());
         registry.register_with_unit(
@@ -137,6 +139,7 @@ impl Metrics {
             metrics.durations.clone(),
         );
         registry.register("requests_in_flight", "Requests in progress", metrics.in_flight.clone());
+
         registry.register("streams", "Open streams", metrics.streams.clone());
         registry.register("streams_opened", "Stream requests, by outcome", metrics.streams_opened.clone());
         registry.register("connections", "Open connections", metrics.connections.clone());
@@ -144,6 +147,7 @@ impl Metrics {
         registry.register("polls", "Long-polling requests served", metrics.polls.clone());
         let help = "Streams closed because they had replayed the maximum amount of history (--replay-bytes-max)";
         registry.register("replays_cut", help, metrics.replays_truncated.clone());
+
         registry.register("problems", "Error responses, by problem code", metrics.problems.clone());
         let help = "Rejected tokens and stream tickets (short-lived URL credentials), by reason";
         registry.register("tokens_refused", help, metrics.tokens_refused.clone());
@@ -194,7 +198,7 @@ impl Metrics {
         self.connections_closed.get_or_create(&closed_labels(reason)).inc();
     }
 
-    /// Open connections.
+    /// The number of open connections.
     #[must_use]
     pub fn connections(&self) -> u64 {
         u64::try_from(self.connections.get()).unwrap_or(0)
@@ -282,6 +286,7 @@ impl RequestTimer<'_> {
                 self.metrics.refused.inc();
             }
         }
+
         if let Some(problem) = response.extensions().get::<Problem>() {
             self.metrics.problems.get_or_create(&ProblemLabels { code: problem.error_code().as_str() }).inc();
         }

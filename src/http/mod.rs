@@ -13,7 +13,7 @@
 //! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
 //! - Every publish passes the limits in `publish_admission`.
 //! - The console and the manual are for people, and not part of the API.
-//! - Only [`serve_admin`] changes the cluster, on a listener of its own. Monitors may have one too.
+//! - Only [`serve_admin`] changes the cluster, on a listener of its own. Monitors can have a separate listener too.
 //!
 //! Imports go one way: `routes` import the modules beside this file, which import `limits`. `server` knows no route.
 
@@ -83,7 +83,7 @@ use crate::node::Node;
 /// The cursor that an `EventSource` sends when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// The cluster time at which a stream has opened. Clients compare it with the timestamps of messages.
+/// The cluster time at which a stream opened. Clients compare it with the timestamps of messages.
 const REPL_TIME: HeaderName = HeaderName::from_static("repl-time");
 
 /// Response header of the Mercure hub: the id after which the stream begins.
@@ -101,7 +101,7 @@ pub struct App {
     pub metrics: Metrics,
     /// The counters of all modules, for `/metrics`.
     pub registry: Registry,
-    /// Ends streams, between two events.
+    /// Cancelling this token ends every stream between two events.
     pub stop: CancellationToken,
 }
 
@@ -112,11 +112,11 @@ pub struct Options {
     pub loopback_only: bool,
     /// Origins whose pages may use the API, besides those of this machine.
     pub cors_origins: Vec<Origin>,
-    /// Verifies tokens and determines their rights. `None`: everyone may do everything.
+    /// Verifies tokens and determines their rights. Without a verifier, everyone may do everything.
     pub auth: Option<Arc<TokenVerifier>>,
     /// Identifies requests without a token. Needs `auth`.
     pub forward_auth: Option<Arc<ForwardAuth>>,
-    /// `None`: the Mercure hub is off.
+    /// The Mercure hub, if it is enabled.
     pub hub: Option<Arc<Hub>>,
     /// The largest message, as the bytes of its JSON with value, headers and type.
     pub message_bytes_max: usize,
@@ -144,7 +144,7 @@ impl Default for Options {
             creation_rates: RateLimiter::default(),
             stream_places: StreamLimit::default(),
             replay_bytes_max: 256 * 1024 * 1024,
-            // Longer than an election, so that a write during one usually succeeds.
+            // This is longer than an election, so that a write during an election usually succeeds.
             write_timeout: Duration::from_secs(5),
         }
     }

@@ -24,7 +24,7 @@ use crate::api::cluster::ClusterBody;
 /// Monitors are few, and these connections take file descriptors from clients.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Serves until `stop`. Its connections are apart from those of clients, so it responds when these are at their limit.
+/// Serves until `stop`. This port has its own connection limit, so it still responds when the clients' port is full.
 pub(crate) async fn serve_monitoring(listener: TcpListener, gate: StartupGate, stop: CancellationToken) {
     let limits = Limits { connections_max: CONNECTIONS_MAX, ..Limits::default() };
     let port = MonitoringPort { gate, router: OnceLock::new() };
@@ -33,7 +33,7 @@ pub(crate) async fn serve_monitoring(listener: TcpListener, gate: StartupGate, s
 
 struct MonitoringPort {
     gate: StartupGate,
-    /// Built once the node has started.
+    /// The router is built once the node has started.
     router: OnceLock<Router>,
 }
 

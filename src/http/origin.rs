@@ -37,7 +37,7 @@ const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(3600);
 /// (local files, sandboxed frames), or `*` for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// `None`: all.
+    /// The pattern is `None` for `*`, which allows all origins.
     pattern: Option<OriginPattern>,
     /// Whether this is the node's own advertised origin.
     is_own: bool,
@@ -56,6 +56,7 @@ impl Origin {
         if matches!(text, "*" | "null") {
             return Ok(Self { pattern, is_own: false });
         }
+
         let uri: Uri = text.parse().map_err(|_| OriginError)?;
         let (Some(scheme), Some(authority)) = (uri.scheme_str(), uri.authority()) else { return Err(OriginError) };
         if text != format!("{scheme}://{authority}").to_ascii_lowercase() || authority.as_str().contains('@') {
@@ -99,19 +100,22 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 pub(super) fn cors(options: &Options) -> CorsLayer {
     let configured = &options.cors_origins;
     let is_open = configured.iter().any(Origin::is_any);
-    let named = configured.clone();
-    let credentials = AllowCredentials::predicate(move |origin, _| !is_open && is_known(&named, origin));
+    let with_credentials = configured.clone();
+    let credentials =
+        AllowCredentials::predicate(move |origin, _| !is_open && may_send_credentials(&with_credentials, origin));
     let (origins, vary) = if is_open {
         (AllowOrigin::any(), vec![])
     } else {
         let configured = configured.clone();
         (AllowOrigin::predicate(move |origin, _| is_local(origin) || contains(&configured, origin)), vec![ORIGIN])
     };
+
     let mut exposed = vec![DATE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE, REPL_TIME];
     // The response headers of the Mercure hub.
     if options.hub.is_some() {
         exposed.extend([LINK, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID]);
     }
+
     CorsLayer::new()
         .allow_origin(origins)
         .allow_credentials(credentials)
@@ -123,18 +127,21 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         .max_age(PREFLIGHT_MAX_AGE)
 }
 
-/// Whether a page may read responses to requests with credentials, which some libraries always send. Whether its cookies count
-/// is another matter: see [`check_cookie`].
-fn is_known(configured: &[Origin], origin: &HeaderValue) -> bool {
+/// Whether a page may read responses to requests with credentials, which some libraries always send. [`check_cookie`] decides
+/// separately whether the page's cookies are accepted.
+fn may_send_credentials(configured: &[Origin], origin: &HeaderValue) -> bool {
     is_local(origin) || origin != "null" && contains(configured, origin)
 }
 
-/// The page's origin, if it [is known](is_known) although all are allowed.
-pub(super) fn page_among_all(configured: &[Origin], headers: &HeaderMap) -> Option<HeaderValue> {
-    headers.get(ORIGIN).filter(|origin| configured.iter().any(Origin::is_any) && is_known(configured, origin)).cloned()
+/// The origin to send in place of `*`, if all origins are allowed and the page [may send credentials](may_send_credentials).
+pub(super) fn credentialed_origin(configured: &[Origin], headers: &HeaderMap) -> Option<HeaderValue> {
+    headers
+        .get(ORIGIN)
+        .filter(|origin| configured.iter().any(Origin::is_any) && may_send_credentials(configured, origin))
+        .cloned()
 }
 
-/// Replaces the `*` of a response, which browsers refuse for a request with credentials.
+/// Replaces `Access-Control-Allow-Origin: *` with the page's origin, since browsers reject `*` for a request with credentials.
 pub(super) fn allow_credentials(page: Option<HeaderValue>, response: &mut Response) {
     let Some(page) = page else { return };
     let headers = response.headers_mut();
@@ -148,8 +155,9 @@ fn contains(origins: &[Origin], origin: &HeaderValue) -> bool {
     origin.to_str().is_ok_and(|origin| patterns.any(|pattern| pattern.matches(origin)))
 }
 
-/// Configured origins whose pages may use cookies. Not `null`, which many pages share, and none if `*` is configured.
-fn with_cookies(options: &Options) -> Vec<Origin> {
+/// Configured origins whose pages may use cookies. This excludes `null`, which many pages share. The list is empty if `*` is
+/// configured.
+fn cookie_origins(options: &Options) -> Vec<Origin> {
     let is_open = options.cors_origins.iter().any(Origin::is_any);
     let specific = options.cors_origins.iter().filter(|origin| !is_open && origin.as_str() != "null");
     specific.cloned().collect()
@@ -162,7 +170,8 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
         // The browser knows which URL it used, even if proxies have changed it.
         (Some(site), _) if site == "same-origin" => true,
         (site, Some(origin)) => {
-            contains(&with_cookies(options), origin) || site.is_none() && is_same(origin, &parts.uri, &parts.headers)
+            contains(&cookie_origins(options), origin)
+                || site.is_none() && is_same_origin(origin, &parts.uri, &parts.headers)
         }
         (site, None) => site.is_none_or(|site| site == "none") && parts.method.is_safe(),
     };
@@ -175,23 +184,23 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
     ))
 }
 
-/// The same for forward auth credentials. Browsers add cookies and passwords by themselves, and proxies add
-/// headers for them.
+/// Applies [`check_cookie`] to the credentials for forward auth, if a browser sent them. Browsers add cookies and passwords
+/// automatically, and proxies derive further headers from those.
 pub(super) fn check_session(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_from_browser = [COOKIE, ORIGIN, SEC_FETCH_SITE].iter().any(|name| parts.headers.contains_key(name));
     if is_from_browser { check_cookie(options, parts) } else { Ok(()) }
 }
 
-/// The origin of the page, unless the request goes there too: then CORS doesn't apply.
-pub(super) fn foreign_page(uri: &Uri, headers: &HeaderMap) -> Option<HeaderValue> {
+/// The page's origin, if the request is cross-origin.
+pub(super) fn foreign_origin(uri: &Uri, headers: &HeaderMap) -> Option<HeaderValue> {
     let is_own = |origin| {
-        headers.get(SEC_FETCH_SITE).map_or_else(|| is_same(origin, uri, headers), |site| site == "same-origin")
+        headers.get(SEC_FETCH_SITE).map_or_else(|| is_same_origin(origin, uri, headers), |site| site == "same-origin")
     };
     headers.get(ORIGIN).filter(|origin| !is_own(*origin)).cloned()
 }
 
 /// Whether the page has the origin that the request goes to.
-fn is_same(origin: &HeaderValue, uri: &Uri, headers: &HeaderMap) -> bool {
+fn is_same_origin(origin: &HeaderValue, uri: &Uri, headers: &HeaderMap) -> bool {
     let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
     page.is_some_and(|(_, page)| host(uri, headers) == Some(page))
 }
@@ -218,15 +227,15 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// Host and port that a request is for, or `?`, which is never served, if they are invalid. `None` if there are none:
-/// in health checks of HTTP/1.0, never from a browser.
+/// The host and port that a request is for. Returns `?`, which is no host's name, if they are invalid. Returns `None` if the
+/// request names no host, which HTTP/1.0 health checks may do, but browsers never do.
 pub(super) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
     let mut named = headers.get_all(HOST).iter();
     match (uri.authority(), named.next(), named.next()) {
         (Some(authority), ..) => Some(authority.as_str()),
         (None, None, _) => None,
         (None, Some(host), None) => Some(host.to_str().unwrap_or("?")),
-        // A proxy may have checked the other one.
+        // With two `Host` headers, a proxy may have checked a different one than the node would use.
         (None, Some(_), Some(_)) => Some("?"),
     }
 }
@@ -245,6 +254,7 @@ fn is_loopback_host(host: &str) -> bool {
         let is_address = address.parse().is_ok_and(|address: Ipv6Addr| address.to_canonical().is_loopback());
         return is_address && (rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port));
     }
+
     let (name, port) = host.split_once(':').unwrap_or((host, ""));
     let is_name =
         name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(|address: Ipv4Addr| address.is_loopback());

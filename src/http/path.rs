@@ -38,7 +38,7 @@ pub(super) async fn parameter<T, E>(
 where
     Problem: From<E>,
 {
-    // The router has decoded it. This only fails if it isn't UTF-8.
+    // The router has decoded the parameter. This fails only if the result isn't UTF-8.
     let parameters = RawPathParams::from_request_parts(parts, &())
         .await
         .map_err(|_| Problem::of(invalid, "Percent-encode the path as UTF-8."))?;
@@ -51,7 +51,7 @@ where
 pub(super) struct HadUnescapedSlashes;
 
 /// Re-encodes slashes that a proxy has decoded in a topic name or user id: nginx passes `/hub/topics/a%2Fb/sse` on
-/// as `/topics/a/b/sse`, if it strips `/hub`. `None`: no route with a path parameter matches.
+/// as `/topics/a/b/sse`, if it strips `/hub`. Returns `None` if no route with a path parameter matches.
 pub(super) fn with_encoded_slashes(uri: &Uri, routes: &[&str]) -> Option<Uri> {
     let path = uri.path();
     let named = routes.iter().filter_map(|route| {
@@ -61,6 +61,7 @@ pub(super) fn with_encoded_slashes(uri: &Uri, routes: &[&str]) -> Option<Uri> {
     });
     // `/topics/a/b/sse` is the stream of `a/b`, and not the topic `a/b/sse`.
     let (before, name, after) = named.max_by_key(|(.., after)| after.len())?;
+
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(format!("{before}{}{after}{query}", name.replace('/', "%2F")).parse().ok()?);

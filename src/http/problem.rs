@@ -42,12 +42,12 @@ pub struct Problem {
     extras: Vec<(&'static str, Value)>,
     /// If this is set, the response is a [`RetryLater`] for this kind of stream.
     retry_as: Option<RequestKind>,
-    /// For `Retry-After`, if this is longer than what the code says.
+    /// The value of `Retry-After`, if it exceeds the minimum for the error code.
     wait: Duration,
 }
 
 impl Problem {
-    /// `detail`: a sentence that says what to do. It may quote the request, so a long one is abbreviated.
+    /// `detail` is a sentence that says what to do. It may quote the request, so a long one is abbreviated.
     pub(crate) fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self::verbatim(code, echo::abbreviate(detail.into()))
     }
@@ -112,12 +112,12 @@ impl Problem {
         Self::of(ErrorCode::NotReady, "The node is starting. Try again in a moment, or use another node.")
     }
 
-    /// For a stream that this node can't serve now: see [`super::retry_later`].
+    /// The error for a stream that this node can't serve now: see [`super::retry_later`].
     pub(super) fn retry_later(kind: RequestKind) -> Self {
         Self { retry_as: Some(kind), ..Self::of(ErrorCode::NotReady, "Try again in a moment.") }
     }
 
-    /// As [`Self::retry_later`], in place of this problem and with its wait.
+    /// Replaces this problem with [`Self::retry_later`], and keeps its wait.
     pub(super) fn into_retry(self, kind: RequestKind) -> Self {
         Self::retry_later(kind).retry_after(self.wait)
     }
@@ -204,7 +204,8 @@ impl Problem {
 
     /// The whole response as bytes, for a connection that isn't served by hyper.
     pub(super) fn to_http_1(&self) -> Vec<u8> {
-        let (status, body) = (self.code.status(), self.body());
+        let status = self.code.status();
+        let body = self.body();
         let head = format!(
             "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM_JSON}\r\ncontent-length: {}\r\ncache-control: no-store\r\n\
              connection: close\r\n\r\n",
@@ -223,12 +224,12 @@ impl Problem {
         &self.detail
     }
 
-    /// A text that was added [with](Self::with) this name.
+    /// The value of a string member that [`Self::with`] has added.
     pub(super) fn member(&self, name: &str) -> Option<&str> {
         self.extras.iter().find(|(found, _)| *found == name)?.1.as_str()
     }
 
-    /// The topic that it names, if that is valid.
+    /// The problem's `topic` member, if it is a valid name.
     pub(super) fn topic(&self) -> Option<TopicName> {
         TopicName::parse(self.member("topic")?).ok()
     }
@@ -258,6 +259,7 @@ impl IntoResponse for Problem {
         if let Some(kind) = self.retry_as {
             return RetryLater::new(kind).after(self.wait).into_response();
         }
+
         let code = self.code;
         let wait = self.wait;
         // The trace id lets operators find the request in the log.
@@ -265,12 +267,14 @@ impl IntoResponse for Problem {
             Some(context) => self.with("traceId", context.trace.to_string()),
             None => self,
         };
+
         let mut response = Response::new(Body::from(problem.body()));
         *response.status_mut() = code.status();
         // Programs that embed the API may read the released code.
         response.extensions_mut().insert(problem.code());
-        // For the log, the metrics, and the hub.
+        // The log, the metrics and the hub inspect the problem.
         response.extensions_mut().insert(problem);
+
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
         if let Some(seconds) = code.retry_after_seconds() {

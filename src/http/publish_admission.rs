@@ -58,7 +58,7 @@ impl<'a> PublishAdmission<'a> {
         // The previous holder of the lock may have created some of the topics.
         let mut seen = BTreeSet::new();
         creations.retain(|&Creation { topic, .. }| {
-            seen.insert(topic) && !app.node.knows_topic(topic) && app.is_rated_creation(&requester.caller, topic)
+            seen.insert(topic) && !app.node.knows_topic(topic) && app.counts_as_creation(&requester.caller, topic)
         });
 
         let rates = &app.options.creation_rates;

@@ -112,7 +112,7 @@ pub(super) fn invalid_with_advice(name: &str, advice: &str) -> Problem {
 pub(super) fn truncate_page<T>(items: &mut Vec<T>, limit: usize) -> Option<&T> {
     let has_next = items.len() > limit;
     items.truncate(limit);
-    items.last().filter(|_| has_next)
+    if has_next { items.last() } else { None }
 }
 
 /// The names and values of a query, which are yet to be [decoded](decode).

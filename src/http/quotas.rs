@@ -12,12 +12,12 @@ use crate::domain::{Timestamp, TopicName};
 use crate::node::{Addition, CreationLock, Stored};
 use crate::state::TopicMessages;
 
-/// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so it stays taken.
+/// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so nothing is refunded.
 #[derive(Debug)]
 #[must_use = "settle it with the outcome of the write"]
 pub(super) struct Charge<'a> {
     app: &'a App,
-    /// `None` if the requester has no quotas.
+    /// The user who was charged, or `None` if the requester has no quotas.
     user: Option<RateLimitKey>,
     addition: Addition,
 }
@@ -37,10 +37,11 @@ impl App {
         timeout(self.options.write_timeout / 2, self.node.lock_creation(topics)).await.ok()
     }
 
-    /// Call it just before the write.
+    /// Charges the bytes and topics that a write adds to the requester's daily quotas. Call it just before the write.
     pub(super) fn charge(&self, requester: &Requester, parts: &[TopicMessages<'_>]) -> Result<Charge<'_>, Problem> {
         let addition = self.node.growth().addition(parts);
-        let user = has_quotas(&requester.caller).then(|| requester.limit_key()).flatten();
+        let user = if has_quotas(&requester.caller) { requester.limit_key() } else { None };
+
         if let Some(user) = &user {
             let reject = |limit, wait| {
                 self.metrics.refused(limit, requester);

@@ -1,6 +1,7 @@
-//! Logs each refused request with its user and topics, and remembers those for streams, tickets and publishes.
+//! Logs each refused request with its user and topics, and records refused streams, tickets and publishes for diagnosis.
 //!
-//! This looks at responses, so no route can forget it. Whoever verifies a credential leaves an [`Attribution`] for it.
+//! This module inspects finished responses, so no route can forget to report a refusal. The code that verifies a credential
+//! identifies the user through an [`Attribution`].
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ const DETAIL_CHARS_MAX: usize = 200;
 pub(super) struct Attribution(Arc<Mutex<(Option<UserId>, Option<RefusalReason>)>>);
 
 impl Attribution {
-    /// Only for a subject that a signature, a ticket or the application vouches for. The last call counts.
+    /// Replaces the request's attribution. Pass only a subject that a signature, a ticket or the application vouches for.
     pub(super) fn set(parts: &Parts, subject: Option<&str>, reason: Option<RefusalReason>) {
         if let Some(Self(slot)) = parts.extensions.get() {
             *slot.lock() = (subject.and_then(|subject| UserId::parse(subject).ok()), reason);
@@ -44,32 +45,42 @@ pub(super) fn lacks_permission(parts: &Parts, response: &Response) -> bool {
     problem.error_code() == ErrorCode::Forbidden || parts.extensions.get().is_some_and(is_hidden)
 }
 
-/// A response extension: the topic of each line of a refused publish to many topics. `None` if a line names no valid one.
+/// A response extension: the topic of each line of a refused publish to many topics. An entry is `None` if its line has no
+/// valid topic.
 #[derive(Clone, Debug)]
 pub(super) struct RefusedLines(pub(super) Vec<Option<TopicName>>);
 
 impl App {
-    /// Does nothing unless the response is a refusal.
-    pub(super) fn note_refusal(&self, method: &str, target: Target, uri: &Uri, by: &Attribution, response: &Response) {
+    /// Logs and records the response, if it is a refusal.
+    pub(super) fn note_refusal(
+        &self,
+        method: &str,
+        target: Target,
+        uri: &Uri,
+        attribution: &Attribution,
+        response: &Response,
+    ) {
         let Target { route, kind } = target;
         let stated = match (response.extensions().get(), response.extensions().get::<Problem>()) {
             (Some(RetryLater { limit, .. }), _) => limit.map_or(RefusalReason::NotServing, limited),
             (None, Some(problem)) => reason(problem),
             (None, None) => return,
         };
-        let (user, unstated) = by.0.lock().clone();
+        let (user, hidden_reason) = attribution.0.lock().clone();
         if method == "POST" {
-            self.note_refused_publish(route, uri, unstated.as_ref(), response);
+            self.note_refused_publish(route, uri, hidden_reason.as_ref(), response);
         }
+
         let is_stream = kind.is_stream() && method == "GET";
         let trusts_names = self.options.auth.is_none() && is_stream && kind != RequestKind::HubStream;
-        let user = user.or_else(|| stated_user(uri).filter(|_| trusts_names));
+        let user = if trusts_names { user.or_else(|| stated_user(uri)) } else { user };
         // A stale cookie is not the reason if the request was let in without it, and then met a limit.
-        let reason = unstated.filter(|_| !matches!(stated, RefusalReason::Limit(_))).unwrap_or(stated);
+        let reason = if matches!(stated, RefusalReason::Limit(_)) { stated } else { hidden_reason.unwrap_or(stated) };
+
         let is_for_ticket = (method, route) == ("POST", "/tickets");
         // The errors of other routes may quote a message.
         let is_for_reading = is_stream || is_for_ticket;
-        let asked = asked(route, uri);
+        let asked = requested_names(route, uri);
         debug!(
             user = user.as_ref().map(UserId::as_str),
             topic = (!asked.is_empty()).then(|| asked.to_string()),
@@ -79,14 +90,15 @@ impl App {
             reason = (is_for_reading || !matches!(reason, RefusalReason::Other(_))).then(|| reason.to_string()),
             "sent an error response"
         );
-        if let Some(user) = user.filter(|_| is_for_reading) {
+
+        if is_for_reading && let Some(user) = user {
             let refusal = Refusal { is_for_ticket, asked, reason };
             self.node.remember(&user, Event::Refused { refusal, count: 1, first: Timestamp::now() });
         }
     }
 
-    /// An admin may read no message, and the detail of a problem may quote one. So only its type is remembered.
-    fn note_refused_publish(&self, route: &str, uri: &Uri, unstated: Option<&RefusalReason>, response: &Response) {
+    /// Records a refused publish without the problem's detail, which may quote a message that admins aren't allowed to read.
+    fn note_refused_publish(&self, route: &str, uri: &Uri, hidden_reason: Option<&RefusalReason>, response: &Response) {
         let extensions = response.extensions();
         let topics = match route {
             "/topics/{topic}" => topic_in_path(uri).into_iter().map(Some).collect(),
@@ -95,16 +107,18 @@ impl App {
         };
         let Some(problem) = extensions.get::<Problem>() else { return };
         let code = problem.error_code();
+
         let is_denied =
             matches!(code.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
-        let reason = unstated.filter(|_| is_denied).map_or_else(
-            || {
+        let reason = match hidden_reason {
+            Some(reason) if is_denied => reason.to_string(),
+            Some(_) | None => {
                 let line = problem.topic().map(|topic| format!(" in a line for {topic}"));
                 format!("of the error \"{}: {}\"{}", code.as_str(), code.title(), line.unwrap_or_default())
-            },
-            ToString::to_string,
-        );
-        let is_unverified = code.status() == StatusCode::UNAUTHORIZED && unstated.is_none();
+            }
+        };
+
+        let is_unverified = code.status() == StatusCode::UNAUTHORIZED && hidden_reason.is_none();
         let is_doubtful = is_unverified || matches!(code, ErrorCode::OutcomeUnknown | ErrorCode::Internal);
         self.node.remember_refused_publish(
             topics,
@@ -129,7 +143,7 @@ fn limited(limit: Limit) -> RefusalReason {
 }
 
 /// The valid topics, patterns or selectors in a URL.
-fn asked(route: &str, uri: &Uri) -> Names {
+fn requested_names(route: &str, uri: &Uri) -> Names {
     if route.starts_with("/topics/") {
         return topic_in_path(uri).into_iter().map(Name::Topic).collect();
     }
@@ -161,7 +175,7 @@ fn parameters(uri: &Uri) -> form_urlencoded::Parse<'_> {
     form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
 }
 
-/// Keeps a client's text from passing for a further line of a report.
+/// Replaces control characters, so that a client's text can't forge a line of a report.
 fn one_line(text: &str) -> impl Iterator<Item = char> {
     text.chars().map(|letter| if letter.is_control() { char::REPLACEMENT_CHARACTER } else { letter })
 }

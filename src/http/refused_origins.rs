@@ -12,7 +12,7 @@ use tracing::warn;
 use super::echo::ORIGIN_BYTES_MAX;
 use super::{ErrorCode, Problem};
 
-/// Each origin is logged once in this time, and only so many of them: anybody can make them up.
+/// Within this interval, each origin is logged once, and at most [`ORIGINS_MAX`] are logged, since anybody can invent origins.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 const ORIGINS_MAX: usize = 10;
 
@@ -21,7 +21,7 @@ const ORIGINS_MAX: usize = 10;
 pub(super) struct RefusedOrigins(Mutex<Vec<(String, Instant)>>);
 
 impl RefusedOrigins {
-    /// Does nothing if the page may read the response, and its cookie has not been refused.
+    /// Logs a warning if the page may not read the response, or if its cookie was refused.
     pub(super) fn note(&self, page: &HeaderValue, response: &Response) {
         let is_refused = !response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
             || response
@@ -41,7 +41,9 @@ impl RefusedOrigins {
         let mut logged = self.0.lock();
         logged.retain(|(_, at)| at.elapsed() < INTERVAL);
         let is_due = logged.len() < ORIGINS_MAX && logged.iter().all(|(known, _)| known != origin);
-        logged.extend(is_due.then(|| (origin.to_owned(), Instant::now())));
+        if is_due {
+            logged.push((origin.to_owned(), Instant::now()));
+        }
         is_due
     }
 }

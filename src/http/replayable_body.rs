@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::body::BodyBuffer;
 
-/// Clones share the body. It is never read ahead, so the limits of its reader also bound the recording.
+/// Clones share one body. The body is never read ahead, so the limits of its reader also bound the recording.
 #[derive(Clone)]
 pub(super) struct ReplayableBody(Arc<Mutex<Progress>>);
 

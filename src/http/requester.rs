@@ -26,7 +26,7 @@ pub(super) struct Requester {
     pub(super) kind: RequestKind,
     pub(super) is_service: bool,
     pub(super) remote: Option<Remote>,
-    /// `None`: the request didn't come from the listener, or needs nothing from its connection.
+    /// This is `None` if the request didn't come from the listener, or needs nothing from its connection.
     pub(super) connection: Option<ConnectionAdmission>,
     missing_check: Option<MissingCheck>,
 }
@@ -43,10 +43,12 @@ impl FromRequestParts<Arc<App>> for Requester {
 
 impl Requester {
     fn new(caller: Caller, is_service: bool, parts: &Parts) -> Self {
-        let remote = parts.extensions.get::<Remote>().copied();
-        // A service has no place among the streams of its address either.
-        let remote =
-            remote.map(|remote| Remote { rate_limit_ip: remote.rate_limit_ip.filter(|_| !is_service), ..remote });
+        let mut remote = parts.extensions.get::<Remote>().copied();
+        // A service is also exempt from the limit on streams per address.
+        if is_service && let Some(remote) = &mut remote {
+            remote.rate_limit_ip = None;
+        }
+
         let missing_check = session::missing_check(&caller, parts);
         Self {
             caller,
@@ -64,10 +66,13 @@ impl Requester {
         Self::new(Caller::Anonymous(Arc::new(nobody.into())), grants.is_some_and(|grants| grants.is_service), parts)
     }
 
-    /// The key for per-client limits. `None`: they don't apply.
+    /// The key for per-client limits, or `None` if they don't apply.
     pub(super) fn limit_key(&self) -> Option<RateLimitKey> {
+        if self.is_service {
+            return None;
+        }
         let ip = self.remote.and_then(|remote| remote.rate_limit_ip);
-        self.subject().cloned().map(RateLimitKey::Subject).or(ip.map(RateLimitKey::Ip)).filter(|_| !self.is_service)
+        self.subject().cloned().map(RateLimitKey::Subject).or(ip.map(RateLimitKey::Ip))
     }
 
     pub(super) fn payer(&self) -> Payer {
@@ -76,7 +81,8 @@ impl Requester {
 
     pub(super) fn subscriber(&self) -> Subscriber {
         let address = self.remote.map(|remote| remote.address);
-        let (auth, key) = (self.caller.stream_auth(), self.caller.key());
+        let auth = self.caller.stream_auth();
+        let key = self.caller.key();
         Subscriber {
             auth,
             key,
@@ -99,7 +105,7 @@ impl Requester {
     }
 }
 
-/// For operators. A subject is quoted and escaped, since users may choose it.
+/// Describes the client for operators. A subject is quoted and escaped, since users may choose it.
 impl fmt::Display for Requester {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.subject(), self.remote) {
@@ -117,17 +123,17 @@ impl App {
     }
 
     /// Whether a publish to this topic, if it is missing, counts against the caller's rate of creations.
-    pub(super) fn is_rated_creation(&self, caller: &Caller, topic: &TopicName) -> bool {
+    pub(super) fn counts_as_creation(&self, caller: &Caller, topic: &TopicName) -> bool {
         self.is_inbox(topic) && caller.credential().is_some_and(|one| one.relies_on_inboxes(topic))
             || self.node.creates_topic(topic)
     }
 
-    /// Whether the topic may be created now. One that exists, as far as this node knows, doesn't count.
+    /// Applies the creation rate, unless this node already knows the topic.
     pub(super) fn check_topic_rate(&self, requester: &Requester, topic: &TopicName) -> Result<(), Problem> {
         if self.node.knows_topic(topic) { Ok(()) } else { self.check_creation_rate(requester) }
     }
 
-    /// The limit on creating topics and stream tickets.
+    /// Applies the rate limit on creating topics and stream tickets.
     pub(super) fn check_creation_rate(&self, requester: &Requester) -> Result<(), Problem> {
         if self.options.creation_rates.take(|| requester.limit_key(), 1) {
             return Ok(());
@@ -142,7 +148,7 @@ impl App {
     }
 
     /// Records a write that a limit of the cluster has refused.
-    pub(super) fn record_quota(&self, requester: &Requester, error: &WriteError) {
+    pub(super) fn record_limit_refusal(&self, requester: &Requester, error: &WriteError) {
         match error {
             WriteError::Refused(Refusal::TopicsFull) => self.metrics.refused(Limit::Topics, requester),
             WriteError::Refused(Refusal::SubjectTicketsFull) => {

@@ -1,8 +1,8 @@
 //! The beginning of a stream, and the response if a stream can't be served now.
 //!
 //! A native `EventSource` gives up permanently on any status but 200. So a stream is refused with a status only if a retry
-//! can't help; otherwise the response is a 200 that only says when to reconnect. Not so for a raw stream, whose
-//! reader would take that for an empty answer.
+//! can't help; otherwise the response is a 200 that only says when to reconnect. A raw stream gets a 503 instead,
+//! because its reader would mistake a 200 for an empty answer.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -16,14 +16,15 @@ use super::request_kind::RequestKind;
 use super::{ErrorCode, Problem};
 use crate::broker::frame;
 
-/// The SSE `retry` delay. Random, so that the clients of a node that stopped don't reconnect at
+/// The SSE `retry` delay. It is random, so that the clients of a node that stopped don't reconnect at
 /// the same moment.
 const RETRY_MS: RangeInclusive<u64> = 1_000..=3_000;
 
-/// The same for a poll. It can be short, since the clients of a node that stopped would have polled soon anyway.
+/// The `retry` delay of a poll. It can be short, since the clients of a node that stopped would have polled soon anyway.
 const POLL_RETRY_MS: RangeInclusive<u64> = 100..=250;
 
-/// Keep proxies from holding events back: nginx buffers without the last one, some compress without `no-transform`.
+/// These headers keep proxies from delaying events: nginx buffers without `X-Accel-Buffering`, and some proxies compress
+/// without `no-transform`.
 pub(super) const STREAM_HEADERS: [(HeaderName, &str); 3] = [
     (CONTENT_TYPE, "text/event-stream; charset=utf-8"),
     (CACHE_CONTROL, "no-store, no-transform"),

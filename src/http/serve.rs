@@ -13,7 +13,7 @@ use crate::node::Overload;
 use crate::tls::Acceptor;
 
 /// Serves until `stop`, then closes all connections and returns. Requests in flight have [`Limits::drain_timeout`].
-/// `stop` has to be [`App::stop`](super::App::stop), which ends the streams. These run on `stream_runtime`. With an
+/// `stop` has to be [`App::stop`](super::App::stop), which ends the streams. Streams run on `stream_runtime`. With an
 /// [`Acceptor`], TLS is required.
 pub async fn serve(
     listener: TcpListener,

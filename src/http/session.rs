@@ -23,20 +23,20 @@ use tower::Service;
 use super::access::Caller;
 use super::limits::Remote;
 use super::metrics::StreamResult;
+use super::query::Parameters;
 use super::refusal::{Attribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
 use super::request_kind::RequestKind;
-use super::routes::polling;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
-use crate::node::stream::MissingCheck;
+use crate::node::stream::{MissingCheck, PollToken};
 
 /// A request extension through which [`user`] reports to [`route`].
 struct SessionContext {
     body: ReplayableBody,
-    /// The application's `Set-Cookie`, which goes into the response, whatever that is.
+    /// The application's `Set-Cookie`, which is added even to an error response.
     cookies: Mutex<Vec<HeaderValue>>,
     /// The session and its user, if the application's response may be older than the request.
     cached: OnceLock<(Session, Arc<Credential>)>,
@@ -116,6 +116,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         return Ok(None);
     }
     origin::check_session(&app.options, parts)?;
+
     let remote = parts.extensions.get::<Remote>();
     let arrival = Arrival {
         headers: &parts.headers,
@@ -124,13 +125,15 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         is_from_trusted_proxy: remote.is_some_and(|remote| remote.is_proxied),
     };
     let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
+
     let kind = RequestKind::of(parts);
     let overload = kind.is_stream().then(|| app.node.overload());
-    let _permit = overload.map(|_| admit_pending_stream(app, parts)).transpose()?;
+    let _permit = if kind.is_stream() { admit_pending_stream(app, parts)? } else { None };
     let _pending = overload.map(|overload| overload.pending_users());
+
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
-    let session = forward_auth.session(credentials, arrival, polling::continued_series(parts).as_deref());
-    // Boxed, so that it doesn't make the future of every request larger.
+    let session = forward_auth.session(credentials, arrival, continued_series(parts).as_deref());
+    // The call is boxed, so that it doesn't make the future of every request larger.
     let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
 
     let context = parts.extensions.get::<Arc<SessionContext>>();
@@ -158,6 +161,17 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         let detail = "The application can't check your session now. Try again in a moment.";
         Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
     })
+}
+
+/// If a request continues a series of polls, returns a text that identifies the series and what it selects.
+fn continued_series(parts: &Parts) -> Option<String> {
+    if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
+        return None;
+    }
+    let mut parameters = Parameters::parse(parts.uri.query()?);
+    let token: PollToken = parameters.one("poll").ok()??.parse().ok()?;
+    let selection = ["topic", "match", "presence", "user"].map(|name| parameters.all(name).ok());
+    Some(format!("{} {selection:?}", token.series))
 }
 
 /// Why a caller is a guest for now, if a later request with the same cookies may identify them.

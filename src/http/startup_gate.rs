@@ -31,7 +31,7 @@ pub struct StartupGate {
 }
 
 impl StartupGate {
-    /// A closed gate.
+    /// Creates a gate that stays closed until [`Self::open`] is called.
     #[must_use]
     pub fn new(options: &Options) -> Self {
         Self::for_node(options, false)
@@ -84,7 +84,7 @@ impl StartupGate {
             Some(api) => api.handle_streaming(request).await,
             None => {
                 self.classifier.classify(&mut request);
-                let page = origin::page_among_all(&self.origins, request.headers());
+                let page = origin::credentialed_origin(&self.origins, request.headers());
                 let mut response = self.starting.clone().oneshot(request).await.into_response();
                 origin::allow_credentials(page, &mut response);
                 echo::bound_cors_headers(&mut response);

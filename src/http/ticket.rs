@@ -23,7 +23,7 @@ pub(super) fn new_text(key: Option<&TokenKey>) -> Result<String, Problem> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// What the ticket with this text allows.
+/// Looks up the ticket with this text, and returns its identity and permissions.
 pub(super) async fn credential(
     app: &App,
     verifier: &TokenVerifier,
@@ -35,18 +35,24 @@ pub(super) async fn credential(
         Problem::of(ErrorCode::InvalidToken, format!("{detail}. `POST /tickets` creates a new one."))
     };
     let retry_later = || Problem::retry_later(RequestKind::of(parts));
+
     let id = TicketId::of(text);
     let found = app.node.ticket(id).await.ok_or_else(retry_later)?;
     let is_expired = found.as_ref().is_some_and(|(_, expires_at)| *expires_at <= Timestamp::now());
     let subject = found.as_ref().and_then(|(ticket, _)| ticket.bearer.subject.as_deref());
     Attribution::set(parts, subject, is_expired.then_some(RefusalReason::Expired));
-    let found = found.filter(|_| !is_expired);
-    let (ticket, expires_at) = found.ok_or_else(|| refuse("There is no such ticket, or it has expired"))?;
+    let (ticket, expires_at) = match found {
+        Some(found) if !is_expired => found,
+        Some(_) | None => return Err(refuse("There is no such ticket, or it has expired")),
+    };
+
+    // A ticket is valid only while the node has the key that verified its token.
     let key = text.get(2 * RANDOM_BYTES..).and_then(|id| u64::from_str_radix(id, 16).ok());
     let key = key.map(|id| verifier.key(id, Timestamp::now())).transpose().map_err(|error| match error {
         TokenError::NewKey => retry_later(),
         _ => refuse("This node doesn't have the key of the token that created the ticket"),
     })?;
+
     let Ticket { bearer: identity, subscribe, presence, data } = ticket;
     let principal = Arc::new(Principal {
         bearer: TokenIdentity { ticket: Some(id), ..identity },

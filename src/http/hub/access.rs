@@ -36,6 +36,7 @@ impl FromRequestParts<Arc<App>> for HubContext {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let off = || Problem::of(ErrorCode::RouteNotFound, "The Mercure hub is off. Set --mercure-publisher-key-file.");
         let hub = app.options.hub.clone().ok_or_else(off)?;
+
         let host = origin::host(&parts.uri, &parts.headers).unwrap_or("localhost");
         let urls = &hub.policy.urls;
         let url = urls.iter().find(|url| url.is_at(host)).or(urls.first()).cloned().or_else(|| {
@@ -68,6 +69,7 @@ impl HubContext {
                 }
             })
         };
+
         let kind = RequestKind::of(parts);
         let accept = |verified: Result<Arc<Grants>, HubTokenError>, is_cookie: bool| {
             let grants = verified.map_err(|error| {
@@ -81,9 +83,11 @@ impl HubContext {
             check_revocation(app, parts, &grants.identity).map_err(|revoked| revoked.reject(app))?;
             Ok(Some(grants))
         };
+
         if let Some(token) = credentials::bearer(&parts.headers)? {
             return accept(verify(token), false);
         }
+
         let mut query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
         if let Some((_, token)) = query.find(|(name, _)| name == "authorization") {
             if !self.hub.policy.legacy_tokens {
@@ -92,10 +96,11 @@ impl HubContext {
             }
             return accept(verify(&token), false);
         }
+
         // Another host of the site, or an earlier visit, may have left another cookie beside the valid one.
         let names = self.hub.cookie_names();
         let cookies: Vec<_> = names.iter().flat_map(|name| credentials::cookies_named(&parts.headers, name)).collect();
-        // In reverse, so that the first of equals wins.
+        // `max_by_key` returns the last maximum, so reversing makes the first of equally good cookies win.
         let best = cookies.into_iter().rev().map(verify).max_by_key(|verified| match verified {
             Ok(grants) if app.node.is_revoked(&grants.identity) => (1, None),
             Ok(_) => (3, None),
@@ -125,7 +130,7 @@ impl HubContext {
         })
     }
 
-    /// The response to a request. If it is refused for its token, the challenge leads to the hub's metadata (RFC 9728).
+    /// Builds the response. If the request's token was refused, `WWW-Authenticate` points to the hub's metadata (RFC 9728).
     pub(super) fn respond(&self, outcome: Result<Response, Problem>) -> Response {
         let mut response = outcome.into_response();
         if let Some(challenge) =

@@ -1,4 +1,4 @@
-//! The id that a stream gets before its first update, so that its client misses none while it reconnects.
+//! The id that a stream gets before its first update, so that its client misses no update while it reconnects.
 //!
 //! No one form suits all clients: some take an id only from an event with data, and others hand the application every block, even an
 //! empty one. The headers of the request tell them apart.
@@ -12,12 +12,12 @@ use crate::mercure::event_id;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FirstId {
-    /// `repl.ready`, which `onmessage` doesn't get. For each `EventSource`, also those of `eventsource` and
-    /// `event-source-polyfill`. HTML prescribes the cache mode `no-store` for it, to which Fetch adds `Pragma`.
+    /// A `repl.ready` event, which `onmessage` doesn't receive. This form suits every `EventSource`, including the packages
+    /// `eventsource` and `event-source-polyfill`. They send `Pragma`, which Fetch adds for the cache mode that HTML prescribes.
     Event,
-    /// A line that ends no block. For other users of `fetch`, such as `@microsoft/fetch-event-source`, which takes the id at once.
-    /// Also for the libraries that set `Cache-Control` themselves: Symfony's, `httpx-sse` and `r3labs/sse` ignore it, but would
-    /// make an empty event of a block.
+    /// An `id` line without a blank line after it. This form suits other users of `fetch`, such as
+    /// `@microsoft/fetch-event-source`, which applies the id at once. Libraries that set `Cache-Control` themselves (Symfony's,
+    /// `httpx-sse` and `r3labs/sse`) also get it: they ignore the line, but would turn a block into an empty event.
     Line,
     /// A block without data, which by the standard sets the id and is no event.
     Block,
@@ -30,6 +30,7 @@ impl FirstId {
         // Browsers send `Sec-Fetch-Mode` only over HTTPS and to the local machine.
         let is_fetch = headers.contains_key("sec-fetch-mode") || begins(USER_AGENT, "Mozilla/");
         let asks_for_events = begins(ACCEPT, "text/event-stream");
+
         if asks_for_events && headers.contains_key(PRAGMA) {
             Self::Event
         } else if asks_for_events && is_fetch && begins(CACHE_CONTROL, "no-cache") {

@@ -27,7 +27,7 @@ use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, TokenVerifier};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::mercure::PATH;
 
-/// RFC 9728, section 3.
+/// The path of the hub's protected resource metadata (RFC 9728, section 3).
 const METADATA_PATH: &str = "/.well-known/oauth-protected-resource/.well-known/mercure";
 
 /// The cookie names of Mercure 1.x and 0.x.
@@ -43,7 +43,7 @@ pub struct Hub {
     pub(crate) serves_tls: bool,
     /// Whether clients without a token get public updates.
     pub(crate) anonymous: bool,
-    /// Replaces [`COOKIES`].
+    /// A configured cookie name, which replaces [`COOKIES`].
     pub(crate) cookie: Option<String>,
     /// Settings of the internal topic that stores updates. With presence on, active subscriptions are listed.
     pub(crate) storage_settings: DefaultSettings,

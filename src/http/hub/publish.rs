@@ -17,10 +17,10 @@ use crate::mercure::Update;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// Higher than the limit for ordinary messages, since applications send HTML fragments.
+/// This is higher than the limit for ordinary messages, since applications send HTML fragments.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// As JSON, a control character takes six bytes. Only a body that has them unescaped can exceed this.
+/// As JSON, a control character takes six bytes. Only a body with unescaped control characters can exceed this limit.
 const STORED_BYTES_MAX: usize = 3 * BODY_BYTES_MAX;
 
 pub(super) async fn publish(State(app): State<Arc<App>>, context: HubContext, request: Request) -> Response {
@@ -32,9 +32,12 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
     let authenticate = || context.required_grants(app, &context.hub.publishers, &parts);
     let grants = authenticate()?;
     let requester = Requester::of_hub(&parts, Some(&grants));
-    if let Some(connection) = requester.connection.as_ref().filter(|_| grants.is_publisher()) {
+    if grants.is_publisher()
+        && let Some(connection) = &requester.connection
+    {
         connection.recognize_backend(grants.is_service);
     }
+
     if body::media_type(&parts.headers)? != FORM {
         return Err(body::unsupported(FORM).with_code(ErrorCode::InvalidBody));
     }
@@ -45,14 +48,17 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
     }
 
     let admission = PublishAdmission::begin(app, &requester, 1)?;
+
     // Mercure's publishers don't retry. With an idempotency key, the node can do so if the leader fails.
     let key = idempotency_key(&parts.headers)?;
-    let (has_key, scope) = (key.is_some(), grants.key_scope());
+    let has_key = key.is_some();
+    let scope = grants.key_scope();
     let key = key.map_or_else(|| IdempotencyKey::parse(&Uuid::new_v4().to_string()), Ok)?;
     let mut message = update.to_message(key, scope.clone());
     if has_key {
         app.node.derive_keys(&TopicName::hub(), slice::from_mut(&mut message), scope.as_ref());
     }
+
     if message.size_bytes() > STORED_BYTES_MAX {
         return Err(Problem::of(ErrorCode::TooLarge, "Send fewer control characters: each is stored as six bytes."));
     }

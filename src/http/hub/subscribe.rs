@@ -35,7 +35,8 @@ const WILDCARDS_MAX: usize = 256;
 /// Limit on the memory of a stream's selectors, as estimated before they are compiled.
 const SELECTORS_BYTES_MAX: usize = 768 * 1024;
 
-/// In order of precedence, after the header. A polyfill adds the first to a URL that may already have another.
+/// The parameters that can replace the `Last-Event-ID` header, in order of precedence. A polyfill adds the first one
+/// to a URL that may already have another.
 const LAST_EVENT_ID_NAMES: [&str; 4] = ["lastEventId", "last_event_id", "lastEventID", "Last-Event-ID"];
 
 type Parameter<'a> = (Cow<'a, str>, Cow<'a, str>);
@@ -51,16 +52,21 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     } else {
         Some(context.required_grants(app, &hub.subscribers, parts)?)
     };
+
     let query: Vec<_> = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).collect();
     let selectors = selectors(&query, url)?;
     let subscriptions =
         if hub.storage_settings.presence { subscriptions(&selectors, grants.as_deref())? } else { Vec::new() };
     let last_subscription = subscriptions.last().map(|last| last.user.clone());
+
     let requester = Requester::of_hub(parts, grants.as_deref());
-    if let Some(connection) = requester.connection.as_ref().filter(|_| requester.is_service) {
+    if requester.is_service
+        && let Some(connection) = &requester.connection
+    {
         connection.recognize_backend(true);
     }
-    // What the stream subscribes to, and what its token may read.
+
+    // The filter combines what the stream subscribes to with what its token may read.
     let filter = StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect());
     let (start, resumed_after) = start(app, last_event_id(parts, &query), &filter, &requester).await?;
     let auth = grants.as_deref().map(|grants| StreamAuth {
@@ -78,11 +84,15 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
         control_events,
         subscriber: Subscriber { auth, key: grants.and_then(|grants| grants.key.clone()), ..requester.subscriber() },
     };
+
     let opened = app.admit(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
-    if let Some(last) = last_subscription.filter(|_| opened.is_ok()) {
+    if opened.is_ok()
+        && let Some(last) = last_subscription
+    {
         app.node.wait_until_subscription_listed(&last).await;
     }
-    // No `retry:` field: in Mercure, publishers set it.
+
+    // The preamble has no `retry:` field, because in Mercure the publishers set it.
     let mut preamble = frame::COMMENT.to_owned();
     if let (Some(first_id), Ok((stream, _))) = (first_id, &opened) {
         first_id.encode(stream.cursor(), &mut preamble);
@@ -110,6 +120,7 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
         };
         named.push((syntax.ok_or_else(unknown)?, text));
     }
+
     let topics = named.iter().filter(|(syntax, _)| *syntax == Syntax::Template).count();
     if named.is_empty() {
         return Err(invalid("Specify at least one `topic`, `match` or `match_urlpattern`."));
@@ -117,6 +128,7 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
     if topics > TOPICS_MAX || named.len() - topics > MATCHES_MAX {
         return Err(invalid(&format!("Specify at most {TOPICS_MAX} `topic` and {MATCHES_MAX} `match…` parameters.")));
     }
+
     named.sort_unstable();
     named.dedup();
     if named.iter().map(|(syntax, text)| syntax.wildcards(text)).sum::<usize>() > WILDCARDS_MAX {
@@ -130,14 +142,17 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
             "The selectors of a stream may take {kib} KiB of memory. Use fewer URL patterns."
         )));
     }
+
     named.into_iter().map(|(syntax, text)| Ok(Selector::parse(syntax, text, hub)?)).collect()
 }
 
-/// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic. What is too large for one is
-/// left out: being listed must not cost a subscriber their stream.
+/// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic. Data that is too large for a
+/// member is left out, so that the listing never makes a stream fail.
 fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<PresenceUser>, Problem> {
     static TOO_LARGE: Once = Once::new();
-    let (subscriber, mut members) = (Uuid::new_v4().urn().to_string(), Vec::new());
+
+    let subscriber = Uuid::new_v4().urn().to_string();
+    let mut members = Vec::new();
     for (number, selector) in selectors.iter().enumerate() {
         let payload = grants.and_then(|grants| grants.payload(selector));
         let listed = ActiveSubscription::new(&subscriber, selector, payload.cloned()).into_member_data();

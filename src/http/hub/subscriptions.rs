@@ -30,6 +30,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
             "Subscriptions are listed only with --mercure-subscriptions.",
         ));
     }
+
     let grants = context.required_grants(app, &context.hub.subscribers, parts)?;
     let path = SubscriptionsPath::parse(parts.uri.path());
     let id = path.id();
@@ -40,6 +41,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
     if id.len() > ID_BYTES_MAX {
         return Err(Problem::of(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
     }
+
     let payer = Requester::of_hub(parts, Some(&grants)).payer();
     let (members, cursor) = app.node.hub_subscriptions(&path, payer, app.write_deadline()).await?;
     let last_event_id = event_id::format(cursor);
@@ -47,6 +49,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
     if parts.headers.get(IF_NONE_MATCH).is_some_and(|known| *known == etag) {
         return Ok((StatusCode::NOT_MODIFIED, [(ETAG, etag)]).into_response());
     }
+
     let link = format!("<{PATH}>; rel=\"mercure\"; last-event-id=\"{last_event_id}\"");
     let version = grants.version;
     let document = task::spawn_blocking(move || {
@@ -55,6 +58,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
     });
     let document = document.await.map_err(|error| Problem::internal(&error))?;
     let document = document.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "There is no such subscription."))?;
+
     let media_type = if version == ProtocolVersion::V0 { "application/ld+json" } else { JSON };
     Ok(([(CONTENT_TYPE, media_type.to_owned()), (ETAG, etag), (LINK, link)], document).into_response())
 }

@@ -33,7 +33,7 @@ use crate::node::{AdminCommand, Difference, JoinLog, Verification};
 use crate::state::Digest;
 use crate::text::with_causes;
 
-/// Long enough for a change of the membership that is delayed by an election.
+/// This timeout allows for a membership change that is delayed by an election.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves the admin socket until `stop`.
@@ -122,11 +122,14 @@ async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
             format!("This node can't make a backup now: {}. Try another one.", with_causes(&error)),
         )
     })?;
-    let (bytes, missing_messages) = (backup.bytes, backup.missing_messages);
+
+    let bytes = backup.bytes;
+    let missing_messages = backup.missing_messages;
     let recent = HeaderValue::from_static(if backup.is_recent { "true" } else { "false" });
     let chunks = stream::try_unfold(backup, async |mut backup| {
         backup.next_chunk().await.map(|chunk| (!chunk.is_empty()).then_some((chunk, backup)))
     });
+
     let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
     response.headers_mut().insert(MISSING_MESSAGES, missing_messages.into());
@@ -146,11 +149,11 @@ async fn remove(
     node: Result<Path<u64>, PathRejection>,
     QueryString(RemoveQuery { force }): QueryString<RemoveQuery>,
 ) -> Result<StatusCode, Problem> {
-    command(&app, AdminCommand::Remove { node: id(node)?, force }).await
+    command(&app, AdminCommand::Remove { node: parse_node_id(node)?, force }).await
 }
 
 async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejection>) -> Result<StatusCode, Problem> {
-    let node = id(node)?;
+    let node = parse_node_id(node)?;
     if app.node.is_ephemeral(node) {
         let detail = format!("Node {node} is ephemeral, and never votes. Add a node without --ephemeral.");
         return Err(Problem::of(ErrorCode::NotVoter, detail));
@@ -159,7 +162,7 @@ async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathReject
 }
 
 async fn drain(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejection>) -> Result<StatusCode, Problem> {
-    command(&app, AdminCommand::Drain { node: id(node)? }).await?;
+    command(&app, AdminCommand::Drain { node: parse_node_id(node)? }).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -170,7 +173,7 @@ async fn rebalance(State(app): State<Arc<App>>) -> Result<(StatusCode, Json<Reba
     Ok((StatusCode::ACCEPTED, Json(RebalanceBody { nodes })))
 }
 
-fn id(node: Result<Path<u64>, PathRejection>) -> Result<NodeId, Problem> {
+fn parse_node_id(node: Result<Path<u64>, PathRejection>) -> Result<NodeId, Problem> {
     let Path(id) =
         node.map_err(|_| Problem::of(ErrorCode::NodeNotFound, "The id of a node is a number; see /cluster."))?;
     Ok(NodeId::new(id))

@@ -74,20 +74,23 @@ pub(crate) async fn list(
 }
 
 impl ClusterBody {
-    /// As an operator sees it, but without the causes that name users: monitors show no token.
+    /// The operator's view of the cluster, without the causes that name users, since monitors don't authenticate.
     pub(crate) fn for_monitors(node: &Node) -> Self {
         let mut body = Self::new(node, true);
-        let findings = body.health.iter_mut().flat_map(|health| &mut health.findings);
-        findings
-            .filter(|finding| finding.code == FindingCode::LimitReached || finding.code.is_about_growth())
-            .for_each(|finding| finding.cause = None);
+        for finding in body.health.iter_mut().flat_map(|health| &mut health.findings) {
+            if finding.code == FindingCode::LimitReached || finding.code.is_about_growth() {
+                finding.cause = None;
+            }
+        }
         body
     }
 
     pub(crate) fn new(node: &Node, is_admin: bool) -> Self {
         let (view, mut health) = node.health();
         if !is_admin {
-            health.findings.iter_mut().for_each(|finding| finding.cause = None);
+            for finding in &mut health.findings {
+                finding.cause = None;
+            }
         }
         Self {
             cluster: view.cluster.to_string(),
@@ -103,15 +106,15 @@ impl ClusterBody {
 
 impl FormatBody {
     pub(super) fn new(node: &Node) -> Self {
-        let (format, held_until) =
-            (node.formats().current(), node.formats().next_held_until().map(|until| until.to_string()));
+        let format = node.formats().current();
+        let held_until = node.formats().next_held_until().map(|until| until.to_string());
         Self { version: format.get(), oldest_release: format.oldest_release().to_owned(), held_until }
     }
 }
 
 impl NodeBody {
     fn new(node: &Node, view: NodeView, is_admin: bool) -> Self {
-        let disk = (is_admin && view.state.is_reachable()).then(|| node.capacity().disk_of(view.id)).flatten();
+        let disk = if is_admin && view.state.is_reachable() { node.capacity().disk_of(view.id) } else { None };
         Self {
             id: view.id.get(),
             role: Open::Known(match view.role {

@@ -16,7 +16,7 @@ use crate::http::request_kind::StreamRoute;
 use crate::http::server::{Chunks, CloseReason};
 use crate::node::Stream;
 
-/// Smaller amounts are added up before they are charged.
+/// A stream is paced for its compression work only once it has compressed this many bytes.
 const CHARGED_BYTES_MIN: usize = 4 * 1024;
 
 /// Carries a stream through the router, which only handles bodies, as a response extension (hence `Clone`).
@@ -41,7 +41,7 @@ pub(crate) struct Events {
     stream: Stream,
     route: StreamRoute,
     gzip: Option<Arc<Encoder>>,
-    /// What the stream's task has compressed, and is still to be charged.
+    /// The bytes that the stream's task has compressed since it was last paced.
     compressed_bytes: usize,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
     _open: GaugeGuard,
@@ -73,8 +73,8 @@ impl Events {
         }
     }
 
-    /// A stream that takes over its connection says `Connection: close`. Node.js then takes a cut in a raw stream for
-    /// its end, and the next poll would need a new connection.
+    /// Whether the stream must not take over its connection, which implies `Connection: close`. With that header, Node.js
+    /// mistakes a truncated raw stream for a complete one, and each poll would need a new connection.
     pub(crate) fn needs_keep_alive(&self) -> bool {
         self.stream.is_raw() || self.stream.is_poll()
     }
@@ -87,6 +87,7 @@ impl Events {
             let paced = self.stream.pace(std::mem::take(&mut self.compressed_bytes) / gzip::BYTES_PER_MICRO);
             Box::pin(self.app.stop.run_until_cancelled(paced)).await;
         }
+
         let chunk = tokio::select! {
             biased;
             () = self.stop.as_mut() => return self.stream.conclude(&Cut::Stopping),
@@ -115,14 +116,16 @@ impl Drop for Events {
 }
 
 impl Chunks for Events {
-    /// `None`: the stream has ended, the server stops, or the replay limit was reached. It ends between two
-    /// events, unless it is broken. If the future is dropped, its events are lost.
+    /// Returns `None` if the stream has ended, the server is stopping, or the replay limit was reached. The stream ends between
+    /// two events, unless it [is broken](Self::is_broken). If the future is dropped, its events are lost.
     async fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         if self.gzip.as_ref().is_some_and(|gzip| gzip.is_finished()) {
             return None;
         }
+
         let compressing = self.gzip.as_ref().zip(connection).map(|(gzip, connection)| gzip.sink(connection));
         let plain = self.next_plain(compressing.as_ref().or(connection)).await;
+
         let Some(gzip) = &self.gzip else { return plain };
         let Some(plain) = plain else { return (!self.is_broken()).then(|| gzip.finish()) };
         let Encoded { chunk, fresh_bytes } = gzip.encode(&plain);

@@ -32,7 +32,7 @@ const PAGE_MESSAGES_DEFAULT: usize = 100;
 #[expect(dead_code, reason = "documentation")]
 pub(crate) struct CursorText(String);
 
-// Only documentation: `domain::Message` writes its own JSON, so that a message is the same bytes in a page, in a
+// This type is only documentation: `domain::Message` writes its own JSON, so that a message is the same bytes in a page, in a
 // stream, and in the response to its publisher.
 /// A stored message.
 #[derive(Debug, ToSchema)]
@@ -113,7 +113,9 @@ pub(crate) async fn page(
     AcceptsGzip(accepts_gzip): AcceptsGzip,
 ) -> Result<Response, Problem> {
     let MessagesQuery { after, before, limit, reverse, wants_gzip } = query;
-    let (after, before) = (app.position(after)?, app.position(before)?);
+    let after = app.position(after)?;
+    let before = app.position(before)?;
+
     app.node.catch_up_for_read(app.write_deadline()).await;
     let HistoryPage { messages, next } =
         app.node.history(&topic.name, HistoryQuery { after, before, limit, reverse }).await?;
@@ -132,6 +134,7 @@ pub(crate) async fn page(
         let _ = write!(page, r#","next":"{next}""#);
     }
     page.push_str("}\n");
+
     if wants_gzip && accepts_gzip && gzip::may_share_dictionary(&topic.name) {
         let page = gzip::compress(page.as_bytes(), &app.node, requester.payer()).await;
         return Ok(([(CONTENT_TYPE, JSON)], AppendHeaders(gzip::HEADERS), page).into_response());

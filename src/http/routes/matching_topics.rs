@@ -93,7 +93,7 @@ async fn write_all(
     write: Write,
 ) -> Result<Json<BulkResult>, Problem> {
     let caller = &requester.caller;
-    // Other nodes may have just created some.
+    // Matching topics may have just been created through other nodes.
     app.node.read_barrier(app.write_deadline()).await?;
     let search = Search::new(caller.visible_within(pattern)?);
     let mut topics = app.node.search(search, |topic| write.changes(topic), TOPICS_MAX + 1, requester.payer()).await;
@@ -101,17 +101,21 @@ async fn write_all(
     let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
     let count = topics.len();
+
     let admitted = stream::iter(topics).take_while(|_| app.node.capacity().admit_change(app.write_deadline())).boxed();
     let mut writes = admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
-    let (mut topics, mut tried, mut is_stopping) = (0, 0, false);
+    let mut topics = 0;
+    let mut tried = 0;
+    let mut is_stopping = false;
     while let Some(written) = writes.next().await {
         tried += 1;
         match written {
-            // The others may have been written, or still be in flight.
+            // Other writes may have succeeded or still be in flight, and the response has to count them.
             Err(WriteError::Stopping) => is_stopping = true,
             written => topics += written?,
         }
     }
+
     if is_stopping && topics == 0 {
         return Err(WriteError::Stopping.into());
     }
@@ -130,7 +134,7 @@ impl Write {
         }
     }
 
-    /// Returns the number of topics written to: none if somebody else has deleted it.
+    /// Returns the number of topics changed: 1, or 0 if another request has deleted the topic.
     async fn run(self, app: Arc<App>, topic: TopicName) -> Result<u64, WriteError> {
         let written = match self {
             Self::Change(change) => app.node.configure_topic(topic, change, app.write_deadline()).await.map(drop),

@@ -59,9 +59,9 @@ pub(crate) struct LineBody<'a> {
     key: Option<Cow<'a, str>>,
 }
 
-/// What the lines with `end` have led to so far.
+/// The topics that earlier lines of a request end, and whether checking them has already waited for the leader.
 #[derive(Debug, Default)]
-struct Ends {
+struct EndedTopics {
     topics: BTreeSet<TopicName>,
     has_caught_up: bool,
 }
@@ -94,10 +94,12 @@ pub(crate) async fn publish(
     }
     let text = publish::read_batch(&app, &head, body).await?;
     let lines = publish::numbered_lines(&text)?;
+
     let mut stored = match admit_and_store(&app, &requester, &lines, age).await {
         Ok(stored) => stored,
         Err(problem) => return Ok(refuse(&requester.caller, &head, &lines, problem)),
     };
+
     let status = app.conclude_publish(&requester.caller, &mut stored);
     let messages = stored.into_iter().map(|stored| {
         let BatchMessage { id, seq, repeated } = app.batch_message(&stored);
@@ -106,7 +108,7 @@ pub(crate) async fn publish(
     Ok((status, Json(LinesBody { messages: messages.collect() })).into_response())
 }
 
-/// No line is stored, so the refusal is remembered for the topics of all.
+/// Builds the error response. No line is stored, so the refusal is recorded for the topic of every line.
 fn refuse(caller: &Caller, head: &Parts, lines: &[(usize, &[u8])], problem: Problem) -> Response {
     if let Some(topic) = problem.topic().filter(|topic| caller.check(Some(Action::Publish), topic).is_err()) {
         caller.attribute_denial(head, topic);
@@ -135,26 +137,29 @@ async fn store(
 ) -> Result<Vec<Stored>, Problem> {
     let requester = admission.requester;
     let mut messages = Vec::with_capacity(numbered.len());
-    let mut ends = Ends::default();
+    let mut ends = EndedTopics::default();
     for (number, text) in numbered {
         let line = app.admit_line(requester, text, &mut ends).await;
         messages.push(line.map_err(|problem| with_topic_of(text, problem.at_line(*number)))?);
     }
-    let about = |problem: Problem, index: usize, topic: &TopicName| {
+
+    let at_line = |problem: Problem, index: usize, topic: &TopicName| {
         problem.at_line(numbered.get(index).expect("each line has a number").0).with("topic", topic.as_str())
     };
 
     let lines = app.node.lines(messages, app.write_deadline()).await?;
     let creation = |index: usize| Creation { index, topic: &lines.get(index).expect("one of the lines").topic };
     let creations = app.node.creating_lines(&lines).into_iter().map(creation).collect();
-    admission.admit_creations(creations).await.map_err(|(at, problem)| about(problem, at.index, at.topic))?;
+    admission.admit_creations(creations).await.map_err(|(at, problem)| at_line(problem, at.index, at.topic))?;
 
     let parts: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
     let deadline = app.publish_deadline(&parts, age).await?;
     admission.admit_bytes(&parts)?;
 
     app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
-        LinesError::Refused(index, topic, refusal) => about(app.refuse_line(requester, index, refusal), index, &topic),
+        LinesError::Refused(index, topic, refusal) => {
+            at_line(app.refuse_line(requester, index, refusal), index, &topic)
+        }
         LinesError::Write(error) => error.into(),
     })
 }
@@ -165,7 +170,7 @@ pub(crate) fn line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, 
     Ok((TopicName::parse(&topic)?, MessageBody { value, headers, kind, end, key }.into_message(None)?))
 }
 
-/// Adds the topic of a bad line to its problem, if it names one.
+/// Adds the topic of a bad line to its problem, if the line names a topic.
 fn with_topic_of(text: &[u8], problem: Problem) -> Problem {
     match topic_of(text) {
         Some(topic) if topic.len() <= TopicName::LEN_BYTES_MAX => problem.with("topic", topic),
@@ -182,15 +187,16 @@ fn topic_of(line: &[u8]) -> Option<String> {
 }
 
 impl App {
-    /// Reads a line that the requester may publish.
+    /// Parses a line, and checks that the requester may publish it.
     async fn admit_line(
         &self,
         requester: &Requester,
         text: &[u8],
-        ends: &mut Ends,
+        ends: &mut EndedTopics,
     ) -> Result<(TopicName, NewMessage), Problem> {
         let (topic, mut message) = line(text, self.options.message_bytes_max)?;
         requester.caller.check(Some(Action::Publish), &topic)?;
+
         if ends.topics.contains(&topic) {
             return Err(Problem::of(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
         }
@@ -198,7 +204,8 @@ impl App {
             Box::pin(self.check_end(&requester.caller, &topic, &mut ends.has_caught_up)).await?;
             ends.topics.insert(topic.clone());
         }
-        self.attribute(&requester.caller, &topic, slice::from_mut(&mut message));
+
+        self.set_sender_and_keys(&requester.caller, &topic, slice::from_mut(&mut message));
         Ok((topic, message))
     }
 

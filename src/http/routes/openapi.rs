@@ -91,7 +91,7 @@ const TOPIC: &[ErrorCode] = &[ErrorCode::InvalidTopicName, ErrorCode::TopicNotFo
 const MATCH: &[ErrorCode] = &[ErrorCode::InvalidQuery, ErrorCode::InvalidPattern];
 const POLICY: &[ErrorCode] = &[ErrorCode::InvalidPattern, ErrorCode::PolicyNotFound];
 
-/// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. `None`: there is no such operation.
+/// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. Returns `None` for an unknown operation.
 fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
     Some(match operation {
         "listTopics" => vec![ErrorCode::InvalidQuery, ErrorCode::InvalidTopicName],
@@ -153,7 +153,7 @@ fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
     })
 }
 
-/// How a client can authenticate for an operation. Empty: it is public, whatever the settings are.
+/// How a client can authenticate for an operation. The list is empty if the operation is always public.
 fn schemes(operation: &str) -> &'static [&'static str] {
     match operation {
         "live" | "ready" | "readDescription" => &[],
@@ -186,12 +186,14 @@ pub(crate) fn describe() -> OpenApi {
             _ => [ACCESS, &[ErrorCode::NotReady]].concat(),
         };
         describe_problems(operation, &[COMMON, &access, &own].concat());
+
         if !schemes.is_empty() {
             let required = schemes.iter().map(|scheme| SecurityRequirement::new::<_, [&str; 0], _>(*scheme, []));
             // The default requires nothing: the operator may allow operations without a token.
             operation.security = Some(required.chain([SecurityRequirement::default()]).collect());
         }
     }
+
     let components = document.components.get_or_insert_default();
     let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).bearer_format("JWT").build();
     let cookie = ApiKey::Cookie(ApiKeyValue::with_description(

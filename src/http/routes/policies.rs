@@ -91,11 +91,13 @@ pub(crate) async fn set(
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
             .into();
     let policy = TopicPolicy { settings, auto_create };
+
     if app.node.declared_policy(&pattern).is_some_and(|declared| !declared.is_equivalent(&policy)) {
         return Err(Problem::policy_declared());
     }
     app.open_presence_log(&requester, &policy.settings, Selection::pattern(pattern.clone())).await?;
     let is_new = app.node.put_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
+
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let older_topics = app.node.warn_of_older_topics(&pattern, &policy).await;
     let mut body = app.policy_body(PolicyRow { pattern, policy });
@@ -134,7 +136,8 @@ impl App {
             .or_else(|| {
                 retention.applied_to(defaults.retention).age_warning(defaults.retention, expiry, "maxAgeSeconds")
             })
-            .or_else(|| self.log_warning(presence_log.as_ref(), may_have_presence));
+            .or_else(|| self.presence_log_warning(presence_log.as_ref(), may_have_presence));
+
         PolicyBody {
             declared: self.node.declared_policy(&pattern).is_some(),
             pattern: pattern.into(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use tokio::time::sleep;
@@ -65,17 +64,6 @@ impl PollQuery {
         let RequestKind::Poll { wait } = kind else { return None };
         Some(PollRequest { wait: wait.min(WAIT_MAX), token: self.token })
     }
-}
-
-/// If a request continues a series of polls, returns a text that identifies the series and what it selects.
-pub(in crate::http) fn continued_series(parts: &Parts) -> Option<String> {
-    if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
-        return None;
-    }
-    let mut parameters = Parameters::parse(parts.uri.query()?);
-    let token = PollQuery::from_parameters(&mut parameters).ok()?.token?;
-    let selection = ["topic", "match", "presence", "user"].map(|name| parameters.all(name).ok());
-    Some(format!("{} {selection:?}", token.series))
 }
 
 /// The check has the path of a stream, so that proxies apply the same rules to it. It reveals nothing, and needs no token.

@@ -69,11 +69,12 @@ pub(crate) async fn topic_presence(
     let roster = app.node.roster(&topic, query.after.as_ref(), query.limit + 1);
     let mut roster = roster.ok_or_else(|| match topic.as_str() {
         _ if app.node.knows_topic(&topic) => Problem::presence_off(),
-        name if has_wildcard(name) => not_by_pattern(ErrorCode::TopicNotFound, name),
-        // Not 200: programs tell by the status that a topic is deleted.
+        name if has_wildcard(name) => pattern_not_supported(ErrorCode::TopicNotFound, name),
+        // The status must be 404, because programs use it to detect that a topic was deleted.
         _ if app.node.gives_presence(&topic) => Problem::topic_not_found().with("count", 0),
         _ => Problem::topic_not_found(),
     })?;
+
     let next = query::truncate_page(&mut roster.members, query.limit).map(|member| member.user.to_string());
     Ok(Json(RosterBody {
         topic: topic.into(),
@@ -113,7 +114,7 @@ pub(crate) async fn user_presence(
 ) -> Result<Json<UserBody>, Problem> {
     let presence = of_user(&app, &caller, user);
     if !presence.online && has_wildcard(&presence.id) {
-        return Err(not_by_pattern(ErrorCode::InvalidUser, &presence.id));
+        return Err(pattern_not_supported(ErrorCode::InvalidUser, &presence.id));
     }
     Ok(Json(presence))
 }
@@ -123,6 +124,7 @@ pub(super) fn of_user(app: &App, caller: &Caller, user: UserId) -> UserBody {
     let Some(status) = app.node.user_status(&user) else {
         return UserBody { id: user.into(), online: false, since: None, topics: Vec::new() };
     };
+
     let topics = status.topics.into_iter().filter(|(topic, ..)| caller.check(Some(Action::Subscribe), topic).is_ok());
     let topics = topics.map(|(topic, since, nodes)| UserTopic {
         topic: topic.into(),
@@ -138,7 +140,7 @@ pub(super) fn has_wildcard(name: &str) -> bool {
     name.split(':').any(|level| matches!(level, "*" | "**"))
 }
 
-fn not_by_pattern(code: ErrorCode, name: &str) -> Problem {
+fn pattern_not_supported(code: ErrorCode, name: &str) -> Problem {
     let detail = format!(
         "`{name}` is no name here, and presence can't be followed by a pattern. For all who come and go, set `presenceLog` on \
          the topics or their policy, and subscribe to that topic: see /docs/presence#a-log-of-joins-and-leaves."
@@ -152,12 +154,14 @@ impl App {
         for topic in targets.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
             if caller.check(Some(Action::Subscribe), topic).is_err() || self.node.has_topic(topic).await == Some(false)
             {
-                return Err(not_by_pattern(ErrorCode::InvalidQuery, topic.as_str()).with("parameter", "presence"));
+                return Err(
+                    pattern_not_supported(ErrorCode::InvalidQuery, topic.as_str()).with("parameter", "presence")
+                );
             }
         }
         for user in targets.users.iter().filter(|user| has_wildcard(user.as_str())) {
             if caller.check_user(user).is_err() || self.node.user_status(user).is_none() {
-                return Err(not_by_pattern(ErrorCode::InvalidQuery, user.as_str()).with("parameter", "user"));
+                return Err(pattern_not_supported(ErrorCode::InvalidQuery, user.as_str()).with("parameter", "user"));
             }
         }
         Ok(())

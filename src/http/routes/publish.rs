@@ -117,10 +117,10 @@ pub(crate) async fn publish(
     requester: Requester,
     unescaped_slashes: Option<Extension<HadUnescapedSlashes>>,
     Age(age): Age,
-    Numbered(first): Numbered,
+    FirstWriterSeq(first): FirstWriterSeq,
     publication: Publication,
 ) -> Result<Response, Problem> {
-    let batch = matches!(publication, Publication::Batch(_));
+    let is_batch = matches!(publication, Publication::Batch(_));
     let (lines, messages) = match publication {
         Publication::One(message) => (Vec::new(), vec![message]),
         Publication::Batch(messages) => messages.into_iter().unzip(),
@@ -136,7 +136,7 @@ pub(crate) async fn publish(
     let mut stored = stored?;
     let status = app.conclude_publish(&requester.caller, &mut stored);
     Ok(match stored.as_slice() {
-        [one] if !batch => (status, [(CONTENT_TYPE, JSON)], app.message_json(&one.message)).into_response(),
+        [one] if !is_batch => (status, [(CONTENT_TYPE, JSON)], app.message_json(&one.message)).into_response(),
         stored => {
             let messages = stored.iter().map(|stored| app.batch_message(stored)).collect();
             (status, Json(BatchBody { messages })).into_response()
@@ -144,7 +144,7 @@ pub(crate) async fn publish(
     })
 }
 
-/// `lines`: the numbers of the messages' lines, if they are a batch.
+/// Validates and writes the messages. `lines` has their line numbers in a batch, and is empty for a single message.
 async fn store(
     app: &App,
     admission: &mut PublishAdmission<'_>,
@@ -167,7 +167,7 @@ async fn store(
     if messages.iter().any(|message| message.end) {
         Box::pin(app.check_end(&requester.caller, &topic, &mut false)).await?;
     }
-    app.attribute(&requester.caller, &topic, &mut messages);
+    app.set_sender_and_keys(&requester.caller, &topic, &mut messages);
 
     let parts = [(&topic, messages.as_slice())];
     let deadline = app.publish_deadline(&parts, age).await?;
@@ -176,10 +176,10 @@ async fn store(
     }
     admission.admit_bytes(&parts)?;
 
-    // Where senders don't share their keys, none may block the others by a number either.
-    let first = first.filter(|_| !app.node.has_sender(&topic));
+    // On a topic that records senders, one sender's `writerSeq` must not block the other senders.
+    let first = if app.node.has_sender(&topic) { None } else { first };
     let stored = app.node.publish_messages(topic, messages, first, deadline).await;
-    stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
+    stored.inspect_err(|error| app.record_limit_refusal(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
             at_line(error.into(), line)
         }
@@ -187,9 +187,9 @@ async fn store(
     })
 }
 
-/// `?ageMs=`: for a retry, the time since the first attempt, and when that was so.
-/// This is a parameter because nodes that don't know it
-/// ignore it. A header would have to be allowed by their CORS rules. Other parameters are still ignored.
+/// `?ageMs=`: the time since a retry's first attempt, and the instant at which this node read it.
+///
+/// This is a query parameter because older nodes ignore it, whereas their CORS rules would have to allow a header.
 #[derive(Debug)]
 pub(crate) struct Age(pub(super) Option<(Duration, Instant)>);
 
@@ -202,11 +202,11 @@ impl<S: Sync> FromRequestParts<S> for Age {
     }
 }
 
-/// `?writerSeq=`: the writer's number for the first message. A parameter, for the reason that [`Age`] is one.
+/// `?writerSeq=`: the writer's number for the first message. It is a query parameter for the same reason as [`Age`].
 #[derive(Debug)]
-pub(crate) struct Numbered(Option<WriterSeq>);
+pub(crate) struct FirstWriterSeq(Option<WriterSeq>);
 
-impl<S: Sync> FromRequestParts<S> for Numbered {
+impl<S: Sync> FromRequestParts<S> for FirstWriterSeq {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
@@ -237,7 +237,7 @@ impl FromRequest<Arc<App>> for Publication {
         match body::media_type(&parts.headers)?.as_str() {
             JSON => {
                 let key = idempotency_key(&parts.headers)?;
-                let text = body::read(body, message_bytes_max, || access::check_again(app, &parts)).await;
+                let text = body::read(body, message_bytes_max, || access::recheck_credential(app, &parts)).await;
                 let text = text.map_err(|problem| problem.limited_by(MESSAGE_LIMIT))?;
                 Ok(Self::One(message(&text, key)?))
             }
@@ -274,7 +274,7 @@ pub(super) async fn read_batch(app: &App, parts: &Parts, body: Body) -> Result<B
         let detail = "Give each line of the batch a `key` instead of sending an Idempotency-Key header.";
         return Err(Problem::of(ErrorCode::InvalidKey, detail));
     }
-    body::read(body, BATCH_BYTES_MAX, || access::check_again(app, parts)).await
+    body::read(body, BATCH_BYTES_MAX, || access::recheck_credential(app, parts)).await
 }
 
 /// The lines of a batch, each with its number. Blank lines are skipped.
@@ -305,6 +305,7 @@ pub(crate) fn batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<(usize,
         Ok((number, message.map_err(|problem| problem.at_line(number))?))
     };
     let messages: Vec<_> = numbered_lines(text)?.into_iter().map(parse).collect::<Result<_, Problem>>()?;
+
     if let Some((number, _)) = messages.iter().take(messages.len() - 1).find(|(_, message)| message.end) {
         return Err(Problem::of(ErrorCode::InvalidBody, "Only the last line can have `end`, which closes the topic.")
             .at_line(*number));
@@ -328,6 +329,7 @@ impl MessageBody<'_> {
                 ));
             }
         };
+
         // PHP encodes an empty map as `[]`.
         let headers = self.headers.filter(|headers| !is_empty_array(headers));
         let message = NewMessage::new(
@@ -353,14 +355,16 @@ pub(super) fn exceeds_retention_bytes(bytes_max: u64) -> Problem {
 }
 
 impl App {
-    /// Gives messages the keys to store, and on topics with verified senders their sender. One that they name is replaced, not
-    /// refused: programs forward messages with their headers.
-    pub(super) fn attribute(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
+    /// Derives the idempotency keys to store, and sets the sender if the topic records senders. A sender in the request is
+    /// replaced instead of rejected, because programs forward messages with their headers.
+    pub(super) fn set_sender_and_keys(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
         let mut scope = None;
         if self.node.has_sender(topic) {
             let subject = caller.credential().and_then(|one| one.principal.bearer.subject.as_deref());
-            // The fingerprints stay those of what was sent: the workers of a backend may retry for each other.
-            messages.iter_mut().for_each(|message| message.headers = message.headers.with_sender(subject));
+            // The fingerprints don't include this sender, because the workers of a backend may retry for each other.
+            for message in messages.iter_mut() {
+                message.headers = message.headers.with_sender(subject);
+            }
             scope = caller.credential().map(|one| one.key_scope(topic));
         }
         self.node.derive_keys(topic, messages, scope.as_ref());
@@ -370,14 +374,14 @@ impl App {
     pub(super) fn conclude_publish(&self, caller: &Caller, stored: &mut [Stored]) -> StatusCode {
         for Stored { message, .. } in stored.iter_mut() {
             if self.is_inbox(&message.topic) && caller.check(None, &message.topic).is_err() {
-                // It would tell how many messages the owner gets.
+                // The seq would reveal how many messages the inbox's owner gets.
                 message.seq = Seq::new(0);
             }
         }
         if stored.iter().all(|stored| stored.repeated) { StatusCode::OK } else { StatusCode::CREATED }
     }
 
-    /// `has_caught_up`: whether this request has waited for this node to catch up with the leader.
+    /// Checks whether the caller may end the topic. `has_caught_up` ensures that a request waits for the leader only once.
     pub(super) async fn check_end(
         &self,
         caller: &Caller,
@@ -388,6 +392,7 @@ impl App {
         if self.is_inbox(topic) {
             return Err(refusal);
         }
+
         // Another node may have changed the setting a moment ago.
         if !std::mem::replace(has_caught_up, true) {
             self.node.read_barrier(self.write_deadline()).await?;
@@ -418,7 +423,8 @@ impl App {
         let deadline = self.write_deadline();
         let Some((age, arrived)) = age else { return Ok(deadline) };
         let dedup_window = self.node.writer().shortest_dedup_window(parts, deadline).await?;
-        // Afterwards, since that may have waited for an election.
+
+        // The age is computed only now, since the previous call may have waited for an election.
         let age = age.saturating_add(arrived.elapsed());
         let left = dedup_window.checked_sub(age).ok_or_else(|| {
             Problem::of(

@@ -53,20 +53,23 @@ pub(crate) async fn create(
     Json(revocation): Json<NewRevocation>,
 ) -> Result<StatusCode, Problem> {
     let revoked = match revocation {
-        // It would revoke nothing, and show a valid token in the list.
+        // Accepting a whole token would revoke nothing, and would show a valid token in the list.
         NewRevocation { token: Some(token), .. } if token.starts_with("eyJ") && token.split('.').count() == 3 => {
             let detail = "`token` takes a token's id (`jti`), not the token itself. `repl token verify` shows the id.";
             return Err(Problem::of(ErrorCode::InvalidBody, detail));
         }
-        NewRevocation { token: Some(token), subject: None, ticket: None } => RevocationTarget::Token(name(token)?),
+        NewRevocation { token: Some(token), subject: None, ticket: None } => {
+            RevocationTarget::Token(validate_name(token)?)
+        }
         NewRevocation { token: None, subject: Some(subject), ticket: None } => {
-            RevocationTarget::Subject(name(subject)?)
+            RevocationTarget::Subject(validate_name(subject)?)
         }
         NewRevocation { token: None, subject: None, ticket: Some(ticket) } => {
             RevocationTarget::Ticket(TicketId::of(&ticket))
         }
         _ => return Err(Problem::of(ErrorCode::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
+
     let max_lifetime =
         app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());
     let until = Timestamp::now().plus(max_lifetime).plus(CLOCK_SKEW_MAX);
@@ -90,7 +93,7 @@ pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Json<Revocati
     Json(RevocationList { revocations: app.node.all_revocations().into_iter().rev().filter_map(listed).collect() })
 }
 
-/// `None` for that of a ticket.
+/// A revocation as the API lists it. Revocations of tickets aren't listed.
 pub(super) fn listed(Revocation { target, revoked_at, expires_at }: Revocation) -> Option<ListedRevocation> {
     let (token, subject) = match target {
         RevocationTarget::Token(token) => (Some(token), None),
@@ -119,10 +122,10 @@ pub(crate) async fn lift(
         _ => return Err(Problem::of(ErrorCode::InvalidQuery, "Give exactly one of `token` and `subject`.")),
     };
     let existed = app.node.lift(target, app.write_deadline()).await?;
-    existed.then_some(StatusCode::NO_CONTENT).ok_or_else(Problem::revocation_not_found)
+    if existed { Ok(StatusCode::NO_CONTENT) } else { Err(Problem::revocation_not_found()) }
 }
 
-fn name(text: String) -> Result<String, Problem> {
+fn validate_name(text: String) -> Result<String, Problem> {
     if text.is_empty() || text.len() > TokenIdentity::NAME_BYTES_MAX {
         let detail = format!("`token` and `subject` must be 1 to {} bytes long.", TokenIdentity::NAME_BYTES_MAX);
         return Err(Problem::of(ErrorCode::InvalidBody, detail));

@@ -62,11 +62,13 @@ pub(crate) fn parse(text: &str) -> Result<After, Problem> {
     if let Ok(cursor) = Cursor::parse(text) {
         return Ok(After::Absolute(Start::Cursor(cursor)));
     }
+
     // The `+` of an offset becomes a space if it isn't encoded.
     let with_plus = || text.rsplit_once(' ').map(|(time, offset)| format!("{time}+{offset}")).unwrap_or_default();
     if let Ok(time) = Timestamp::parse_rfc3339(text).or_else(|_| Timestamp::parse_rfc3339(&with_plus())) {
         return Ok(After::Absolute(Start::Since(time)));
     }
+
     // This refuses negative durations: `-10m`, and also `10m ago`.
     let ago = text.parse::<Span>().and_then(|ago| ago.to_duration(SpanRelativeTo::days_are_24_hours()));
     let ago = ago.ok().and_then(|ago| ago.try_into().ok());

@@ -72,11 +72,11 @@ pub(crate) struct ClusterStreamsQuery {
 
 impl FromParameters for ClusterStreamsQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let place = |text: String| {
+        let parse_after = |text: String| {
             let (node, stream) = text.split_once('-')?;
             Some((NodeId::new(node.parse().ok()?), stream.parse().ok()?))
         };
-        let after = parameters.one("after")?.map_or(Some(Default::default()), place);
+        let after = parameters.one("after")?.map_or(Some(Default::default()), parse_after);
         Ok(Self {
             after: after.ok_or_else(|| query::invalid("after", "the `next` of a page"))?,
             limit: parameters.count("limit", PAGE_STREAMS_MAX)?.unwrap_or(PAGE_STREAMS_DEFAULT),

@@ -39,7 +39,8 @@ use crate::node::{NotServing, PresenceTargets, Start, Stream};
 /// Limit on topics and patterns per stream. Each published message is matched against them.
 pub(super) const SELECTED_MAX: usize = 256;
 
-/// The same, once patterns are narrowed to the rights. A user has those of inboxes and anonymous clients besides their own.
+/// Limit on topics and patterns after they are narrowed to the caller's permissions. It is higher because a user also has the
+/// permissions for inboxes and those of anonymous clients.
 pub(super) const NARROWED_MAX: usize = 2 * SELECTED_MAX;
 
 const TAIL_MAX: usize = 1_000;
@@ -107,6 +108,7 @@ impl FromParameters for StreamQuery {
         if tail.is_some() && matches!(after, Some(After::Ago(_) | After::Absolute(Start::Earliest | Start::Since(_)))) {
             return Err(query::invalid("tail", "can't be combined with this `after`; leave one of them out"));
         }
+
         let format = match parameters.one("format")?.as_deref() {
             None | Some("message") => Encoding::Full,
             Some("value") => Encoding::Value,
@@ -117,9 +119,11 @@ impl FromParameters for StreamQuery {
         let default = if format == Encoding::Raw && tail.is_none() { Start::Earliest } else { Start::Now };
         let after = after.unwrap_or(After::Absolute(default));
         let tail = tail.and_then(|tail| u64::try_from(tail).ok());
+
         let wants_gzip = gzip::is_requested(parameters)?;
         let user = parameters.one("as")?.map(|user| UserId::parse(&user)).transpose()?;
         let ticket = parameters.one(credentials::TICKET)?;
+
         let last_event_id = unknown_parameters::last_event_id(parameters);
         unknown_parameters::ignore(parameters)?;
         Ok(Self { after, last_event_id, tail, format, wants_gzip, user, ticket })
@@ -128,11 +132,14 @@ impl FromParameters for StreamQuery {
 
 impl FromParameters for SelectionQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
-        let (topics, patterns) = (parameters.all("topic")?, parameters.all("match")?);
-        let (presence, users) = (parameters.all("presence")?, parameters.all("user")?);
+        let topics = parameters.all("topic")?;
+        let patterns = parameters.all("match")?;
+        let presence = parameters.all("presence")?;
+        let users = parameters.all("user")?;
+
         match topics.len() + patterns.len() + presence.len() + users.len() {
             0 => {
-                // Perhaps its name is misspelt.
+                // If a parameter is misspelt, that is the more helpful error.
                 unknown_parameters::ignore_unknown(parameters)?;
                 let detail = "Specify at least one `topic`, `match`, `presence` or `user`.";
                 return Err(Problem::of(ErrorCode::InvalidQuery, detail));
@@ -158,7 +165,11 @@ impl SelectionQuery {
     /// new epoch while the URL stays the same. A version that is empty or invalid only makes the node send that list.
     fn known_versions(&self, after: After, epoch: Epoch) -> KnownVersions {
         let is_valid = matches!(after, After::Absolute(Start::Cursor(cursor)) if cursor.epoch == epoch);
-        let Some(versions) = self.versions.as_ref().filter(|_| is_valid) else { return KnownVersions::Nothing };
+        if !is_valid {
+            return KnownVersions::Nothing;
+        }
+
+        let Some(versions) = &self.versions else { return KnownVersions::Nothing };
         let lists = self.presence.iter().zip(versions.split('.'));
         KnownVersions::Lists(lists.filter_map(|(topic, text)| Some((topic.clone(), text.parse().ok()?))).collect())
     }
@@ -190,6 +201,7 @@ pub(crate) async fn one(
     let is_gzip = query.wants_gzip && accepts_gzip;
     let selection = Selection::topic(topic.clone());
     let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app)?;
+
     // A cursor's position is only valid in its epoch: until a restore or recovery.
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
@@ -197,6 +209,7 @@ pub(crate) async fn one(
     {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
+
     let mut opened = app.open(StreamRequest { recheck_interval, ..request }, &requester).await;
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
@@ -236,12 +249,14 @@ pub(crate) async fn many(
     if query.format == Encoding::Raw {
         return Err(query::invalid("format", "`raw` is for one topic; use `/topics/{topic}/sse`, or `text`"));
     }
+
     let known_versions = selection.known_versions(query.after, app.node.epoch());
     let SelectionQuery { topics, patterns, presence, users, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
     app.check_presence_names(caller, &presence_targets).await?;
     caller.check_presence(&presence_targets)?;
+
     let selection = Selection { topics: topics.into_iter().collect(), patterns: patterns.into_iter().collect() };
     let asked = Names::from(&selection);
     let selection = caller.readable(selection)?;
@@ -257,6 +272,7 @@ pub(crate) async fn many(
         );
         return Err(query::invalid("match", &expected));
     }
+
     let request = query.request(selection, presence_targets, &resume, caller, &app)?;
     let poll = poll.request(requester.kind);
     let opened = app.open(StreamRequest { known_versions, recheck_interval, poll, ..request }, &requester).await;
@@ -275,7 +291,8 @@ impl StreamQuery {
     /// When an `EventSource` reconnects, it uses the same URL. So `tail` is ignored if there is a cursor.
     fn start_and_tail(&self, resume: &LastEventId, now: impl FnOnce() -> Timestamp) -> (Start, Option<u64>) {
         let start = resume.0.or(self.last_event_id).map_or_else(|| self.after.resolve(now), Start::Cursor);
-        (start, self.tail.filter(|_| !matches!(start, Start::Cursor(_))))
+        let tail = if matches!(start, Start::Cursor(_)) { None } else { self.tail };
+        (start, tail)
     }
 
     fn request(
@@ -311,8 +328,8 @@ pub(crate) type Opened = (Stream, Permits);
 
 #[derive(Debug)]
 pub(crate) struct Permits {
-    _of_subject: Option<Permit<RateLimitKey>>,
-    _of_address: Option<Permit<ClientIp>>,
+    _subject_permit: Option<Permit<RateLimitKey>>,
+    _address_permit: Option<Permit<ClientIp>>,
     _connection: Option<ConnectionAdmission>,
 }
 
@@ -333,17 +350,23 @@ impl App {
             }
             OpenError::Limit(limit)
         };
+
         let acquire = |key| self.options.stream_places.acquire(key).ok_or_else(|| refuse(Limit::StreamsPerSubject));
-        let of_subject = requester.limit_key().map(acquire).transpose()?;
-        let (connection, client) =
-            (requester.connection.clone(), requester.remote.and_then(|remote| remote.rate_limit_ip));
-        let of_address = connection.as_ref().map(|one| one.admit_stream(client)).transpose().map_err(refuse)?;
-        Ok(Permits { _of_subject: of_subject, _of_address: of_address.flatten(), _connection: connection })
+        let subject_permit = requester.limit_key().map(acquire).transpose()?;
+
+        let connection = requester.connection.clone();
+        let client = requester.remote.and_then(|remote| remote.rate_limit_ip);
+        let address_permit = connection.as_ref().map(|one| one.admit_stream(client)).transpose().map_err(refuse)?;
+        Ok(Permits {
+            _subject_permit: subject_permit,
+            _address_permit: address_permit.flatten(),
+            _connection: connection,
+        })
     }
 }
 
-/// The response to a request for a stream: its events, or that the client has to reconnect later. `asked`: its selection
-/// before that was narrowed to the token's rights.
+/// The response to a request for a stream: its events, or that the client has to reconnect later. `asked` is the
+/// stream's selection before it was narrowed to the token's rights.
 pub(crate) fn stream_response(
     app: &Arc<App>,
     route: StreamRoute,
@@ -360,12 +383,14 @@ pub(crate) fn stream_response(
         Err(OpenError::Limit(Limit::StreamsPerSubject)) => StreamResult::TooMany,
         Err(OpenError::Limit(_)) => StreamResult::Full,
     });
+
     let opened = opened.inspect_err(|error| debug!(error = error as &dyn Error, "can't serve a stream now"));
     let (mut stream, permits) = match opened {
         Ok(opened) => opened,
         Err(OpenError::NotServing(_)) => return RetryLater::new(kind).into_response(),
         Err(OpenError::Limit(limit)) => return RetryLater::new(kind).at_limit(limit).into_response(),
     };
+
     stream.remember_start(asked);
     let events = Events::new(app, route, stream, permits, preamble, is_gzip);
     let encoding = is_gzip.then_some(AppendHeaders(gzip::HEADERS));

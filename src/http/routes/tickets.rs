@@ -66,6 +66,7 @@ pub(crate) async fn create(
 ) -> Result<(StatusCode, Json<TicketBody>), Problem> {
     let selection = requester.caller.readable(selection(&new)?)?;
     let subscribe = patterns(selection)?;
+
     let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
     if !(1..=TTL_SECONDS_MAX).contains(&life_seconds) {
         let detail = format!("`lifeSeconds` has to be from 1 to {TTL_SECONDS_MAX}.");
@@ -78,7 +79,7 @@ pub(crate) async fn create(
     let (presence_data, visible_users) = requester.caller.presence_rights();
     let ticket = Ticket { bearer: identity, subscribe, presence: visible_users, data: presence_data };
     let created = app.node.add_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;
-    created.inspect_err(|error| app.record_quota(&requester, error))?;
+    created.inspect_err(|error| app.record_limit_refusal(&requester, error))?;
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))
 }
 
@@ -100,6 +101,7 @@ fn patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
     if topics.iter().any(|topic| topic.as_str().contains('*')) {
         return Err(Problem::of(ErrorCode::InvalidTopicName, "A ticket can't have topic names that contain `*`."));
     }
+
     let names = topics.iter().map(|topic| Pattern::parse(topic.as_str())).collect::<Result<Vec<_>, _>>()?;
     let all: Vec<Pattern> = names.into_iter().chain(patterns).collect();
     if all.len() > NARROWED_MAX || all.iter().map(|pattern| pattern.as_str().len()).sum::<usize>() > SELECTED_BYTES_MAX

@@ -75,6 +75,7 @@ pub(crate) async fn list(
     app.node.catch_up_for_read(app.write_deadline()).await;
     let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.payer()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
+
     let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::Unidentified(..)).then_some(true);
     let counts = if query.counts_cluster { app.count_subscribers(&requester, &topics).await } else { BTreeMap::new() };
     let body =
@@ -102,23 +103,24 @@ pub(crate) async fn create(
         topic;
     let name = TopicName::parse(&name)?;
     requester.caller.check_creation(&name)?;
+
     let _lock = app.lock_creation(&requester, vec![name.clone()]).await;
     app.check_topic_rate(&requester, &name)?;
     let settings =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
             .into();
     app.open_presence_log(&requester, &settings, Selection::topic(name.clone())).await?;
+
     let charge = app.charge(&requester, &[(&name, &[])])?;
     let created = app.node.ensure_topic(name, settings, app.write_deadline()).await;
-    Ok(
-        match charge.settle(created.inspect_err(|error| app.record_quota(&requester, error)).map_err(Problem::from))? {
-            Created::New(topic) => {
-                let location = [(LOCATION, path::topic_path(&topic.name))];
-                (StatusCode::CREATED, location, Json(app.describe(topic))).into_response()
-            }
-            Created::Existing(topic) => Json(app.describe(topic)).into_response(),
-        },
-    )
+    let created = created.inspect_err(|error| app.record_limit_refusal(&requester, error)).map_err(Problem::from);
+    match charge.settle(created)? {
+        Created::New(topic) => {
+            let location = [(LOCATION, path::topic_path(&topic.name))];
+            Ok((StatusCode::CREATED, location, Json(app.describe(topic))).into_response())
+        }
+        Created::Existing(topic) => Ok(Json(app.describe(topic)).into_response()),
+    }
 }
 
 /// Inspect a topic
@@ -165,7 +167,7 @@ pub(crate) async fn delete(State(app): State<Arc<App>>, topic: Topic<access::Man
 }
 
 impl App {
-    /// The streams on all nodes, of those topics for which `/occupancy` or `/streams` would tell the requester.
+    /// Counts each topic's streams on all nodes, if the requester could also learn that from `/occupancy` or `/streams`.
     async fn count_subscribers(&self, requester: &Requester, topics: &[TopicInfo]) -> BTreeMap<TopicName, u64> {
         let caller = &requester.caller;
         let may_count = |name: &TopicName| caller.is_admin() || caller.check(Some(Action::Subscribe), name).is_ok();
@@ -174,7 +176,7 @@ impl App {
     }
 
     /// If a change names a presence log, checks that the requester may publish there, and creates it if a publish would.
-    /// `changed`: the topics that the change is for.
+    /// `changed` selects the topics that the change is for.
     pub(super) async fn open_presence_log(
         &self,
         requester: &Requester,
@@ -186,14 +188,15 @@ impl App {
         if changed.topics.contains(log) {
             return Ok(());
         }
-        if self.is_rated_creation(&requester.caller, log) {
+
+        if self.counts_as_creation(&requester.caller, log) {
             self.check_topic_rate(requester, log)?;
         }
         Ok(self.node.create_as_by_publish(log, self.write_deadline()).await?)
     }
 
-    /// Says so if a presence log would get nothing.
-    pub(super) fn log_warning(&self, log: Option<&TopicName>, may_have_presence: bool) -> Option<String> {
+    /// Returns a warning if a presence log would receive no joins and leaves.
+    pub(super) fn presence_log_warning(&self, log: Option<&TopicName>, may_have_presence: bool) -> Option<String> {
         let log = log?;
         if !may_have_presence {
             return Some("`presenceLog` gets nothing while `presence` is off.".to_owned());
@@ -217,7 +220,7 @@ impl App {
         TopicBody {
             warning: retention
                 .age_warning(self.node.topic_defaults().retention, expiry, "maxAgeSeconds")
-                .or_else(|| self.log_warning(presence_log.as_ref(), presence)),
+                .or_else(|| self.presence_log_warning(presence_log.as_ref(), presence)),
             end_permission: EndPermissionBody::unless_default(permission).map(Open::Known),
             end_after_seconds: end.after_seconds,
             presence_log: presence_log.map(Into::into),

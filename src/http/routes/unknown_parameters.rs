@@ -40,7 +40,7 @@ pub(super) fn ignore(parameters: &mut Parameters) -> Result<(), Problem> {
     parameters.matching(|_| true).into_iter().try_for_each(|(name, value)| check(&name, &value))
 }
 
-/// The same, for all parameters that no stream route defines.
+/// Like [`ignore`], but only for the parameters that no stream route defines.
 pub(super) fn ignore_unknown(parameters: &mut Parameters) -> Result<(), Problem> {
     let unknown = parameters.matching(|name| !PARAMETERS.contains(&name));
     unknown.into_iter().try_for_each(|(name, value)| check(&name, &value))
@@ -73,7 +73,8 @@ fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
 /// Whether a name may be a misspelling of one of ours: one mistake for every four letters. Several libraries write a list as
 /// `topic[]` or `topic[0]`.
 pub(super) fn is_similar(name: &str, ours: &str) -> bool {
-    let (name, mistakes) = (name.split('[').next().unwrap_or_default(), ours.len() / 4);
+    let name = name.split('[').next().unwrap_or_default();
+    let mistakes = ours.len() / 4;
     // Compare lengths first: the edit distance allocates, and takes O(n·m) time.
     name.chars().count().abs_diff(ours.len()) <= mistakes
         && strsim::osa_distance(&name.to_lowercase(), &ours.to_lowercase()) <= mistakes

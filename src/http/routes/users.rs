@@ -59,6 +59,7 @@ pub(crate) async fn get(
 ) -> Result<Json<UserReport>, Problem> {
     let user = path::parameter(&mut parts, UserId::parse, ErrorCode::InvalidUser).await?;
     streams::check_topic(&app, query.topic.as_ref())?;
+
     let question = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
     let UserReports { streams, reports } = app.node.user_reports(user.clone(), question.as_ref()).await;
     Ok(Json(UserReport {
@@ -80,6 +81,7 @@ fn history(reports: &Reports, epoch: Epoch) -> Vec<UserRecord> {
         records.extend(report.iter().flat_map(|report| &report.records).map(|record| (*node, record)));
     }
     records.sort_by_key(|(_, record)| record.time);
+
     let body = |(node, record): (NodeId, &Record)| UserRecord {
         time: record.time.to_string(),
         node: node.get(),

@@ -14,7 +14,7 @@ pub(super) async fn status(State(app): State<Arc<App>>) -> Result<Json<WebhookBo
     ask(&app, None).await
 }
 
-/// Responds with the status from before. If this id is stuck there, it is skipped.
+/// Skips the message with this id if the webhook is stuck on it. Responds with the status from before the skip.
 pub(super) async fn skip(
     State(app): State<Arc<App>>,
     Json(SkipBody { id }): Json<SkipBody>,
