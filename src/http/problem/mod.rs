@@ -1,0 +1,284 @@
+//! Errors as clients see them: `application/problem+json` (RFC 9457).
+
+mod conversions;
+
+use std::error::Error;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde::ser::{SerializeMap, Serializer};
+use serde_json::Value;
+use tracing::error;
+
+use super::request_kind::RequestKind;
+use super::retry_later::RetryLater;
+use super::{ErrorCode, echo};
+use crate::api::settings::{EndPermissionBody, RetentionBody};
+use crate::domain::topic_settings::TopicSettings;
+use crate::domain::{Expiry, TopicName};
+use crate::trace;
+
+pub(super) const PROBLEM_JSON: &str = "application/problem+json";
+
+/// `type` is this prefix followed by the code. A URN, so that it doesn't change when the documentation moves.
+const TYPE_PREFIX: &str = "urn:repl:problem:";
+
+/// Why a request failed, in a form that is safe to send: `detail` tells the client what to do. What only the operator
+/// may see is logged when the problem is created.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Problem {
+    code: ErrorCode,
+    detail: String,
+    extras: Vec<(&'static str, Value)>,
+    /// If this is set, the response is a [`RetryLater`] for this kind of stream.
+    retry_as: Option<RequestKind>,
+    /// The value of `Retry-After`, if it exceeds the minimum for the error code.
+    wait: Duration,
+}
+
+impl Problem {
+    /// `detail` is a sentence that says what to do. It may quote the request, so a long one is abbreviated.
+    pub(crate) fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
+        Self::verbatim(code, echo::abbreviate(detail.into()))
+    }
+
+    pub(crate) fn verbatim(code: ErrorCode, detail: String) -> Self {
+        Self { code, detail, extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
+    }
+
+    pub(super) fn no_room_for_changes() -> Self {
+        let detail = "Nothing was changed: the disks have no room for the next checkpoint. Free some space, or delete \
+                      large topics one by one.";
+        Self::of(ErrorCode::StorageFull, detail)
+    }
+
+    /// Adds a member to the JSON object.
+    #[must_use]
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+        self.extras.push((name, value.into()));
+        self
+    }
+
+    /// The same problem under another code, where the Mercure protocol demands another status.
+    pub(super) fn with_code(self, code: ErrorCode) -> Self {
+        Self { code, ..self }
+    }
+
+    /// Says how long a limit will go on refusing the request.
+    pub(super) fn retry_after(self, wait: Duration) -> Self {
+        Self { wait, ..self }
+    }
+
+    /// Names the setting of the limit that a body has exceeded. Other problems stay as they are.
+    pub(super) fn limited_by(mut self, setting: &str) -> Self {
+        if self.code == ErrorCode::TooLarge {
+            self.detail = format!("{} (`--{setting}`).", self.detail.trim_end_matches('.'));
+        }
+        self
+    }
+
+    /// Says which line of a batch has the problem, counted from 1.
+    #[must_use]
+    pub fn at_line(mut self, line: usize) -> Self {
+        self.detail = format!("Line {line}: {}", self.detail);
+        self.with("line", line)
+    }
+
+    /// An internal server error. The cause is only logged.
+    pub fn internal(error: &(dyn Error + 'static)) -> Self {
+        error!(error, "a request failed");
+        Self::failed()
+    }
+
+    /// An internal server error whose cause has been logged.
+    pub fn failed() -> Self {
+        Self::of(
+            ErrorCode::Internal,
+            "Internal server error; see the server log. Retry a write only with an Idempotency-Key.",
+        )
+    }
+
+    pub(super) fn starting() -> Self {
+        Self::of(ErrorCode::NotReady, "The node is starting. Try again in a moment, or use another node.")
+    }
+
+    /// The error for a stream that this node can't serve now: see [`super::retry_later`].
+    pub(super) fn retry_later(kind: RequestKind) -> Self {
+        Self { retry_as: Some(kind), ..Self::of(ErrorCode::NotReady, "Try again in a moment.") }
+    }
+
+    /// Replaces this problem with [`Self::retry_later`], and keeps its wait.
+    pub(super) fn into_retry(self, kind: RequestKind) -> Self {
+        Self::retry_later(kind).retry_after(self.wait)
+    }
+
+    pub(super) fn revocation_not_found() -> Self {
+        Self::of(
+            ErrorCode::RevocationNotFound,
+            "This token or subject is not revoked. `GET /revocations` lists the active revocations.",
+        )
+    }
+
+    pub(super) fn policy_declared() -> Self {
+        let detail = "This policy is declared in the node's configuration (`--policies`). Change or remove it there.";
+        Self::of(ErrorCode::PolicyDeclared, detail)
+    }
+
+    pub(super) fn tls_required() -> Self {
+        Self::of(ErrorCode::TlsRequired, "Use a URL that begins with https.")
+    }
+
+    pub(super) fn head_too_large(is_url_too_long: bool) -> Self {
+        if is_url_too_long {
+            Self::of(
+                ErrorCode::UrlTooLong,
+                "A request's URL and headers are limited to 64 KiB. To follow more topics than fit, use a pattern \
+                 (`match=room:*`), or several streams.",
+            )
+        } else {
+            Self::of(
+                ErrorCode::HeadTooLarge,
+                "A request's URL and headers are limited to 64 KiB, and to 100 headers. Send fewer or smaller headers. \
+                 If cookies are the cause, serve the broker from its own hostname.",
+            )
+        }
+    }
+
+    pub fn topic_not_found() -> Self {
+        Self::of(
+            ErrorCode::TopicNotFound,
+            "This topic doesn't exist, or your token grants no access to it. Create it with `POST /topics`, or run \
+             nodes with `--auto-create`.",
+        )
+    }
+
+    pub(super) fn topic_gone() -> Self {
+        Self::of(ErrorCode::TopicNotFound, "This topic has ended, and then expired. Nothing more is to come.")
+            .with("ended", true)
+    }
+
+    fn topic_exists(TopicSettings { retention, presence, presence_log, expiry, end }: TopicSettings) -> Self {
+        let mut settings = serde_json::Map::new();
+        settings.insert("retention".to_owned(), serde_json::json!(RetentionBody::from(retention)));
+        settings.insert("presence".to_owned(), presence.into());
+        if let Expiry::AfterSeconds(seconds) = expiry {
+            settings.insert("expireAfterSeconds".to_owned(), seconds.into());
+        }
+        if let Some(seconds) = end.after_seconds {
+            settings.insert("endAfterSeconds".to_owned(), seconds.into());
+        }
+        if let Some(end) = EndPermissionBody::unless_default(end.permission) {
+            settings.insert("endPermission".to_owned(), serde_json::json!(end));
+        }
+        if let Some(log) = presence_log {
+            settings.insert("presenceLog".to_owned(), log.as_str().into());
+        }
+        Self::of(ErrorCode::TopicExists, "Use the topic as it is, or change its settings with `PATCH /topics/{topic}`.")
+            .with("existing", settings)
+    }
+
+    /// There is no such topic policy.
+    pub fn policy_not_found() -> Self {
+        Self::of(
+            ErrorCode::PolicyNotFound,
+            "There is no policy for exactly this pattern. `/policies` lists all of them.",
+        )
+    }
+
+    pub fn presence_off() -> Self {
+        Self::of(
+            ErrorCode::PresenceOff,
+            "Presence is turned off for this topic. Turn it on with `PATCH /topics/{topic}` and `{\"presence\":true}`.",
+        )
+    }
+
+    /// The whole response as bytes, for a connection that isn't served by hyper.
+    pub(super) fn to_http_1(&self) -> Vec<u8> {
+        let status = self.code.status();
+        let body = self.body();
+        let head = format!(
+            "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM_JSON}\r\ncontent-length: {}\r\ncache-control: no-store\r\n\
+             connection: close\r\n\r\n",
+            body.len()
+        );
+        [head.as_bytes(), &body].concat()
+    }
+
+    fn body(&self) -> Vec<u8> {
+        let mut body = serde_json::to_vec(self).expect("serialization can't fail: all map keys are strings");
+        body.push(b'\n');
+        body
+    }
+
+    pub(super) fn detail(&self) -> &str {
+        &self.detail
+    }
+
+    /// The value of a string member that [`Self::with`] has added.
+    pub(super) fn member(&self, name: &str) -> Option<&str> {
+        self.extras.iter().find(|(found, _)| *found == name)?.1.as_str()
+    }
+
+    /// The problem's `topic` member, if it is a valid name.
+    pub(super) fn topic(&self) -> Option<TopicName> {
+        TopicName::parse(self.member("topic")?).ok()
+    }
+
+    pub(crate) fn error_code(&self) -> ErrorCode {
+        self.code
+    }
+}
+
+impl Serialize for Problem {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("type", &format_args!("{TYPE_PREFIX}{}", self.code.as_str()))?;
+        map.serialize_entry("title", self.code.title())?;
+        map.serialize_entry("status", &self.code.status().as_u16())?;
+        map.serialize_entry("code", self.code.as_str())?;
+        map.serialize_entry("detail", &self.detail)?;
+        for (name, value) in &self.extras {
+            map.serialize_entry(name, value)?;
+        }
+        map.end()
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        if let Some(kind) = self.retry_as {
+            return RetryLater::new(kind).after(self.wait).into_response();
+        }
+
+        let code = self.code;
+        let wait = self.wait;
+        // The trace id lets operators find the request in the log.
+        let problem = match trace::current() {
+            Some(context) => self.with("traceId", context.trace.to_string()),
+            None => self,
+        };
+
+        let mut response = Response::new(Body::from(problem.body()));
+        *response.status_mut() = code.status();
+        // Programs that embed the API may read the released code.
+        response.extensions_mut().insert(problem.code());
+        // The log, the metrics and the hub inspect the problem.
+        response.extensions_mut().insert(problem);
+
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
+        if let Some(seconds) = code.retry_after_seconds() {
+            headers.insert(
+                RETRY_AFTER,
+                HeaderValue::from(seconds.max(wait.as_secs() + u64::from(wait.subsec_nanos() > 0))),
+            );
+        }
+        if let Some(challenge) = code.challenge() {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
+        response
+    }
+}
