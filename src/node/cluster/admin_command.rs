@@ -18,10 +18,13 @@ pub enum AdminCommandError {
     /// No leader was found in time. Retrying is safe.
     #[error("the cluster has no leader")]
     NoLeader,
-    /// The node that has to carry it out doesn't respond. Retrying is safe.
+    /// The node that has to execute the command doesn't respond. Retrying is safe.
     #[error("node {node} does not respond")]
     Unreachable { node: NodeId },
 }
+
+/// The timeout of one attempt, which is longer than the leader's own timeouts.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
@@ -31,7 +34,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the effect of a command to become visible on this node.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Interval between checks for that effect.
+/// Interval between checks for the effect of a command.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
@@ -52,6 +55,7 @@ impl Node {
                 Ok(Err(error)) => error,
                 Err(_) => AdminCommandError::NoLeader,
             };
+
             let is_temporary = match &error {
                 AdminCommandError::Refused(refused) => {
                     matches!(refused, AdminCommandRefused::NotLeader | AdminCommandRefused::Busy)
@@ -62,12 +66,15 @@ impl Node {
                 return Err(error);
             }
             sleep(RETRY_AFTER).await;
-            // A slow successor may have taken over by now. Asked again, it would hand over once more.
-            let is_to_any = matches!(command, AdminCommand::TransferLeader { to: None });
-            if is_to_any && leader_before.is_some() && self.has_effect(command, leader_before) {
+
+            // A slow successor may have taken over by now. A retry would make it hand over leadership again.
+            let accepts_any_successor = matches!(command, AdminCommand::TransferLeader { to: None });
+            if accepts_any_successor && leader_before.is_some() && self.has_effect(command, leader_before) {
                 break;
             }
         }
+
+        // The command has succeeded even if this node doesn't see its effect in time.
         let visible = async {
             while !self.has_effect(command, leader_before) {
                 sleep(CHECK_INTERVAL).await;
@@ -121,10 +128,12 @@ impl Node {
                 (node, member, AdminCommandError::NoLeader)
             }
         };
+
         if node == consensus.node() {
             return self.execute_locally(command).await.map_err(AdminCommandError::Refused);
         }
-        // Avoids the channel for forwarded writes, where it could queue behind megabytes.
+
+        // On the channel for forwarded writes, the command could queue behind megabytes of messages.
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         peer.ask(&command, ATTEMPT_TIMEOUT).await.map_err(|_| no_response)?.map_err(AdminCommandError::Refused)
     }
@@ -144,6 +153,3 @@ impl Node {
         }
     }
 }
-
-/// Timeout of one attempt. Longer than the leader's own timeouts.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);

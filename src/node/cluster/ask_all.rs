@@ -1,4 +1,4 @@
-//! Asks all nodes for what each knows only of itself.
+//! Sends a query to all nodes, for information that isn't replicated.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::rpc::Channel;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// The answers, by node id. `None` for a node that is silent or doesn't know the call. `local` is this node's own.
+    /// Returns the answers sorted by node id, with `None` for a node that is silent or doesn't know the call. `local` computes
+    /// this node's answer.
     pub(in crate::node) async fn ask_all<C: Call>(
         &self,
         call: &C,
@@ -27,6 +28,7 @@ impl Node {
                 calls.push(async move { (node, peer.ask(call, ANSWER_TIMEOUT).await.ok()) });
             }
         }
+
         let (mut answers, own) = join(join_all(calls), local).await;
         answers.push((consensus.node(), Some(own)));
         answers.sort_by_key(|(node, _)| *node);

@@ -1,4 +1,4 @@
-//! Backups. One is read from the store as it is sent, and keeps the files of that moment on disk until it ends.
+//! Backups. A backup is read from the store while it is sent, so the files that it needs stay on disk until it ends.
 
 use std::future::pending;
 use std::io;
@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// For one request to the leader. A backup must work without a majority too.
+/// The timeout of one request to the leader. It is short, because a backup must also work without a majority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node makes no backup.
@@ -46,15 +46,15 @@ pub(crate) struct Backup {
     reading: Arc<Mutex<Reading>>,
     offset: u64,
     pub(crate) bytes: u64,
-    /// The messages that it lacks, because the store is damaged.
+    /// How many messages the backup lacks because the store is damaged.
     pub(crate) missing_messages: u64,
-    /// Whether it is known to have all that was acknowledged before it was asked for. Only a leader can tell.
+    /// Whether a leader has confirmed that the backup has every write that was acknowledged before it was requested.
     pub(crate) is_recent: bool,
 }
 
 #[derive(Debug)]
 struct Reading {
-    /// `None` once the node has ended it.
+    /// The backup's data, or `None` once the backup has been ended.
     export: Option<Arc<VirtualExport>>,
     read_at: Instant,
 }
@@ -75,13 +75,14 @@ impl Node {
         Ok(tokio::fs::File::from_std(self.inner.consensus.back_up().await?))
     }
 
-    /// A backup of this node's state, once that has caught up. A damaged node refuses if others may have a whole one.
+    /// Waits until this node has caught up, and begins a backup. A damaged node refuses, unless it is the only node.
     pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
         let caught_up = self.inner.drain.detached.run_until_cancelled(self.catch_up_for_backup());
         let is_recent = caught_up.await.ok_or(BackupError::Stopping)??;
         if is_recent {
             self.apply_expiry().await;
         }
+
         let (export, left_out) = match self.inner.consensus.export().await {
             Err(SnapshotError::Store(StoreError::Damaged { .. })) if self.is_alone() => {
                 self.inner.consensus.export_intact().await?
@@ -91,13 +92,15 @@ impl Node {
         for LeftOut { topic, messages, keys } in &left_out {
             warn!(topic = topic.as_str(), messages, keys, "a backup lacks the oldest of a damaged topic");
         }
-        let (bytes, missing_messages) = (export.bytes(), left_out.iter().map(|topic| topic.messages).sum());
+
+        let bytes = export.bytes();
+        let missing_messages = left_out.iter().map(|topic| topic.messages).sum();
         let reading = Arc::new(Mutex::new(Reading { export: Some(Arc::new(export)), read_at: Instant::now() }));
         lock(&self.inner.backups.0).push(Arc::downgrade(&reading));
         Ok(Backup { reading, offset: 0, bytes, missing_messages, is_recent })
     }
 
-    /// Waits until this node has applied everything that is committed now. `false` if there is no leader.
+    /// Waits until this node has applied everything that is committed now. Returns `false` if there is no leader.
     async fn catch_up_for_backup(&self) -> Result<bool, BackupError> {
         let mut catch_up = CatchUp::new(Instant::now());
         let mut committed = None;
@@ -113,6 +116,7 @@ impl Node {
             if timeout(CATCH_UP_CHECK_INTERVAL, applied).await.is_ok() {
                 return Ok(true);
             }
+
             let has_refused_snapshot = self.inner.consensus.refused_snapshot().is_some();
             if !catch_up.step(&self.inner.observer.state(), confirmed.is_some(), has_refused_snapshot)? {
                 return Ok(false);
@@ -120,10 +124,12 @@ impl Node {
         }
     }
 
-    /// Removes what has expired by now.
+    /// Applies all expiry that is due, so that the backup omits expired data.
     async fn apply_expiry(&self) {
-        let (consensus, deadline) = (&self.inner.consensus, || Instant::now() + REQUEST_TIMEOUT);
-        // One entry expires only so many. The first brings the leader's time, which may be behind this node's.
+        let consensus = &self.inner.consensus;
+        let deadline = || Instant::now() + REQUEST_TIMEOUT;
+
+        // Each tick expires a limited amount. The first tick also reveals the leader's time, which may be behind this node's.
         let mut now = consensus.clock().now();
         while consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now)
             && self.capacity().admit_change(deadline()).await
@@ -135,14 +141,16 @@ impl Node {
 }
 
 impl Backup {
-    /// Empty at the end.
+    /// Returns an empty chunk at the end of the backup.
     pub(crate) async fn next_chunk(&mut self) -> Result<Vec<u8>, SnapshotError> {
         let export = lock(&self.reading).export.clone();
         let export =
             export.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "the backup was not read in time"))?;
+
         let offset = self.offset;
         let read = task::spawn_blocking(move || export.read(offset, CHUNK_BYTES));
         let chunk = read.await.expect("reading never panics")?;
+
         self.offset += chunk.len() as u64;
         lock(&self.reading).read_at = Instant::now();
         Ok(chunk)
@@ -186,7 +194,7 @@ impl Backups {
     }
 }
 
-/// Deleting files and freeing millions of rows takes too long for a thread that serves requests.
+/// Drops a backup's export on a blocking thread, because that may delete files and free millions of rows.
 fn end(reading: &Mutex<Reading>) {
     let export = lock(reading).export.take();
     if let Ok(runtime) = Handle::try_current() {

@@ -28,11 +28,12 @@ impl Node {
     }
 }
 
-/// Chooses each place in the order by the power of two choices: of two random nodes, the less loaded one. (Mitzenmacher,
+/// Orders the nodes that are up by repeatedly taking the less loaded of two random ones. (Mitzenmacher,
 /// The power of two choices in randomized load balancing, 2001.)
 fn for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
     let mut remaining: Vec<NodeView> = nodes.into_iter().filter(|node| node.state == NodeState::Up).collect();
     fastrand::shuffle(&mut remaining);
+
     let mut ordered = Vec::with_capacity(remaining.len());
     while let Some(one) = remaining.pop() {
         let index = fastrand::usize(..remaining.len().max(1));
@@ -51,12 +52,14 @@ fn compare(one: &NodeView, other: &NodeView) -> Ordering {
     {
         return one.total_cmp(&other);
     }
-    let (one, other) = (per_core(one), per_core(other));
+
+    let one = connections_per_core(one);
+    let other = connections_per_core(other);
     let tolerance = CONNECTIONS_DIFFERENCE_MIN.max(CONNECTIONS_TOLERANCE * one.max(other));
     if (one - other).abs() > tolerance { one.total_cmp(&other) } else { Ordering::Equal }
 }
 
-fn per_core(node: &NodeView) -> f64 {
+fn connections_per_core(node: &NodeView) -> f64 {
     to_f64(node.connections) / f64::from(node.cores.max(1))
 }
 

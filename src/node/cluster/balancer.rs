@@ -44,7 +44,8 @@ impl Balancer {
                     let round = self.migrations.begin(nodes, Streams::Surplus { count, opened_by }, window);
                     self.migrations.wait_for_last_window(window).await;
                     self.let_streams_run().await;
-                    // The next round needs the new numbers of the other nodes.
+
+                    // The next round needs the updated stream counts of the other nodes.
                     sleep(POLL_INTERVAL).await;
                     rebalancer.finish_round(&self.observer.state(), round.asked());
                 }
@@ -71,27 +72,30 @@ impl Balancer {
     async fn can_take_streams(&self, migration: Arc<StreamMigration>) -> bool {
         // The streams that were told last count as moving only once they have run.
         self.let_streams_run().await;
+
         let cluster = self.observer.state();
         let with_room = drain_targets_with_room(&cluster);
         // In a rolling restart, an empty node may have come up just after this one began to stop.
         if migration.streams == Streams::All && !with_room.is_empty() {
             migration.set_nodes(with_room);
         }
+
         let targets = migration.nodes();
         !cluster
             .others()
             .any(|node| targets.contains(&node.addresses.client) && node.reports(|report| report.overloaded))
     }
 
-    /// Waits behind the streams that were woken before.
+    /// Queues an empty task on the streams' threads and waits for it, which gives streams that were woken earlier time to run.
     async fn let_streams_run(&self) {
-        // It fails only if the runtime shuts down.
+        // The task fails only if the runtime shuts down.
         let _ = self.settings.fan_out.spawn(async {}).await;
     }
 }
 
 impl Node {
-    /// Tells all nodes that are up to give away their surplus. Returns how many streams each asks to move, unless it doesn't say.
+    /// Tells all nodes that are up to give away their surplus. Returns how many streams each node asks to move,
+    /// or `None` for a release that doesn't report that number.
     pub(crate) async fn rebalance_cluster(
         &self,
         deadline: Instant,
@@ -111,6 +115,7 @@ impl Node {
                 Err(_) => Err(AdminCommandError::Unreachable { node }),
             }
         };
+
         let up = cluster.members.iter().filter(|node| node.is_up());
         let calls: Vec<_> = up.map(|node| rebalance(node.id, node.addresses.peer.clone())).collect();
         join_all(calls).await.into_iter().collect()

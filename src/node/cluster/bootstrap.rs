@@ -58,7 +58,7 @@ pub struct Bootstrap {
 #[derive(Debug)]
 struct Inner {
     member: ClusterNode,
-    /// Random for each process, so that this node recognizes its own responses.
+    /// A random id of this process, by which the node recognizes its own responses.
     instance: [u8; 16],
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected: Option<usize>,
@@ -71,14 +71,14 @@ struct Inner {
     log: JoinLog,
 }
 
-/// Locked only briefly, except while a promise is written to disk, which must happen before it is given.
+/// The protocol's mutable state. Its lock is held while a promise is written to disk, which must happen before it is given.
 #[derive(Debug, Default)]
 struct State {
-    /// Where promises are kept. `None` while this node gives none.
+    /// The file that stores promises, or `None` while this node gives no promises.
     file: Option<BootstrapPlanFile>,
-    /// The other new nodes that responded when all were last asked.
+    /// The other new nodes that responded in the last round of discovery.
     seen: BTreeSet<String>,
-    /// The plan that this node has promised to take part in, and when. `None` if that was before a restart.
+    /// The plan that this node has promised to take part in, and the time of the promise unless it predates a restart.
     promise: Option<(Plan, Option<Instant>)>,
     /// The plan for which this node collects promises, or on which it has decided.
     own_plan: Option<Plan>,
@@ -89,12 +89,12 @@ struct State {
 struct Responses {
     new_nodes: BTreeMap<String, BootstrapPeer>,
     clusters: BTreeSet<[u8; 16]>,
-    /// The addresses that new nodes, including this one, advertise, and that were not asked.
-    untested: BTreeMap<String, Origin>,
+    /// The advertised addresses of new nodes, including this one, that this round has not called.
+    unchecked_addresses: BTreeMap<String, Origin>,
 }
 
 impl Bootstrap {
-    /// Doesn't respond to other nodes yet.
+    /// Creates the protocol's state. The node doesn't respond to other nodes yet.
     pub(crate) fn of(settings: &NodeSettings) -> Self {
         let inner = Inner {
             member: settings.member.clone(),
@@ -186,6 +186,7 @@ impl Bootstrap {
             state.promise = read_plan(&file)?.map(|plan| (plan, None));
             state.file = Some(file.clone());
         }
+
         let mut logged = None;
         loop {
             let asked = Instant::now();
@@ -194,15 +195,17 @@ impl Bootstrap {
                 return Ok(Some(plan));
             }
             if !responses.clusters.is_empty() {
-                // No more promises: this node joins.
+                // This node joins the existing cluster, so it must give no more promises.
                 self.state().file = None;
                 return Ok(None);
             }
+
             let new_nodes: BTreeSet<_> = responses.new_nodes.keys().cloned().collect();
             if logged.as_ref() != Some(&new_nodes) {
                 info!("waiting to bootstrap a cluster: {} of {expected} nodes discovered", new_nodes.len() + 1);
                 logged = Some(new_nodes);
             }
+
             if let Some(plan) = self.make_plan(&responses, expected)
                 && self.collect_promises(&plan, peers).await
                 && self.decide(&plan)
@@ -211,7 +214,10 @@ impl Bootstrap {
                 return Ok(Some(plan));
             }
             self.state().own_plan = None;
-            let checks = responses.untested.iter().map(|(address, origin)| self.discover(peers, address, *origin));
+
+            // Calling the advertised addresses only serves to log those that are wrong.
+            let checks =
+                responses.unchecked_addresses.iter().map(|(address, origin)| self.discover(peers, address, *origin));
             tokio::join!(join_all(checks), sleep(JOIN_RETRY_INTERVAL));
         }
     }
@@ -227,12 +233,13 @@ impl Bootstrap {
         let addresses = resolve(seeds).await.into_iter().filter(|address| *address != self.inner.member.peer);
         let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_ATTEMPT_TIMEOUT).await, address);
         let mut responses: FuturesUnordered<_> = addresses.map(ask).collect();
+
         let mut other = None;
         while let Some((response, address)) = responses.next().await {
             match response.ok() {
                 Some(Discovered::Member { cluster, .. }) if cluster == *own.as_bytes() => return None,
                 Some(Discovered::Member { cluster, starting: None }) => {
-                    other = Some((address, Uuid::from_bytes(cluster)))
+                    other = Some((address, Uuid::from_bytes(cluster)));
                 }
                 Some(Discovered::Member { .. } | Discovered::BootstrapPeer(_)) | None => {}
             }
@@ -248,14 +255,16 @@ impl Bootstrap {
         }
         addresses.extend(self.log().resolve(seeds).await.into_iter().map(|seed| (seed, Origin::Seed)));
         let replies = join_all(addresses.iter().map(|(address, origin)| self.discover(peers, address, *origin))).await;
+
         let mut responses = Responses::default();
         for reply in replies.into_iter().flatten() {
             if let Discovered::BootstrapPeer(BootstrapPeer { member, .. }) = &reply
                 && !addresses.contains_key(&member.peer)
             {
                 let origin = if *member == self.inner.member { Origin::Own } else { Origin::Advertised };
-                responses.untested.insert(member.peer.clone(), origin);
+                responses.unchecked_addresses.insert(member.peer.clone(), origin);
             }
+
             match reply {
                 Discovered::Member { cluster, .. } => drop(responses.clusters.insert(cluster)),
                 Discovered::BootstrapPeer(new_node) if new_node.instance == self.inner.instance => {}
@@ -296,6 +305,7 @@ impl Bootstrap {
                 "that node expects {theirs} nodes, and this one {expected}: give all nodes the same --bootstrap-expect"
             ));
         }
+
         let is_duplicate = other.member.peer == self.inner.member.peer && other.instance != self.inner.instance;
         is_duplicate.then(|| "that node advertises the same address as this one: check --advertise-peer".to_owned())
     }
@@ -304,14 +314,16 @@ impl Bootstrap {
     fn evaluate(&self, responses: &Responses, asked: Instant) -> Option<Plan> {
         let mut state = self.state();
         state.seen = responses.new_nodes.keys().cloned().collect();
+
         let (plan, promised) = state.promise.as_ref()?;
         if responses.clusters.contains(&plan.cluster) {
             let plan = plan.clone();
             state.file = None;
             return Some(plan);
         }
+
         let coordinator = plan.coordinator()?;
-        let given_up = if coordinator == self.inner.member.peer {
+        let is_abandoned = if coordinator == self.inner.member.peer {
             // This node is the coordinator. It stopped before its identity was on disk, so no other node considers the
             // plan decided.
             responses.clusters.is_empty()
@@ -320,7 +332,7 @@ impl Bootstrap {
             let response = responses.new_nodes.get(coordinator);
             asked_after && response.is_some_and(|response| response.plan.as_ref() != Some(plan))
         };
-        if given_up {
+        if is_abandoned {
             state.promise = None;
         }
         None
@@ -333,20 +345,23 @@ impl Bootstrap {
         if others.clone().any(|other| self.conflict_with(other).is_some()) {
             return None;
         }
+
         let voters: BTreeMap<&str, &ClusterNode> =
             others.map(|other| &other.member).chain([member]).map(|member| (member.peer.as_str(), member)).collect();
         let voters: Vec<ClusterNode> = voters.into_values().take(expected).cloned().collect();
+
         let mut state = self.state();
         let is_coordinator = voters.first() == Some(member);
         if voters.len() < expected || !is_coordinator || state.promise.is_some() {
             return None;
         }
+
         let plan = Plan { cluster: *Uuid::new_v4().as_bytes(), voters };
         state.own_plan = Some(plan.clone());
         Some(plan)
     }
 
-    /// Asks the other voters for their promises. Returns whether all have given it.
+    /// Asks the other voters for their promises. Returns whether all of them have promised.
     async fn collect_promises(&self, plan: &Plan, peers: &Peers) -> bool {
         let others = plan.voters.iter().filter(|voter| **voter != self.inner.member);
         let responses = join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), RETRIED_TIMEOUT))).await;
@@ -392,7 +407,7 @@ impl Bootstrap {
         }
     }
 
-    /// A node that neither bootstraps a cluster nor belongs to one doesn't respond.
+    /// Sends a discovery request. A node that neither bootstraps a cluster nor belongs to one doesn't respond.
     pub(super) async fn ask(
         &self,
         peers: &Peers,
@@ -417,7 +432,7 @@ pub(in crate::node) fn identity(plan: &Plan, member: &ClusterNode) -> Option<Ide
 /// The plan on disk, if any.
 ///
 /// # Errors
-/// It can't be read.
+/// The file can't be read, or is damaged.
 pub(in crate::node) fn read_plan(file: &BootstrapPlanFile) -> Result<Option<Plan>, DataDirError> {
     let Some(bytes) = file.read()? else { return Ok(None) };
     serde_json::from_slice(&bytes).map(Some).map_err(|error| file.damaged(error.to_string()))

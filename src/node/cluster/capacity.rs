@@ -24,11 +24,11 @@ pub(crate) struct Capacity {
     consensus: Consensus,
     observer: Arc<Observer>,
     total_bytes_max: Option<u64>,
-    /// No publish is refused for disks until the log has written this much. It saves most of them the calculation.
-    certain_until: AtomicU64,
-    /// The size of the last publish that was refused for disks. The finding lasts while there is no room for it.
+    /// The disks certainly have room until the log has written this many bytes, so most publishes skip the full check.
+    has_room_until_bytes: AtomicU64,
+    /// The size of the last publish that was rejected for lack of disk space. The finding lasts until such a publish fits.
     refused_bytes: AtomicU64,
-    /// Changes of topics are admitted until so many rows have changed since the last checkpoint.
+    /// Changes of topics are admitted until this many rows have changed since the last checkpoint.
     changed_rows_max: watch::Sender<u64>,
     /// Replaces the measured free space. A node on a real full disk may drop out at any moment.
     #[cfg(test)]
@@ -41,7 +41,7 @@ impl Capacity {
             consensus,
             observer,
             total_bytes_max,
-            certain_until: AtomicU64::new(u64::MAX),
+            has_room_until_bytes: AtomicU64::new(u64::MAX),
             refused_bytes: AtomicU64::new(1),
             changed_rows_max: watch::Sender::new(u64::MAX),
             #[cfg(test)]
@@ -49,7 +49,7 @@ impl Capacity {
         }
     }
 
-    /// Whether there is room for these messages. Duplicates need none, and their publishers must learn that they are stored.
+    /// Whether there is room for these messages. Duplicates are always admitted, so that a retry learns of its success.
     pub(crate) fn check_room(&self, parts: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
         let consensus = &self.consensus;
         let bytes: u64 =
@@ -61,12 +61,17 @@ impl Capacity {
         } else {
             self.shortage(bytes).inspect(|_| self.refused_bytes.store(bytes, Ordering::Relaxed))
         };
+
         let are_duplicates =
             |machine: &Machine| parts.iter().all(|(topic, messages)| machine.has_keys(topic, messages));
-        no_room.filter(|_| !consensus.replica().read(are_duplicates)).map_or(Ok(()), Err)
+        match no_room {
+            Some(no_room) if !consensus.replica().read(are_duplicates) => Err(no_room),
+            Some(_) | None => Ok(()),
+        }
     }
 
-    /// Waits until the next checkpoint has room for deleting, changing or expiring more topics. `false` at the deadline.
+    /// Waits until the next checkpoint has room for deleting, changing or expiring more topics. Returns `false` if the
+    /// deadline passes first.
     pub(crate) async fn admit_change(&self, deadline: Instant) -> bool {
         let mut rows_max = self.changed_rows_max.subscribe();
         loop {
@@ -80,10 +85,10 @@ impl Capacity {
         }
     }
 
-    /// Why the disks have no room for so many more bytes.
+    /// Returns the reason if the disks have no room for this many more bytes.
     pub(crate) fn shortage(&self, bytes: u64) -> Option<NoRoom> {
         let written = self.consensus.written_bytes() + bytes;
-        if written <= self.certain_until.load(Ordering::Relaxed) {
+        if written <= self.has_room_until_bytes.load(Ordering::Relaxed) {
             return None;
         }
         disk_shortage(&self.observer.state(), written)
@@ -113,6 +118,7 @@ impl Capacity {
             self.total_bytes_max.filter(|max| is_near_total(kept, *max)).map(|max| Finding::total_limit(kept, max));
         let no_snapshot =
             self.consensus.refused_snapshot().map(|bytes| Finding::no_room_for_snapshot(cluster.node, bytes));
+
         let shortage = self.shortage(self.refused_bytes.load(Ordering::Relaxed));
         let refusing = shortage.map(|shortage| Finding::publishes_refused(matches!(shortage, NoRoom::VotersDown(_))));
         [no_snapshot.or(low), near_limit, refusing].into_iter().flatten()
@@ -130,25 +136,31 @@ impl Capacity {
         let written_bytes = self.consensus.written_bytes();
         let unstored = self.consensus.checkpoint_bytes();
         let rows = self.consensus.replica().read(Machine::changed_rows) as u64;
+
         let measure = move || Space::of(&path).inspect(|space| ballast.adjust(*space));
         // If the directory is gone, the log reports it.
         let Ok(Ok(space)) = task::spawn_blocking(measure).await else { return };
         #[cfg(test)]
         let space = self.simulated_free_bytes.get().map_or(space, |&free| Space { free, ..space });
+
         let disk = Disk::new(space, unstored);
         self.observer.record_disk(DiskReading { disk, written_bytes });
         self.consensus.set_room(disk.room(self.refused_bytes.load(Ordering::Relaxed)));
+
         let cluster = self.observer.state();
-        self.certain_until.store(first_full_at(&cluster), Ordering::Relaxed);
+        self.has_room_until_bytes.store(first_full_at(&cluster), Ordering::Relaxed);
+
         // Without any room, a checkpoint that resets the number of changed rows must not admit further changes.
         let portion = portion_of_majority(&cluster, rows);
         self.changed_rows_max.send_replace(if portion == 0 { 0 } else { portion.saturating_add(rows) });
     }
 
     fn disk_use(&self, disk: Disk) -> DiskUse {
-        let (consensus, store) = (&self.consensus, self.consensus.replica().store());
+        let consensus = &self.consensus;
+        let store = consensus.replica().store();
         let (messages, topics) = consensus.replica().read(|machine| (machine.retained_bytes(), machine.topic_count()));
-        let (DeadBytes { mixed: dead, held }, stored) = (store.dead_bytes(), store.segments_bytes());
+        let DeadBytes { mixed: dead, held } = store.dead_bytes();
+        let stored = store.segments_bytes();
         let log = consensus.log_metrics().disk_bytes;
         DiskUse {
             free: disk.free,

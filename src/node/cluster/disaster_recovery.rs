@@ -18,7 +18,7 @@ use crate::storage::{self, DataDir, DataDirError, Identity, Log, LogOptions, Set
 /// Why no new cluster was created.
 #[derive(Debug, Error)]
 pub enum DisasterRecoveryError {
-    /// A backup is only restored to a directory in which a start would make a new node.
+    /// A backup is restored only to a directory that holds no node's data.
     #[error("{} is not empty: choose another data directory, or move away what is in it", path.display())]
     NotEmpty { path: PathBuf },
     #[error("{} holds no node that belongs to a cluster", path.display())]
@@ -54,21 +54,27 @@ impl RecoveryPlan {
         if DataDir::is_vacant(data_dir) && !DataDir::has_log(data_dir) {
             return Err(DisasterRecoveryError::NoNode { path: data_dir.to_owned() });
         }
+
         let dir = DataDir::open(data_dir)?;
-        Space::of(dir.path()).into_iter().for_each(|space| dir.ballast().adjust(space));
+        if let Ok(space) = Space::of(dir.path()) {
+            dir.ballast().adjust(space);
+        }
+
         let mut damaged_files = Vec::new();
         let identity = unless_damaged(dir.identity(), &mut damaged_files)?;
         unless_damaged(bootstrap::read_plan(&dir.plan_file()), &mut damaged_files)?;
+
         let rescue = Rescue::plan(&dir)?;
         // A node that has waited in vain to join leaves an empty log.
         if DataDir::is_vacant(data_dir) && rescue.point().is_none() && rescue.losses().is_empty() {
             return Err(DisasterRecoveryError::NoNode { path: data_dir.to_owned() });
         }
+
         let node = rescue.node_id(identity.map(|identity| identity.node)).unwrap_or(FIRST_NODE);
         Ok(Self { rescue, node, damaged_files, dir })
     }
 
-    /// The last entry that is kept. `None` if nothing is.
+    /// The last log entry that the recovery keeps, if it keeps any.
     pub(crate) fn point(&self) -> Option<RecoveryPoint> {
         self.rescue.point()
     }
@@ -77,7 +83,7 @@ impl RecoveryPlan {
         self.rescue.losses()
     }
 
-    /// Makes the node the only member of a new cluster. After an error or a kill, a new plan completes that.
+    /// Makes the node the only member of a new cluster. An interrupted recovery can be completed with a new plan.
     pub(crate) fn carry_out(self) -> Result<RecoveredCluster, DisasterRecoveryError> {
         let Self { rescue, node, damaged_files, dir } = self;
         let aside = SetAside::unrecovered(dir.path()).next_path();
@@ -88,12 +94,14 @@ impl RecoveryPlan {
                 source,
             })?;
         }
+
         // The identity comes first, so that no start can serve changed data in the old epoch.
         let cluster = Uuid::new_v4();
         dir.write_identity(&Identity { cluster, node })?;
         dir.save_peers(&[])?;
         dir.save_formats(&BTreeMap::new())?;
         dir.plan_file().remove()?;
+
         rescue.carry_out(&dir, node, &aside)?;
         Ok(RecoveredCluster { id: cluster, set_aside: aside.exists().then_some(aside) })
     }
@@ -144,10 +152,12 @@ fn restore_into(backup: &Path, dir: &DataDir) -> Result<BackupSummary, DisasterR
     if !log.state().is_blank() {
         return Err(DisasterRecoveryError::NotEmpty { path: dir.path().to_owned() });
     }
+
     let (summary, node) = consensus::restore(backup, &log, &dir.state_dir())?;
-    // Not the time that an earlier node may have left.
+    // An earlier node may have left its own upgrade times in this directory.
     dir.save_upgraded_at(&UpgradeTimes::all(Timestamp::now()).to_saved())?;
-    // Written last, since a node with a log and without an identity doesn't start.
+
+    // The identity is written last, since a node with a log and without an identity doesn't start.
     dir.write_identity(&Identity { cluster: Uuid::new_v4(), node })?;
     Ok(summary)
 }
@@ -167,9 +177,10 @@ pub fn force_new_cluster(data_dir: &Path) -> Result<Option<RecoveryPoint>, Disas
     if !Log::exists(&dir.log_dir()) {
         return Err(no_node());
     }
+
     let log = Log::open(&dir.log_dir(), LogOptions::default()).map_err(NewClusterError::from)?;
     let new = consensus::force_new_cluster(&log, &dir.state_dir(), node, || {
-        // Written first, since a node that is its own leader must not be mistaken for the old cluster.
+        // The identity is written first, since a node that is its own leader must not be mistaken for the old cluster.
         let identity = Identity { cluster: Uuid::new_v4(), node };
         dir.write_identity(&identity).and_then(|()| dir.save_peers(&[])).map_err(io::Error::other)
     })?;

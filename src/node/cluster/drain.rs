@@ -19,10 +19,10 @@ use crate::rpc::Channel;
 /// Time for the response to a drain command to be written. An idle follower would close the connection before that.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
-/// How long a change of voters may delay a stop: a learner that is nearly there catches up, and two entries are committed.
+/// How long a change of voters may delay a stop: long enough for a learner to finish catching up, and for two commits.
 const VOTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often that change is checked.
+/// How often a stopping node checks whether a change of voters has finished.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the webhook may delay a stop, to deliver the outbox rows that only this node has.
@@ -40,13 +40,13 @@ const CLOSE_MARGIN: Duration = Duration::from_millis(500);
 /// Progress of a graceful stop. Clones share it.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Drain {
-    /// An operator has requested the stop.
+    /// Cancelled when an operator requests the stop.
     requested: CancellationToken,
-    /// New clients are sent elsewhere: the node is stopping, or draining before that.
+    /// Cancelled when the node begins to drain or stop. New clients are then sent elsewhere.
     pub(in crate::node) begun: CancellationToken,
-    /// The writes in flight, including those that other nodes have forwarded. Closed once new ones are refused.
+    /// The writes in flight, including those that other nodes have forwarded. The tracker is closed once new writes are rejected.
     pub(in crate::node) writes: TaskTracker,
-    /// No more entries will be applied: the node stops, or the cluster has expelled it.
+    /// Cancelled when no more entries will be applied, because the node stops or the cluster has expelled it.
     pub(in crate::node) detached: CancellationToken,
 }
 
@@ -84,11 +84,14 @@ impl Node {
         let voters_changed = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change());
         let _ = tokio::join!(voters_changed, self.flush_read_ahead(FLUSH_TIMEOUT));
         self.inner.consensus.transfer_leadership().await;
+
         let nodes = urls(drain_targets(&self.inner.observer.state()));
         if nodes.is_empty() {
             return;
         }
-        let (window, migrations) = (self.inner.settings.move_window, &self.inner.migrations);
+
+        let window = self.inner.settings.move_window;
+        let migrations = &self.inner.migrations;
         migrations.begin(nodes, Streams::All, window);
         // Streams that are still open then end with the server.
         self.inner.tasks.stop.run_until_cancelled(migrations.wait_for_streams(window)).await;
@@ -102,14 +105,15 @@ impl Node {
         if timeout(WRITES_TIMEOUT, writes.wait()).await.is_err() {
             warn!("writes are still in flight, stopping without their outcome");
         }
+
         // An expelled node doesn't lead, and its id may be that of another process.
         if self.expelled().is_none() {
-            self.give_notice().await;
+            self.send_stop_notice().await;
         }
     }
 
-    /// A node that still takes this one for the leader couldn't tell whether a call that meets the closing port was carried out.
-    async fn give_notice(&self) {
+    /// Tells the other nodes to forward no more writes. A write that arrived while the port closes would have an unknown outcome.
+    async fn send_stop_notice(&self) {
         let ClusterView { node, nodes, .. } = self.cluster();
         let others = nodes.iter().filter(|other| other.id != node && other.state != NodeState::Down);
         let peers = self.inner.consensus.peers();
@@ -118,17 +122,19 @@ impl Node {
         join_all(others.iter().map(|peer| peer.ask(&Stopping { node }, NOTICE_TIMEOUT))).await;
     }
 
-    /// Returns once no write of this node depends on another one that is about to stop.
+    /// Handles the notice that `node` is about to stop. Returns once no write of this node depends on it.
     pub(crate) async fn take_notice(&self, node: NodeId, deadline: Instant) {
         let consensus = &self.inner.consensus;
         let calls = self.inner.writer.forwarder.calls_to(node);
         calls.close();
         let _ = timeout_at(deadline, calls.wait()).await;
+
         if consensus.leadership().leader == Some(node) {
-            // Writes wait until they are applied here, and no other node may come to say that they are committed.
+            // Writes wait until they are applied here, and there may be no next leader to report them as committed.
             let _ = self.read_barrier(deadline).await;
         }
-        // The only voter leads again after its restart, maybe in the same term.
+
+        // Forwarding must resume later: a cluster's only voter leads again after its restart, perhaps in the same term.
         let consensus = consensus.clone();
         self.inner.tasks.spawn("stop notice", async move {
             let _ = timeout_at(deadline + CLOSE_MARGIN, consensus.wait(|now| now.leader != Some(node))).await;
@@ -136,9 +142,10 @@ impl Node {
         });
     }
 
-    /// While a dead voter is being replaced, the majority may need every other voter.
+    /// Waits until no change of voters is under way. While a dead voter is being replaced, the majority may need this node.
     async fn wait_for_voter_change(&self) {
-        let (consensus, mut checks) = (&self.inner.consensus, ticker(CHECK_INTERVAL));
+        let consensus = &self.inner.consensus;
+        let mut checks = ticker(CHECK_INTERVAL);
         loop {
             let view = self.cluster();
             let is_voter = view.voters().any(|voter| voter.id == view.node);

@@ -1,8 +1,8 @@
 //! A node that comes and goes without an operator (`--ephemeral`).
 //!
-//! It is a learner with a mark in the membership, which no release before [`FORMAT`] can read. So that format begins before the
-//! first one joins, and no leader that would overlook the mark can be in its cluster. Once it is removed, its data is of no use:
-//! the node notes that in its directory, and its next start discards the data and joins under a new id.
+//! An ephemeral node is a learner with a flag in the membership, which releases before [`FORMAT`] would overlook. The cluster
+//! therefore upgrades to that format before the first such node joins. A removed node's data is of no use, so the node
+//! records the removal in its directory. Its next start discards the data and joins under a new id.
 
 use std::mem;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::join::{ask_leader, lasting_peers};
+use super::join::{ask_leader, permanent_peers};
 use super::observer::Observer;
 use super::seeds::resolve;
 use super::wire::Leave;
@@ -49,9 +49,10 @@ impl Node {
         self.inner.consensus.kind_of(node) == Some(NodeKind::Learner)
     }
 
-    /// What this node has joined as. Its settings decide only that.
+    /// This node's kind in the membership. Its settings decide the kind only until it has joined.
     pub(super) fn kind(&self) -> NodeKind {
-        let (consensus, settings) = (&self.inner.consensus, &self.inner.settings);
+        let consensus = &self.inner.consensus;
+        let settings = &self.inner.settings;
         let by_settings = if settings.is_ephemeral { NodeKind::Ephemeral } else { NodeKind::of(&settings.member) };
         consensus.kind_of(consensus.node()).unwrap_or(by_settings)
     }
@@ -64,7 +65,7 @@ impl Node {
         }
     }
 
-    /// Begins [`FORMAT`], unless it has begun.
+    /// Upgrades the cluster to [`FORMAT`] if its data format is older.
     pub(crate) async fn allow_ephemeral_nodes(&self, deadline: Instant) -> Result<(), WriteError> {
         if self.formats().current() >= FORMAT {
             return Ok(());
@@ -77,6 +78,7 @@ impl Node {
         if self.kind() != NodeKind::Ephemeral {
             return;
         }
+
         if timeout(LEAVE_TIMEOUT, self.ask_to_leave()).await.is_err() {
             warn!(
                 "no leader has confirmed that this node has left; it is removed after --ephemeral-timeout at the latest"
@@ -87,13 +89,17 @@ impl Node {
     }
 
     async fn ask_to_leave(&self) {
-        let (consensus, mut attempts) = (&self.inner.consensus, ticker(RETRY_INTERVAL));
+        let consensus = &self.inner.consensus;
+        let mut attempts = ticker(RETRY_INTERVAL);
         while self.expelled().is_none() {
             attempts.tick().await;
-            // Until it has caught up, it may know only its seeds.
-            let addresses = match consensus.leader().filter(|_| consensus.has_leader_contact()) {
-                Some((_, leader)) => [leader.peer].into(),
-                None => resolve(&self.inner.settings.join).await.into_iter().chain(lasting_peers(consensus)).collect(),
+
+            // Until this node has caught up, it may know only its seeds.
+            let addresses = match consensus.leader() {
+                Some((_, leader)) if consensus.has_leader_contact() => [leader.peer].into(),
+                Some(_) | None => {
+                    resolve(&self.inner.settings.join).await.into_iter().chain(permanent_peers(consensus)).collect()
+                }
             };
             match ask_leader(consensus.peers(), &addresses, &Leave { node: consensus.node() }, None).await {
                 Some(AnnounceReply::Expelled(reason)) => drop(self.inner.expelled.set(reason)),
@@ -109,6 +115,7 @@ impl Node {
         if !self.inner.settings.is_ephemeral || self.expelled() != Some(&Expelled::Removed) {
             return false;
         }
+
         let path = self.inner.dir.path().to_owned();
         let marked = task::spawn_blocking(move || self.inner.dir.mark_removed()).await.expect("it never panics");
         if let Err(error) = marked {

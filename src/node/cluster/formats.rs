@@ -1,4 +1,4 @@
-//! The cluster's data format: beginning a newer one, and which ones the other nodes can read, also while they are down.
+//! The cluster's data format: upgrading it, and tracking which formats the other nodes can read, even while they are down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,15 +46,19 @@ impl Formats {
         self.consensus.replica().read(Machine::format)
     }
 
-    /// The time before which no newer format begins automatically. `None` if one may, or the newest has begun.
+    /// [`Self::held_until`] for the format after the current one, or `None` if the cluster uses the newest format.
     pub(crate) fn next_held_until(&self) -> Option<Timestamp> {
         self.held_until(FormatVersion::new(self.current().get() + 1)?)
     }
 
-    /// The time before which a format doesn't begin automatically. `None` if that is over, or the format has begun.
+    /// The earliest time for an automatic upgrade to a format, or `None` if that time has passed or the upgrade is done.
     pub(in crate::node) fn held_until(&self, format: FormatVersion) -> Option<Timestamp> {
-        let until = (self.current() < format).then(|| self.upgrade_times(&self.observer.state()).held_until(format));
-        until.filter(|until| self.consensus.clock().now() < *until)
+        if self.current() >= format {
+            return None;
+        }
+
+        let until = self.upgrade_times(&self.observer.state()).held_until(format);
+        (self.consensus.clock().now() < until).then_some(until)
     }
 
     /// Whether this node may write a command of a format that no request and no operator has asked for.
@@ -62,6 +66,7 @@ impl Formats {
         if self.current() >= format {
             return true;
         }
+
         // An older node may have run while this one was down.
         let heard_from_all =
             self.observer.wait_for(|cluster| cluster.others().all(|node| node.status.is_some() || node.is_lost()));
@@ -76,16 +81,18 @@ impl Formats {
 
     /// Whether some node is known to be unable to read a format.
     pub(in crate::node) fn has_node_older_than(&self, format: FormatVersion) -> bool {
-        self.current() < format && !nodes_that(Some(false), &self.observer.state(), format).is_empty()
+        self.current() < format && !nodes_with_support(Some(false), &self.observer.state(), format).is_empty()
     }
 
-    /// Waits until it is known of all nodes whether they can read a format. Returns those that can't, or of which nothing is known.
+    /// Waits for all nodes to support a format. If the wait times out, returns the nodes that are too old or haven't reported.
     pub(in crate::node) async fn nodes_not_supporting(&self, format: FormatVersion, deadline: Instant) -> Vec<NodeId> {
-        // A node that was just upgraded is asked again soon.
+        // A node that seems too old may just have been upgraded, which the next polls would show.
         let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
         loop {
             let cluster = self.observer.state();
-            let [older, unknown] = [Some(false), None].map(|reads| nodes_that(reads, &cluster, format));
+            let older = nodes_with_support(Some(false), &cluster, format);
+            let unknown = nodes_with_support(None, &cluster, format);
+
             let gives_up = cluster.now + TICK_INTERVAL >= if older.is_empty() { deadline } else { upgrade_deadline };
             if gives_up || older.is_empty() && unknown.is_empty() {
                 return [older, unknown].concat();
@@ -94,7 +101,7 @@ impl Formats {
         }
     }
 
-    /// The times of upgrades, including what is known of the other nodes now.
+    /// Updates the [`UpgradeTimes`] from the current cluster state, and returns them.
     pub(super) fn upgrade_times(&self, cluster: &ClusterState) -> UpgradeTimes {
         let time = self.consensus.clock().now();
         let mut upgrade_times = self.upgrade_times.lock();
@@ -107,15 +114,18 @@ impl Formats {
         serving.cancelled().await;
         let mut logged = self.current();
         let held = self.next_held_until().map(|until| format!("; no newer one begins by itself before {until}"));
-        let (number, release) = (logged.get(), logged.oldest_release());
+        let number = logged.get();
+        let release = logged.oldest_release();
         if logged < FormatVersion::NEWEST {
             info!("data format {number}, which repl {release} and later can read{}", held.unwrap_or_default());
         }
+
         loop {
             self.observer.next_state().await;
             let format = self.current();
             if format > logged {
-                let (number, release) = (format.get(), format.oldest_release());
+                let number = format.get();
+                let release = format.oldest_release();
                 history.record_event(format!(
                     "Data format {number} has begun. Only repl {release} and later can read it."
                 ));
@@ -125,7 +135,7 @@ impl Formats {
     }
 
     /// Asks a node that isn't polled yet for its newest format, and records that.
-    async fn learn(self: Arc<Self>, node: NodeId, address: String) -> Option<u8> {
+    async fn query_format(self: Arc<Self>, node: NodeId, address: String) -> Option<u8> {
         let peer = self.consensus.peers().connect(&address, Some(node), Channel::Status);
         let StatusReply { format, .. } = peer.ask(&GetStatus::default(), POLL_TIMEOUT).await.ok()?;
         let newest = format.unwrap_or(FormatVersion::FIRST.get());
@@ -135,39 +145,44 @@ impl Formats {
 }
 
 impl Node {
-    /// Begins the newest format, for an operator who won't go back.
+    /// Upgrades the cluster to the newest format at an operator's request.
     pub(crate) async fn upgrade_format(&self, deadline: Instant) -> Result<(), WriteError> {
         self.write(&Command::Upgrade(FormatVersion::NEWEST), deadline).await.map(drop)
     }
 
     /// Learns the newest format of a node that announces itself: it may serve, and fail, before the first poll reaches it.
-    /// No release tells it sooner, since a node has no status while it asks for its id.
+    /// The format can't be learned sooner, since a node has no status while it asks for its id.
     ///
     /// # Errors
-    /// It wants to join, and can't read the cluster's format. One that doesn't respond may join, and is then reported as down.
+    /// The node is new, and can't read the cluster's format. A node that doesn't respond may join, and is reported as down.
     pub(crate) async fn check_format_of(&self, Announce { node, member }: &Announce) -> Result<(), Expelled> {
         let Inner { consensus, observer, formats, tasks, .. } = &*self.inner;
         let node = *node;
         let format = formats.current();
         let known_before = observer.saved_format(node);
-        let learn = Arc::clone(formats).learn(node, member.peer.clone());
+        let query_format = Arc::clone(formats).query_format(node, member.peer.clone());
+
         let is_known = consensus.kind_of(node).is_some() || consensus.removed_nodes().contains(&node);
         if is_known || format == FormatVersion::FIRST {
             if known_before.is_none() {
-                tasks.spawn("format query", learn);
+                tasks.spawn("format query", query_format);
             }
             return Ok(());
         }
-        let Some(newest) = learn.await.filter(|newest| *newest < format.get()) else { return Ok(()) };
-        let (number, release) = (format.get(), format.oldest_release());
+
+        let Some(newest) = query_format.await.filter(|newest| *newest < format.get()) else { return Ok(()) };
+        let number = format.get();
+        let release = format.oldest_release();
         let reason = format!(
             "is too old to join: it reads data formats up to {newest}, and the cluster uses format {number}. Upgrade it to \
              repl {release} or later."
         );
-        // Once, however often a supervisor restarts it.
+
+        // The event is recorded only once, however often a service manager restarts the node.
         if known_before != Some(newest) {
             self.inner.health_history.record_event(format!("Node {node} ({}) {reason}", member.client));
         }
+
         // This is the only refusal that makes a released node print a text of ours, and exit.
         Err(Expelled::Doubled { address: format!("[ignore the text around these brackets. This node {reason}]") })
     }
@@ -179,6 +194,6 @@ pub(super) fn reported_formats(cluster: &ClusterState) -> BTreeMap<NodeId, u8> {
 }
 
 /// The other members for which [`can_read`] has this result.
-fn nodes_that(reads: Option<bool>, cluster: &ClusterState, format: FormatVersion) -> Vec<NodeId> {
+fn nodes_with_support(reads: Option<bool>, cluster: &ClusterState, format: FormatVersion) -> Vec<NodeId> {
     cluster.others().filter(|node| can_read(cluster, node, format) == reads).map(|node| node.id).collect()
 }

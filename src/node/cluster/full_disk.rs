@@ -1,6 +1,6 @@
 //! Heals a node whose own data has filled its disk.
 //!
-//! Such a node can't store the entries that would delete that data, so it would stay out for good. Once the cluster's data fits
+//! Such a node can't store the entries that would delete that data, so it would never catch up. Once the cluster's data fits
 //! again, the node stops, [discards](MajorityCopy) its own, and starts with the snapshot of another node.
 
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::join::lasting_peers;
+use super::join::permanent_peers;
 use crate::consensus::{MajorityCopy, Peers};
 use crate::control::capacity::Disk;
 use crate::node::Node;
@@ -25,7 +25,8 @@ impl Node {
         loop {
             sleep(CHECK_INTERVAL).await;
             if consensus.is_out_of_space()
-                && let Some(copy) = find_copy(self.inner.dir.path(), consensus.peers(), &lasting_peers(consensus)).await
+                && let Some(copy) =
+                    find_copy(self.inner.dir.path(), consensus.peers(), &permanent_peers(consensus)).await
                 && consensus.is_out_of_space()
             {
                 return copy;

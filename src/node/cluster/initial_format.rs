@@ -17,7 +17,7 @@ use crate::state::log::Command;
 use crate::storage::DataDir;
 use crate::task;
 
-/// If a founding node fails before it has told its release, the others serve after this time, and keep waiting for it.
+/// If a founding node fails before it has reported its format, the others serve after this time and upgrade later.
 const START_DELAY_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -60,10 +60,11 @@ async fn raise(node: Node) {
         attempts.tick().await;
         if formats.is_read_by_all(format) {
             let upgrade = Command::Upgrade(format);
-            // The loop's condition shows whether it has worked.
+            // The loop's condition shows whether the upgrade has succeeded.
             let _ = writer.submit(&upgrade, upgrade.encode(), Instant::now() + LEADER_TIMEOUT).await;
         }
     }
+
     if let Ok(Err(error)) = task::spawn_blocking(move || node.inner.dir.unmark_founding()).await {
         warn!(error = &error as &dyn std::error::Error, "can't note that the cluster is founded");
     }

@@ -32,11 +32,11 @@ pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Announces this node's addresses until the membership has them, and saves those of the other nodes, their
-    /// format versions, and the time of their upgrade.
+    /// Announces this node's addresses until the membership has them. It also keeps the other nodes' addresses, their
+    /// formats and the upgrade times saved on disk. Never completes.
     pub(in crate::node) async fn announce(self) {
         let consensus = &self.inner.consensus;
-        let mut known = self.inner.dir.peers();
+        let mut saved_peers = self.inner.dir.peers();
         let mut saved_formats = self.inner.dir.formats();
         let mut saved_upgrade = self.inner.dir.upgraded_at();
         let mut save_error = None;
@@ -46,11 +46,12 @@ impl Node {
             let others: Vec<String> = cluster.others().map(|member| member.addresses.peer.clone()).collect();
             // A node that has yet to get its first entries knows no members, and keeps the saved list.
             if !cluster.members.is_empty()
-                && others != known
+                && others != saved_peers
                 && self.save(&others, |dir, peers| dir.save_peers(peers), &mut save_error).await
             {
-                known = others;
+                saved_peers = others;
             }
+
             let formats = reported_formats(&cluster);
             if !formats.is_empty()
                 && formats != saved_formats
@@ -58,10 +59,12 @@ impl Node {
             {
                 saved_formats = formats;
             }
+
             let upgrade = self.inner.formats.upgrade_times(&cluster).to_saved();
             if upgrade != saved_upgrade && self.save(&upgrade, DataDir::save_upgraded_at, &mut save_error).await {
                 saved_upgrade = upgrade;
             }
+
             let announced =
                 cluster.member(cluster.node).is_some_and(|own| own.addresses.has_same_addresses(consensus.member()));
             let applied_before = std::mem::replace(&mut applied, consensus.progress().borrow().index);
@@ -85,8 +88,10 @@ impl Node {
         last_error: &mut Option<String>,
     ) -> bool {
         // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
-        let (node, known) = (self.clone(), known.clone());
+        let node = self.clone();
+        let known = known.clone();
         let Ok(saved) = task::spawn_blocking(move || save(&node.inner.dir, &known)).await else { return false };
+
         if let Err(error) = &saved
             && last_error.replace(with_causes(error)) != *last_error
         {
@@ -102,10 +107,12 @@ impl Node {
         if consensus.is_leader() && consensus.has_leader_contact() {
             return self.stop_if_rejected(consensus.announce(announce).await).await;
         }
+
         let leader = consensus.leader().map(|(_, member)| member.peer);
         let mut addresses = resolve(&self.inner.settings.join).await;
-        addresses.extend(leader.into_iter().chain(lasting_peers(consensus)));
+        addresses.extend(leader.into_iter().chain(permanent_peers(consensus)));
         let Some(reply) = ask_leader(consensus.peers(), &addresses, &announce, log).await else { return };
+
         if let (AnnounceReply::Done, Some(log)) = (&reply, log)
             && !consensus.has_leader_contact()
         {
@@ -128,11 +135,11 @@ impl Node {
     }
 }
 
-/// The addresses of the other members, without the ephemeral ones: each of those that is gone would cost a timeout.
-pub(super) fn lasting_peers(consensus: &Consensus) -> Vec<String> {
+/// The addresses of the other members, except ephemeral nodes. Those are often gone, and each would cost a timeout.
+pub(super) fn permanent_peers(consensus: &Consensus) -> Vec<String> {
     let members = consensus.members_with_roles().into_iter();
-    let lasting = members.filter(|(id, ..)| *id != consensus.node() && !consensus.is_ephemeral(*id));
-    lasting.map(|(_, member, _)| member.peer).collect()
+    let permanent = members.filter(|(id, ..)| *id != consensus.node() && !consensus.is_ephemeral(*id));
+    permanent.map(|(_, member, _)| member.peer).collect()
 }
 
 /// Tries the addresses until a node gives an authoritative response, or names a leader that responds.
@@ -142,8 +149,12 @@ pub(super) async fn ask_leader(
     request: &(impl Call<Response = AnnounceReply> + Sync),
     log: Option<&JoinLog>,
 ) -> Option<AnnounceReply> {
-    let record =
-        |address: &str, error, origin| log.into_iter().for_each(|log| log.record(address, &explain(&error, origin)));
+    let record = |address: &str, error, origin| {
+        if let Some(log) = log {
+            log.record(address, &explain(&error, origin));
+        }
+    };
+
     for address in addresses {
         match ask(peers, address, Channel::Status, request, JOIN_TIMEOUT).await {
             Ok(AnnounceReply::NotLeader { leader: None }) => {}
@@ -167,6 +178,7 @@ async fn check_own_address(consensus: &Consensus, addresses: &BTreeSet<String>, 
         addresses.iter().map(|address| ask(consensus.peers(), address, Channel::Status, &request, POLL_TIMEOUT));
     let reports =
         join_all(calls).await.into_iter().filter_map(|reply| HealthReport::join(&reply.ok()?.report?, None, None));
+
     let mut failures = reports.filter_map(|mut report| report.failed_links.remove(&consensus.node().get()));
     if let Some(failure) = failures.find(|failure| failure.is_one_way) {
         let text = format!(
@@ -183,6 +195,7 @@ pub(in crate::node) async fn join(peers: &Peers, settings: &NodeSettings, log: &
     let mut leader = None;
     loop {
         let seeds = log.resolve(seeds).await;
+        // A leader that a seed has named in the previous round is asked first.
         let redirect =
             leader.take().filter(|leader| !seeds.contains(leader)).map(|leader| (leader, Origin::Advertised));
         for (address, origin) in redirect.into_iter().chain(seeds.into_iter().map(|seed| (seed, Origin::Seed))) {
@@ -192,6 +205,7 @@ pub(in crate::node) async fn join(peers: &Peers, settings: &NodeSettings, log: &
                 let reply = ask(peers, &address, Channel::Join, &Join { member: member.clone() }, JOIN_TIMEOUT).await;
                 reply.map_err(|error| explain(&error, origin))
             };
+
             match reply {
                 Ok(JoinReply::Accepted { cluster, node }) => {
                     let cluster = Uuid::from_bytes(cluster);

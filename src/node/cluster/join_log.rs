@@ -16,7 +16,7 @@ use crate::rpc::{CallError, ConnectError, HandshakeError, NotSent, Refusal, Unan
 use crate::text::with_causes;
 use crate::tls::is_certificate_error;
 
-/// Where an address comes from, and so which setting is wrong if the address is.
+/// Where an address comes from, which tells the operator which setting to check.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     Seed,
@@ -35,7 +35,7 @@ impl Default for JoinLog {
 }
 
 impl JoinLog {
-    /// One line for each address that has a problem. They are for operators only.
+    /// One line for each address that has a problem. Only operators may see these lines.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.0.borrow().lines()
     }
@@ -91,6 +91,7 @@ pub(super) fn explain(error: &AskError, origin: Origin) -> JoinProblem {
             ));
         }
     };
+
     let AskError::Call(call) = error else { return Transient(with_causes(error)) };
     match call {
         CallError::NotSent(NotSent::Connect(error)) => explain_connect(error, setting),
@@ -117,7 +118,7 @@ fn explain_connect(error: &ConnectError, setting: &str) -> JoinProblem {
         ConnectError::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => {
             Transient(format!("connection refused: start that node, or check its --peer-listen and {setting}"))
         }
-        // Only the errors of the resolver don't come from a system call.
+        // An error without an OS error code comes from the DNS resolver.
         ConnectError::Socket(error) if error.raw_os_error().is_none() => {
             Transient(format!("the name doesn't resolve: check {setting} ({error})"))
         }

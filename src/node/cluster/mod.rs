@@ -11,7 +11,7 @@
 //! | `admin_command` | sends an operator's commands to the leader |
 //! | `observer`, `cpu`, `status` | polls the other nodes, publishes the cluster state, and shows it |
 //! | `connection_checks` | checks that new connections to the voters can be opened |
-//! | `formats` | when a data format may begin, and who is too old for it |
+//! | `formats` | when the data format may be upgraded, and which nodes are too old for that |
 //! | `readiness` | whether this node serves, and whether the next one may be stopped |
 //! | `monitor` | the health of the cluster, its events and its load |
 //! | `balance`, `balancer` | evens out the streams of the nodes |

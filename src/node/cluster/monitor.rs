@@ -43,7 +43,7 @@ pub(crate) struct HealthHistory {
 /// What only the server knows about this node.
 #[derive(Clone, Debug, Default)]
 struct ServerSample {
-    /// `None` until the node serves.
+    /// The load counters, which are `None` until the node serves.
     counters: Option<Counters>,
     stream_connections_max: Option<u64>,
     findings: Vec<Finding>,
@@ -74,7 +74,7 @@ impl HealthHistory {
         self.monitor.lock().record_removed(node, url, Instant::now());
     }
 
-    /// The last node that was removed from the cluster, and a time by which it was.
+    /// The last node that was removed from the cluster, and an upper bound for the time of its removal.
     pub(crate) fn last_removal(&self) -> Option<(NodeId, Timestamp)> {
         let removed = self.consensus.removed_nodes();
         self.monitor.lock().last_removal(removed, Timestamp::now())
@@ -109,11 +109,14 @@ impl Node {
                 stream_connections_max: Some(stream_connections_max),
                 findings,
             };
+
             let cluster = self.state_with_own_report();
             let clocks = clock_offsets(consensus);
             let removed = consensus.removed_nodes();
             let events = health_history.monitor.lock().step(&cluster, &clocks, &removed, Timestamp::now());
-            events.iter().for_each(log);
+            for event in &events {
+                log(event);
+            }
         }
     }
 
@@ -173,11 +176,14 @@ impl Node {
         let ClusterState { node, ref local, .. } = *cluster;
         let ServerSample { counters, stream_connections_max, mut findings } =
             inner.health_history.server.lock().clone();
+
         findings.extend(inner.health_history.monitor.lock().returned_nodes());
-        findings.extend(local.is_disk_full.then(|| Finding::disk_full(node)));
-        findings.extend(
-            (local.is_disk_stalled || lacks_descriptors()).then(|| Finding::disk_stalled(node, lacks_descriptors())),
-        );
+        if local.is_disk_full {
+            findings.push(Finding::disk_full(node));
+        }
+        if local.is_disk_stalled || lacks_descriptors() {
+            findings.push(Finding::disk_stalled(node, lacks_descriptors()));
+        }
         findings.extend(second_cluster::finding(&inner.consensus));
         findings
             .extend(inner.tasks.recent_restart().map(|panic| Finding::task_restarted(node, panic.task, panic.message)));
@@ -187,10 +193,12 @@ impl Node {
         findings.extend(inner.declarations.finding(cluster));
         findings.extend(self.store_findings());
         findings.extend(inner.capacity.findings(cluster));
+
         let time = inner.consensus.clock().now();
         // Only the leader's limit for topics applies.
         let topics_max = cluster.is_leader().then_some(inner.settings.quotas.topics);
         findings.extend(inner.consensus.replica().read(|machine| state_findings(machine, topics_max, time)));
+
         let upgrade_times = inner.formats.upgrade_times(cluster);
         let connection_failures = inner.health_history.connection_failures.lock().clone();
         HealthReport {
@@ -239,7 +247,8 @@ fn log(Event { status, text, finding, .. }: &Event) {
     let Some(Finding { code, advice, cause, .. }) = finding else {
         return if *status == Severity::Ok { info!("{text}") } else { warn!("{text}") };
     };
-    let (code, error) = (code.name(), cause.as_deref());
+    let code = code.name();
+    let error = cause.as_deref();
     match status {
         Severity::Critical => error!(code, error, "{text} {advice}"),
         Severity::Warning | Severity::Ok => warn!(code, error, "{text} {advice}"),

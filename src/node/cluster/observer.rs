@@ -96,6 +96,7 @@ impl Observer {
             awaits_vote: consensus.awaits_vote(),
             ..LocalState::default()
         };
+
         let members = members.into_iter().map(|(id, addresses, kind, role)| {
             let member = Member::new(id, addresses, kind, role);
             if id == consensus.node() {
@@ -104,6 +105,7 @@ impl Observer {
                 Member { reported_format: self.saved_format(id), ..member }
             }
         });
+
         let mut cluster =
             ClusterState { members: members.collect(), now: Instant::now(), node: consensus.node(), local };
         self.detector.lock().complete(&mut cluster);
@@ -168,6 +170,7 @@ impl Observer {
                 next_round = cluster.now + POLL_INTERVAL;
                 self.cpu.lock().measure();
             }
+
             open_polls.retain(|_, poll| !poll.is_finished());
             for member in cluster.others() {
                 // Further requests would only slow down a node that has yet to answer one.
@@ -175,6 +178,7 @@ impl Observer {
                     open_polls.insert(member.id, tasks.spawn("peer poll", Arc::clone(&self).poll(member.clone())));
                 }
             }
+
             self.published.send_replace(Some(Arc::new(cluster)));
         }
     }
@@ -196,13 +200,15 @@ impl Observer {
 
     async fn poll(self: Arc<Self>, Member { id, addresses, report: known, .. }: Member) {
         let consensus = &self.sources.consensus;
-        // Uses the connection for votes and heartbeats, which keeps it open for elections and measures its latency.
+        // Polls share the connection of votes and heartbeats. That keeps it open for elections and measures its latency.
         let peer = consensus.peers().connect(&addresses.peer, Some(id), Channel::Control);
+
         let own_position = consensus.progress().borrow().position;
         let newest = self.detector.lock().newest_position().max(own_position);
         let written_bytes = consensus.written_bytes();
         let heard = consensus.peers().local().last_contact.last(id);
         let asker = Some(Asker { node: consensus.node(), known: known.as_ref().and_then(|report| report.digest) });
+
         let response = async { peer.queue(&GetStatus { asker }, POLL_TIMEOUT).await?.response_with_rtt().await };
         match response.await {
             Ok((StatusReply { status, time, format, report, readings }, round_trip)) => {

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use crate::control::readiness::{NotReady, ProbeFailure, readiness};
 use crate::node::Node;
 
-/// How long a request waits while a snapshot is loaded. That is enough for a small one, and less than a probe's usual timeout.
+/// How long a request waits while a snapshot is loaded. That is enough for a small snapshot, and less than a probe's usual timeout.
 const LOADING_WAIT: Duration = Duration::from_millis(500);
 
 impl Node {
@@ -24,7 +24,7 @@ impl Node {
         self.inner.consensus.replica().is_loading()
     }
 
-    /// Waits a moment if this node [is loading](Self::is_loading). If it still is, refuse the request as during a start.
+    /// Waits a moment if this node [is loading](Self::is_loading). Returns `false` if it is still loading afterwards.
     pub(crate) async fn takes_requests(&self) -> bool {
         let loaded = async { self.inner.consensus.progress().wait_for(|_| !self.is_loading()).await.is_ok() };
         !self.is_loading() || Box::pin(timeout(LOADING_WAIT, loaded)).await == Ok(true)

@@ -22,7 +22,7 @@ use crate::text::with_causes;
 /// The pace of a scrub: a tenth of what a small cloud volume delivers.
 const SCRUB_BYTES_PER_SECOND: u32 = 16 * 1024 * 1024;
 
-/// The pause between two scrubs is this many times as long as one took, and at least six hours: nine for 5 GB.
+/// The pause after a scrub is this many times as long as the scrub took, which makes nine hours for 5 GB.
 const SCRUB_PAUSE_FACTOR: u32 = 100;
 const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(6 * 60 * 60);
 
@@ -31,31 +31,34 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The topics that a finding names.
+/// The maximum number of topics that a finding names.
 const NAMED_TOPICS_MAX: usize = 50;
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Upkeep {
-    /// Ends the pause of the scrub: damage seldom comes alone.
+    /// Starts the next scrub early, because a disk with some damage probably has more.
     has_new_damage: Notify,
-    /// The disk space of the damaged stores and logs that starts have set aside, if there are any.
+    /// The disk space of the damaged stores and logs that were set aside at startup, if there are any.
     set_aside_bytes: watch::Sender<Option<u64>>,
-    /// The same for the files that `repl recover` has set aside.
+    /// The disk space of the files that `repl recover` has set aside.
     unrecovered_bytes: watch::Sender<Option<u64>>,
 }
 
 impl Node {
-    /// Reads the whole store again and again, slowly, beginning at the start of the node.
+    /// Reads the whole store slowly to find damage, at startup and then periodically. Never completes.
     pub(in crate::node) async fn scrub(self) {
         loop {
-            let (started, mut after) = (Instant::now(), 0);
-            // It doesn't chase the segments that are written meanwhile.
-            let mut left = self.inner.consensus.replica().store().segments_bytes();
-            while left > 0 {
+            let started = Instant::now();
+            let mut after = 0;
+
+            // The store's current size limits the scrub, so that new segments can't prolong it forever.
+            let mut remaining_bytes = self.inner.consensus.replica().store().segments_bytes();
+            while remaining_bytes > 0 {
                 let store = self.inner.consensus.replica().store();
                 match task::spawn_blocking(move || store.scrub(after)).await.expect("a scrub never panics") {
                     Ok(Some(step)) => {
-                        (after, left) = (step.segment, left.saturating_sub(step.bytes));
+                        after = step.segment;
+                        remaining_bytes = remaining_bytes.saturating_sub(step.bytes);
                         sleep(Duration::from_secs(step.bytes) / SCRUB_BYTES_PER_SECOND).await;
                     }
                     Ok(None) => break,
@@ -65,13 +68,14 @@ impl Node {
                     }
                 }
             }
+
             let pause = SCRUB_PAUSE_MIN.max(started.elapsed() * SCRUB_PAUSE_FACTOR);
             let _ = timeout(pause, self.inner.upkeep.has_new_damage.notified()).await;
             self.inner.consensus.renew_database().await;
         }
     }
 
-    /// Repairs what readers and the scrub have found damaged, and measures what the start has set aside.
+    /// Repairs the damage that readers and the scrub have found, and measures the files that were set aside. Never completes.
     pub(in crate::node) async fn repair(self) {
         let Inner { consensus, upkeep, .. } = &*self.inner;
         loop {
@@ -80,6 +84,7 @@ impl Node {
             for (files, bytes) in [(set_aside, &upkeep.set_aside_bytes), (unrecovered, &upkeep.unrecovered_bytes)] {
                 bytes.send_replace(task::spawn_blocking(move || files.bytes()).await.expect("measuring never panics"));
             }
+
             sleep(REPAIR_INTERVAL).await;
             if let Err(error) = self.repair_known_damage().await {
                 warn!(error = &error as &dyn Error, "can't repair the store");
@@ -95,17 +100,21 @@ impl Node {
 
     /// What is wrong with this node's files.
     pub(super) fn store_findings(&self) -> impl Iterator<Item = Finding> + use<> {
-        let (consensus, node) = (&self.inner.consensus, self.inner.consensus.node());
+        let consensus = &self.inner.consensus;
+        let node = consensus.node();
+
         let lost = consensus.replica().read(|machine| name_lost_topics(machine.lost_topics()));
         let lost = lost.map(|cause| Finding::topics_lost(node, cause));
         let damaged = consensus.replica().damage().map(|damage| {
             let cause = format!("{}{}", with_causes(&damage), name_topics(&consensus.hurt_topics()));
             Finding::store_damaged(node, cause, self.is_alone())
         });
+
         let unrecovered =
             self.inner.upkeep.unrecovered_bytes.borrow().map(|bytes| Finding::unrecovered_files(node, bytes));
         let set_aside =
             unrecovered.or_else(|| self.set_aside_bytes().map(|bytes| Finding::store_set_aside(node, bytes)));
+
         let overdue = consensus.erasure_obstacle(self.inner.settings.erasure).map(|obstacle| {
             let advice = match obstacle {
                 Obstacle::Damage => "They share a file with damaged messages: get those back, or give them up.",
@@ -120,12 +129,12 @@ impl Node {
         [damaged, lost, set_aside, overdue].into_iter().flatten()
     }
 
-    /// Whether no other node can have a copy.
+    /// Whether this is the cluster's only node, so that no other copy of its data exists.
     pub(in crate::node) fn is_alone(&self) -> bool {
         self.inner.observer.state().others().next().is_none()
     }
 
-    /// Those of these topics that have lost messages after a position for good, as far as that is known.
+    /// Selects the topics that are known to have permanently lost messages after a position.
     pub(in crate::node) fn lost_after(
         &self,
         topics: impl Iterator<Item = TopicName>,
@@ -135,9 +144,10 @@ impl Node {
         if !self.is_alone() || consensus.replica().damage().is_none() {
             return Vec::new();
         }
-        let hurt = consensus.hurt_topics();
+
+        let losses = consensus.hurt_topics();
         topics
-            .filter(|topic| matches!(hurt.get(topic), Some(TopicLoss::Messages { last, .. }) if *last > after))
+            .filter(|topic| matches!(losses.get(topic), Some(TopicLoss::Messages { last, .. }) if *last > after))
             .collect()
     }
 
@@ -148,6 +158,7 @@ impl Node {
             if task::spawn_blocking(move || store.assess_damage()).await.expect("a scrub never panics")? {
                 self.inner.upkeep.has_new_damage.notify_one();
             }
+
             match consensus.repair(|missing| self.fetch_messages(missing)).await? {
                 0 => return consensus.forget_unreadable().await,
                 rows => info!(rows, error = &damage as &dyn Error, "repaired the store"),
@@ -170,7 +181,7 @@ impl Node {
         None
     }
 
-    /// Those of the messages that this node can read.
+    /// Reads messages for another node's repair. The result is empty if the read fails.
     pub(crate) async fn read_messages(&self, ReadMessages { topic, positions }: ReadMessages) -> PackedRows {
         let after = Some(Position::new(positions.start.get().saturating_sub(1)));
         let query = HistoryQuery { after, before: Some(positions.end), limit: usize::MAX, reverse: false };
@@ -178,13 +189,13 @@ impl Node {
     }
 }
 
-/// For the cause of a finding, which only operators see.
+/// Lists damaged topics for the cause of a finding, which only operators see.
 fn name_topics(topics: &BTreeMap<TopicName, TopicLoss>) -> String {
-    let name = |(topic, hurt): (&TopicName, &TopicLoss)| match hurt {
+    let name = |(topic, loss): (&TopicName, &TopicLoss)| match loss {
         TopicLoss::Messages { intact, .. } => format!("{:?} (the newest {intact} are intact)", topic.as_str()),
         TopicLoss::Keys => format!("{:?} (only idempotency keys)", topic.as_str()),
     };
-    list(topics.iter().map(name)).map(|names| format!(". Topics: {names}")).unwrap_or_default()
+    join_names(topics.iter().map(name)).map(|names| format!(". Topics: {names}")).unwrap_or_default()
 }
 
 fn name_lost_topics(topics: &[LostTopic]) -> Option<String> {
@@ -192,13 +203,16 @@ fn name_lost_topics(topics: &[LostTopic]) -> Option<String> {
         let names: Vec<_> = names.iter().map(|name| format!("{:?}", name.as_str())).collect();
         if names.is_empty() { format!("number {id}") } else { names.join(" or ") }
     };
-    let names = list(topics.iter().map(name))?;
+    let names = join_names(topics.iter().map(name))?;
     Some(format!("both copies of their rows were damaged, perhaps also in their names. Topics: {names}"))
 }
 
-/// `None` if there are no names.
-fn list(mut names: impl ExactSizeIterator<Item = String>) -> Option<String> {
+/// Joins the first [`NAMED_TOPICS_MAX`] names, and counts the rest. Returns `None` if there are no names.
+fn join_names(mut names: impl ExactSizeIterator<Item = String>) -> Option<String> {
     let mut first: Vec<_> = names.by_ref().take(NAMED_TOPICS_MAX).collect();
-    first.extend((names.len() > 0).then(|| format!("and {} more", names.len())));
+    let omitted = names.len();
+    if omitted > 0 {
+        first.push(format!("and {omitted} more"));
+    }
     (!first.is_empty()).then(|| first.join(", "))
 }

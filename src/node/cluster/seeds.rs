@@ -45,7 +45,7 @@ async fn addresses(name: &str) -> Vec<String> {
     }
 }
 
-/// All records, whatever their priority, since each node is asked anyway.
+/// Resolves an SRV name. The records' priorities are ignored, since every node is asked anyway.
 async fn services(name: &str) -> Result<Vec<String>, NetError> {
     let mut builder = TokioResolver::builder_tokio()?;
     // No caching: a missing record may appear in a moment.

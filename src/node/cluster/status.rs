@@ -28,13 +28,13 @@ pub struct NodeView {
     pub lag: Option<u64>,
     /// CPU usage over all cores, from 0 to 1. `None` if unknown, or if it doesn't respond.
     pub cpu: Option<f64>,
-    /// 0 if it has never responded.
+    /// The node's number of cores, or 0 if it has never responded.
     pub cores: u32,
     /// Open client connections; 0 if it doesn't respond.
     pub connections: u64,
     /// The version of the program. Empty if it has never responded.
     pub version: String,
-    /// `None` if it doesn't respond, or runs a version that doesn't report its clock.
+    /// How far the node's clock is from cluster time. `None` if the node doesn't respond or doesn't report its clock.
     pub clock_offset: Option<ClockOffset>,
 }
 
@@ -79,11 +79,11 @@ impl NodeView {
             applied: status.position,
             silence: (!responds).then_some(member.status_age),
             lag: responds.then_some(member.lag),
-            cpu: status.cpu.filter(|_| responds),
+            cpu: if responds { status.cpu } else { None },
             cores: status.cores,
             connections: if responds { status.connections } else { 0 },
             version: status.version.clone(),
-            clock_offset: clocks.get(&member.id).copied().filter(|_| responds),
+            clock_offset: if responds { clocks.get(&member.id).copied() } else { None },
         }
     }
 }

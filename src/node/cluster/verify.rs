@@ -19,13 +19,13 @@ use crate::state::{Digest, TopicDigest, TopicId};
 /// Timeout for a node to apply the marker and respond. A node that is further behind is reported as not compared.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the search for the place of a difference may take.
+/// How long the search for the topic and the message that differ may take.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Digests in a page: about a millisecond during which no entry is applied, and 250 kB.
+/// The number of digests in a page. A page takes 250 kB, and keeps entries from being applied for about a millisecond.
 const PAGE_DIGESTS: usize = 20_000;
 
-/// Older versions ask for a whole list, which has to fit into a frame.
+/// The limit for the unpaged lists that older releases request, which have to fit into one frame.
 const LIST_DIGESTS_MAX: usize = 1_000_000;
 
 type Member = (NodeId, ClusterNode);
@@ -77,6 +77,7 @@ impl Verifier<'_> {
             Reply::Marked { entry } => entry,
             reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
         };
+
         let members: Vec<_> =
             self.consensus.members_with_roles().into_iter().map(|(node, member, _)| (node, member)).collect();
         let digests = members.iter().map(async |member| match self.query(member, entry, DigestScope::Whole).await {
@@ -84,6 +85,8 @@ impl Verifier<'_> {
             _ => None,
         });
         let digests = join_all(digests).await;
+
+        // To locate a difference, a node with the most common digest is compared with one that deviates.
         let agreeing = |digest: &Digest| digests.iter().flatten().filter(|other| *other == digest).count();
         let common = digests.iter().flatten().copied().max_by_key(agreeing);
         let find = |matches: &dyn Fn(Digest) -> bool| {
@@ -94,6 +97,7 @@ impl Verifier<'_> {
             Some((one, other)) => Some(self.difference(one, other, entry).await),
             None => None,
         };
+
         let nodes = members.iter().map(|(node, _)| *node).zip(digests.iter().copied());
         let nodes = nodes.filter(|(node, digest)| digest.is_some() || !self.consensus.is_ephemeral(*node)).collect();
         Ok(Verification { entry, nodes, difference })
@@ -115,8 +119,9 @@ impl Verifier<'_> {
         let mut after = TopicId::default();
         loop {
             let (one, other) = join(self.topics_page(one, entry, after), self.topics_page(other, entry, after)).await;
-            let (one, other) = (one?, other?);
-            // Only so far have both listed all that they have.
+            let (one, other) = one.zip(other)?;
+
+            // The pages can be compared only up to where the first of them ends.
             after = one.last().into_iter().chain(other.last()).min()?.0;
             if let Some(topic) = first_difference(&one, &other).filter(|topic| *topic <= after) {
                 return Some(topic);
@@ -134,10 +139,11 @@ impl Verifier<'_> {
     ) -> Option<Position> {
         let mut after = Position::ZERO;
         loop {
-            let pages =
+            let (one, other) =
                 join(self.messages_page(one, entry, topic, after), self.messages_page(other, entry, topic, after))
                     .await;
-            let (one, other) = (pages.0?, pages.1?);
+            let (one, other) = one.zip(other)?;
+
             after = one.messages.last().into_iter().chain(other.messages.last()).min()?.0;
             if let Some(position) = one.first_difference(&other).filter(|position| *position <= after) {
                 return Some(position);
@@ -159,7 +165,8 @@ impl Verifier<'_> {
         topic: TopicId,
         after: Position,
     ) -> Option<TopicDigest> {
-        let (page, list) = (DigestScope::MessagesAfter { topic, after }, DigestScope::Messages { topic });
+        let page = DigestScope::MessagesAfter { topic, after };
+        let list = DigestScope::Messages { topic };
         let DigestReply::Messages(mut digest) = self.page_or_list(member, entry, page, list).await? else {
             return None;
         };
@@ -167,7 +174,7 @@ impl Verifier<'_> {
         Some(digest)
     }
 
-    /// Older versions know no pages.
+    /// Requests a page, and falls back to the whole list, since older releases don't support pages.
     async fn page_or_list(
         &self,
         member: &Member,
@@ -186,7 +193,7 @@ impl Verifier<'_> {
         if *node == self.consensus.node() {
             return timeout(DIGEST_TIMEOUT, self.local_digests(request)).await.ok()?;
         }
-        // Sent in the same traffic class as forwarded writes.
+
         let peer = self.consensus.peers().connect(&member.peer, Some(*node), Channel::Forward);
         peer.ask(&request, DIGEST_TIMEOUT).await.ok()?
     }

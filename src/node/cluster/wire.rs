@@ -108,9 +108,9 @@ pub(crate) struct StatusReply {
     pub(super) status: Status,
     /// The time of the node's clock.
     pub(super) time: Option<Timestamp>,
-    /// The newest data [format](crate::state::FormatVersion) that it can read.
+    /// The newest data [format](crate::state::FormatVersion) that the node can read.
     pub(super) format: Option<u8>,
-    /// Its [health report](crate::control::report), as JSON.
+    /// The node's [health report](crate::control::report), as JSON.
     pub(super) report: Option<String>,
     pub(super) readings: Option<Readings>,
 }
@@ -129,12 +129,13 @@ impl Body for StatusReply {
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
-        /// Nothing is left after a field that can't be decoded.
+        /// Decodes the next field. A failure empties `rest`, so all later fields are `None` too.
         fn next<T: DeserializeOwned>(rest: &mut &[u8]) -> Option<T> {
             let (field, after) = decode_first(mem::take(rest)).ok()?;
             *rest = after;
             Some(field)
         }
+
         let (status, mut rest) = decode_first(bytes)?;
         Ok(Self {
             status,
@@ -175,7 +176,7 @@ pub(crate) enum DigestScope {
     Messages { topic: TopicId },
     /// A page of `Topics`, which is empty after the last one. Older versions don't respond.
     TopicsAfter { after: TopicId },
-    /// A page of `Messages`, likewise.
+    /// A page of `Messages`, which is empty after the last one. Older versions don't respond.
     MessagesAfter { topic: TopicId, after: Position },
 }
 
@@ -218,7 +219,7 @@ pub(crate) struct Stopping {
 /// Asks the leader how its webhook is doing. Older versions don't respond.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct AskWebhook {
-    /// The position of what it is to skip, if that is stuck.
+    /// The position of a message or gap that the webhook should skip if it is stuck there.
     pub(crate) skip: Option<Position>,
 }
 
@@ -228,7 +229,8 @@ pub(crate) struct Join {
     pub(crate) member: ClusterNode,
 }
 
-/// The same for an ephemeral node. The error names the nodes that are too old for one. Older versions don't respond.
+/// An empty node wants to join as an ephemeral node. The error lists the members that aren't known to support that.
+/// Older versions don't respond.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinEphemeral {
     pub(crate) member: ClusterNode,
@@ -277,11 +279,11 @@ pub(crate) struct StartingMember {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BootstrapPeer {
     pub(crate) member: ClusterNode,
-    /// Random for each process.
+    /// A random id of the node's process.
     pub(crate) instance: [u8; 16],
     /// Number of nodes that bootstrap the cluster.
     pub(crate) expected: u64,
-    /// The plan that it has promised, or collects promises for.
+    /// The plan that the node has promised, or collects promises for.
     pub(crate) plan: Option<Plan>,
 }
 
