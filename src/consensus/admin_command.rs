@@ -27,8 +27,8 @@ pub enum AdminCommand {
     /// Removes a node permanently, whether or not it is running.
     Remove {
         node: NodeId,
-        /// Even if fewer than a majority of the remaining voters respond. Then nothing can be written until enough of
-        /// them do.
+        /// Removes the node even if fewer than a majority of the remaining voters respond. Nothing can then be written
+        /// until enough of them do.
         force: bool,
     },
     /// Makes another voter the leader; without `to`, the one with the most entries.
@@ -54,7 +54,7 @@ pub enum AdminCommandRefused {
     QuorumAtRisk { node: NodeId, voters: usize, answering: usize },
     #[error("the cluster already has {VOTERS_MAX} voters")]
     VotersFull,
-    /// It lacks entries, or doesn't respond.
+    /// The node lags behind the leader's log, or doesn't respond.
     #[error("node {node} has not caught up with the leader")]
     NotCaughtUp { node: NodeId },
     /// Only a voter can be the leader, and an ephemeral node can't become one.
@@ -67,7 +67,7 @@ pub enum AdminCommandRefused {
     Busy,
 }
 
-/// Timeout for a change of the membership to be committed. The change continues after it.
+/// How long a command waits for a membership change to commit. The change itself continues after the timeout.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consensus {
@@ -79,6 +79,7 @@ impl Consensus {
         if !self.is_leader() {
             return Err(AdminCommandRefused::NotLeader);
         }
+
         match command {
             AdminCommand::Promote { node } => self.promote(node).await,
             AdminCommand::Remove { node, force } => self.remove(node, force).await,
@@ -96,11 +97,14 @@ impl Consensus {
         if self.is_ephemeral(node) {
             return Err(AdminCommandRefused::NotVoter { node });
         }
+
+        // The limit on voters is checked both before and after the wait, since the membership may change meanwhile.
         let changes = || promotion(node, &self.members(), Some(self.inner.node)).ok_or(AdminCommandRefused::VotersFull);
         changes()?;
         self.wait_for(|metrics| self.has_caught_up(metrics, node))
             .await
             .map_err(|()| AdminCommandRefused::NotCaughtUp { node })?;
+
         let mut member = self.members().get_node(&node).cloned().ok_or(AdminCommandRefused::UnknownNode { node })?;
         member.kind = NodeKind::Voter;
         let changes = [vec![ChangeMembers::SetNodes([(node, member)].into())], changes()?].concat();
@@ -114,6 +118,7 @@ impl Consensus {
             Err(_) if self.was_removed(node) => return Ok(()),
             role => role?,
         };
+
         if role == Role::Learner {
             self.change(ChangeMembers::RemoveNodes([node].into())).await?;
         } else {
@@ -121,17 +126,19 @@ impl Consensus {
             if rest.is_empty() {
                 return Err(AdminCommandRefused::LastVoter { node });
             }
+
             let started = RaftInstant::now();
             let responded =
                 |metrics: &Metrics, voter: &NodeId| self.responded_within(metrics, *voter, started.elapsed());
             let answering = |metrics: &Metrics| rest.iter().filter(|voter| responded(metrics, voter)).count();
-            // Only responses from now on count: a voter may have died since its last one. Without a majority of the
-            // rest the change would never end, and nothing else could be written meanwhile.
+            // Only responses from now on count, because a voter may have died since its last response. Without a
+            // majority of the remaining voters, the change would never complete, and would block all other writes.
             let has_quorum = self.wait_for(|metrics| answering(metrics) >= majority(rest.len())).await;
             if has_quorum.is_err() && !force {
                 let answering = answering(&self.inner.raft.metrics().borrow_watched());
                 return Err(AdminCommandRefused::QuorumAtRisk { node, voters: rest.len(), answering });
             }
+
             if node == self.inner.node {
                 // The next leader removes this node.
                 self.find_successor().await?;
@@ -140,6 +147,7 @@ impl Consensus {
             }
             self.change(ChangeMembers::RemoveVoters([node].into())).await?;
         }
+
         info!(node = node.get(), "removed by an operator");
         Ok(())
     }
@@ -151,11 +159,13 @@ impl Consensus {
             Some(to) => to,
             None => self.find_successor().await?,
         };
+
         let not_caught_up = AdminCommandRefused::NotCaughtUp { node: target };
-        // Check this before pausing proposals.
+        // Proposals are paused only once the target has nearly caught up.
         if self.wait_for(|metrics| self.has_caught_up(metrics, target)).await.is_err() {
             return Err(not_caught_up);
         }
+
         let (successor, paused) = self.catch_up(to).await.ok_or(not_caught_up)?;
         self.transfer_to(successor, "an operator has asked for it", Some(paused)).await;
         match self.leader() {
@@ -184,7 +194,7 @@ impl Consensus {
             && self.responded_within(metrics, node, self.contact_timeout())
     }
 
-    /// Waits for a condition that normally holds, or soon will.
+    /// Waits until a condition on Raft's metrics holds, for at most [`Self::contact_timeout`].
     async fn wait_for(&self, holds: impl Fn(&Metrics) -> bool + Send) -> Result<(), ()> {
         let held = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
         TypeConfig::timeout(self.contact_timeout(), held).await.ok().flatten().ok_or(())

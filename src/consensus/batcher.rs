@@ -16,13 +16,13 @@ const COMMANDS_MAX: usize = 1024;
 /// Size limit of a batch. A larger request is sent alone.
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// Requests that wait to be sent. Beyond this, callers wait to queue theirs.
+/// The capacity of the request queue. When the queue is full, callers wait.
 const QUEUE_MAX: usize = 16 * 1024;
 
-/// Bounds the wait of the first request while others keep arriving.
+/// How often [`coalesce`] yields at most, which bounds the delay of the first request while others keep arriving.
 const YIELDS_MAX: usize = 16;
 
-/// In bytes. A batch of this size is worth sending: larger ones cost no less per byte.
+/// The batch size at which [`coalesce`] stops waiting. Larger batches are no cheaper per byte.
 const TARGET_BYTES: usize = 64 * 1024;
 
 type Reply = oneshot::Sender<Result<Proposed, ProposeError>>;
@@ -45,8 +45,8 @@ impl<T> Request<T> {
 pub(crate) struct Batcher<T>(mpsc::Sender<Request<T>>);
 
 impl<T: Send + 'static> Batcher<T> {
-    /// The queue, and the task that empties it, which ends when every handle is gone. `send` is called for one batch after
-    /// another; up to `in_flight_max` of its futures run at a time.
+    /// Returns the queue, and the task that drains it until every handle is dropped. The task calls `send` for each
+    /// batch in order, and runs up to `in_flight_max` of the returned futures at a time.
     pub(crate) fn new<F>(
         in_flight_max: usize,
         send: impl Fn(Vec<EncodedCommand>, Vec<T>) -> F + Send,
@@ -62,7 +62,7 @@ impl<T: Send + 'static> Batcher<T> {
     pub(crate) async fn propose(&self, commands: Vec<EncodedCommand>, context: T) -> Result<Proposed, ProposeError> {
         let (reply, wait) = oneshot::channel();
         self.0.send(Request { commands, context, reply }).await.map_err(|_| ProposeError::Stopping)?;
-        // Dropped with the queue, so it was never sent.
+        // A closed channel means that the request was dropped with the queue, and so was never sent.
         wait.await.unwrap_or(Err(ProposeError::Stopping))
     }
 }
@@ -78,28 +78,31 @@ async fn run<T, F>(
     let mut carried_over = None;
     loop {
         let permit = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let Some(first) = (match carried_over.take() {
+        let first = match carried_over.take() {
             Some(request) => Some(request),
             None => queue.recv().await,
-        }) else {
-            return;
         };
+        let Some(first) = first else { return };
+
         coalesce(&queue, first.bytes()).await;
         let (mut batch, next) = gather(first, &mut queue);
         carried_over = next;
+
         // Drop requests whose caller timed out: it was told that the outcome is unknown, so don't write them now.
         batch.retain(|request| !request.reply.is_closed());
         if batch.is_empty() {
             continue;
         }
 
-        let (mut commands, mut contexts) = (Vec::new(), Vec::with_capacity(batch.len()));
+        let mut commands = Vec::new();
+        let mut contexts = Vec::with_capacity(batch.len());
         let mut callers = Callers(Vec::with_capacity(batch.len()));
         for request in batch {
             callers.0.push((request.commands.len(), request.reply));
             commands.extend(request.commands);
             contexts.push(request.context);
         }
+
         let sending = send(commands, contexts);
         tokio::spawn(async move {
             let result = sending.await;
@@ -111,7 +114,8 @@ async fn run<T, F>(
 
 /// Takes more queued requests, up to the limits of a batch. Returns the request that no longer fits separately.
 fn gather<T>(first: Request<T>, queue: &mut mpsc::Receiver<Request<T>>) -> (Vec<Request<T>>, Option<Request<T>>) {
-    let (mut count, mut bytes) = (first.commands.len(), first.bytes());
+    let mut count = first.commands.len();
+    let mut bytes = first.bytes();
     let mut batch = vec![first];
     while let Ok(request) = queue.try_recv() {
         count += request.commands.len();
@@ -133,6 +137,7 @@ impl Callers {
             Ok(Proposed { index, outcomes }) => (Ok(index), outcomes),
             Err(error) => (Err(error), Vec::new()),
         };
+
         let mut outcomes = outcomes.into_iter();
         for (count, reply) in self.0.drain(..) {
             let outcomes = outcomes.by_ref().take(count).collect();
@@ -142,7 +147,7 @@ impl Callers {
 }
 
 impl Drop for Callers {
-    /// Raft may have stopped with the batch in flight.
+    /// Tells any remaining callers that the outcome is unknown, since Raft may have stopped with the batch in flight.
     fn drop(&mut self) {
         self.respond(Err(ProposeError::Unknown));
     }
@@ -160,6 +165,7 @@ pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_bytes: usize) {
         if (waiting + 1) * first_bytes >= TARGET_BYTES {
             return;
         }
+
         yield_now().await;
         let before = std::mem::replace(&mut waiting, queue.len());
         if waiting <= before {

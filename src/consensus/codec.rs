@@ -31,12 +31,12 @@ pub(crate) fn encode<T: Serialize>(message: &T) -> Bytes {
     postcard::to_stdvec(message).expect("messages hold nothing that postcard can't write").into()
 }
 
-/// Ignores bytes after the message: a later version may have added them.
+/// Decodes a message. Trailing bytes are ignored, because a later version may have added fields.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_first(bytes).map(|(message, _)| message)
 }
 
-/// A message, and the bytes after it.
+/// Decodes the message at the start of `bytes`, and also returns the remaining bytes.
 pub(crate) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
     postcard::take_from_bytes(bytes).map_err(|error| CodecError(Some(error)))
 }
@@ -59,6 +59,7 @@ pub(super) fn encode_entry(entry: &RaftEntry) -> Bytes {
         EntryPayload::Normal(proposal) => (NORMAL, proposal.0.clone()),
         EntryPayload::Membership(membership) => (MEMBERSHIP, encode(membership)),
     };
+
     let mut bytes = BytesMut::with_capacity(HEADER_LEN + payload.len());
     bytes.put_u8(kind);
     bytes.put_u64(term);
@@ -72,6 +73,7 @@ pub(super) fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<RaftEntry> {
     let term = bytes.get(1..HEADER_LEN).and_then(|term| <[u8; 8]>::try_from(term).ok());
     let term = term.ok_or_else(|| io::Error::other(format!("entry {index} is too short")))?;
     let log_id = LogId { leader_id: u64::from_be_bytes(term).into(), index };
+
     let payload = bytes.slice(HEADER_LEN..);
     let payload = match bytes.first() {
         Some(&BLANK) => EntryPayload::Blank,

@@ -13,19 +13,22 @@ use super::transport::wire::{AnnounceReply, Expelled};
 use super::types::{Membership, NodeKind};
 use crate::domain::NodeId;
 
-/// A node may have heard nothing because it was cut off itself. So it leads for this long before it removes another.
+/// How long a node must have been the leader before it removes a silent node. Until then, the silence may mean that the
+/// leader itself was cut off.
 const LEADING_MIN: Duration = Duration::from_secs(10);
 
-/// How long a leave waits for those before it: dozens of nodes may leave at once, each with a flush of a slow disk.
-const TURN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request to leave waits for earlier membership changes. Dozens of nodes may leave at once, and each change
+/// may need a flush on a slow disk.
+const MEMBERSHIP_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// For how long each ephemeral node has been silent. Followers keep it too, so that a new leader doesn't count anew.
+/// Tracks how long each ephemeral node has been silent. Followers track this too, so that a new leader doesn't start
+/// counting from zero.
 #[derive(Debug)]
 pub(crate) struct Absences {
     timeout: Duration,
     /// Since when this node has been in contact with a majority as its leader, without a pause.
     leading_since: Option<Instant>,
-    /// When each was last heard from, or first seen as a member.
+    /// When each ephemeral node was last heard from, or first seen as a member.
     heard: BTreeMap<NodeId, Instant>,
 }
 
@@ -34,7 +37,8 @@ impl Absences {
         Self { timeout, leading_since: None, heard: BTreeMap::new() }
     }
 
-    /// Returns the nodes that this one is to remove now. `leads` is false after a pause, in which it could hear nothing.
+    /// Returns the ephemeral nodes that should be removed now. `leads` must be false after this process was paused,
+    /// since it could hear nothing during the pause.
     pub(super) fn observe(
         &mut self,
         members: &Membership,
@@ -42,15 +46,21 @@ impl Absences {
         now: Instant,
         last_contact: impl Fn(NodeId) -> Option<Instant>,
     ) -> BTreeSet<NodeId> {
-        self.leading_since = leads.then(|| self.leading_since.unwrap_or(now));
+        self.leading_since = if leads { self.leading_since.or(Some(now)) } else { None };
+
         let heard = |node: NodeId| {
             let before = self.heard.get(&node).copied().unwrap_or(now);
             (node, last_contact(node).map_or(before, |last| last.max(before)))
         };
         let ephemeral = members.nodes().filter(|(_, member)| member.kind == NodeKind::Ephemeral);
         self.heard = ephemeral.map(|(node, _)| heard(*node)).collect();
-        let may_judge = self.leading_since.is_some_and(|since| now - since >= self.timeout.min(LEADING_MIN));
-        self.heard.iter().filter(|(_, at)| may_judge && now - **at >= self.timeout).map(|(node, _)| *node).collect()
+
+        let has_led_long_enough = self.leading_since.is_some_and(|since| now - since >= self.timeout.min(LEADING_MIN));
+        self.heard
+            .iter()
+            .filter(|(_, at)| has_led_long_enough && now - **at >= self.timeout)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -60,12 +70,14 @@ impl Consensus {
         self.kind_of(node) == Some(NodeKind::Ephemeral)
     }
 
-    /// Removes an ephemeral node that is about to stop. Any other stays, and gets [`AnnounceReply::Done`].
+    /// Removes an ephemeral node that is about to stop. A node of any other kind stays a member, and gets
+    /// [`AnnounceReply::Done`].
     pub(crate) async fn let_leave(&self, node: NodeId) -> AnnounceReply {
-        // The request waits here, since the node may have stopped by its turn, and then can't ask again.
-        let Ok(turn) = timeout(TURN_TIMEOUT, self.inner.changing.lock()).await else {
+        // The request waits for the lock instead of failing, because the node may stop before it could retry.
+        let Ok(guard) = timeout(MEMBERSHIP_LOCK_TIMEOUT, self.inner.membership_lock.lock()).await else {
             return AnnounceReply::NotLeader { leader: self.other_leader() };
         };
+
         if self.was_removed(node) {
             return AnnounceReply::Expelled(Expelled::Removed);
         }
@@ -75,7 +87,8 @@ impl Consensus {
         if !self.is_ephemeral(node) {
             return AnnounceReply::Done;
         }
-        match self.change_in_turn(ChangeMembers::RemoveNodes([node].into()), turn).await {
+
+        match self.change_members_locked(ChangeMembers::RemoveNodes([node].into()), guard).await {
             Change::Done => {
                 info!(peer = node.get(), "an ephemeral node has left");
                 AnnounceReply::Expelled(Expelled::Removed)
@@ -91,9 +104,11 @@ impl Consensus {
         if absent.is_empty() {
             return;
         }
+
         // The users of a lost node keep their presence until they have had their grace period.
         let with_users: BTreeSet<NodeId> = self.replica().read(|machine| machine.nodes_with_presence().collect());
         absent.retain(|node| !with_users.contains(node));
+
         if !absent.is_empty()
             && matches!(self.change_members(ChangeMembers::RemoveNodes(absent.clone())).await, Change::Done)
         {

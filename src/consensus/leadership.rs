@@ -23,7 +23,7 @@ pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a successor to receive the backlog: a few entries of several megabytes, over a saturated link.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-const LOCK: &str = "nothing panics under these locks";
+const NOT_POISONED: &str = "nothing panics under these locks";
 
 /// What this node knows about the leader and the commit index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Consensus {
             is_only_voter(metrics)
                 || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < self.contact_timeout())
         } else {
-            self.inner.last_append.lock().expect(LOCK).elapsed() < self.contact_timeout()
+            self.inner.last_append.lock().expect(NOT_POISONED).elapsed() < self.contact_timeout()
         };
         in_contact.then_some(leader)
     }
@@ -125,7 +125,7 @@ impl Consensus {
     pub(crate) async fn leadership_changed(&self, known: &Leadership) -> bool {
         let differs = |leader, term| (leader, term) != (known.leader, known.term);
         let _ = self.inner.leader_and_term.clone().wait_for(|(leader, term)| differs(*leader, *term)).await;
-        // The full metrics follow in a moment.
+        // openraft updates its full metrics slightly later, so wait for them too.
         self.wait(|now| now.stopped || differs(now.leader, now.term)).await
     }
 
@@ -151,17 +151,21 @@ impl Consensus {
         }
     }
 
-    /// As [`Self::transfer_leadership`]. This node is leaving, so it doesn't require that its successor catches up.
+    /// Transfers leadership because this node is leaving or its disk doesn't work. The transfer goes ahead even if no
+    /// successor catches up in time.
     pub(super) async fn step_down(&self) {
         // Without a working disk, proposals never complete.
         let ready = if self.can_store() { self.catch_up(None).await } else { None };
         let (successor, paused) = ready.unzip();
         let successor = successor.or_else(|| self.successor(&self.inner.raft.metrics().borrow_watched()));
+
         if let Some(successor) = successor {
-            let reason = match () {
-                () if self.is_disk_full() => "the disk is full",
-                () if self.is_disk_stalled() => "the disk is stalled",
-                () => "this node is leaving",
+            let reason = if self.is_disk_full() {
+                "the disk is full"
+            } else if self.is_disk_stalled() {
+                "the disk is stalled"
+            } else {
+                "this node is leaving"
             };
             self.transfer_to(successor, reason, paused).await;
         }
@@ -176,6 +180,7 @@ impl Consensus {
             let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&successor)?);
             (matched.map(|matched| matched.index) >= metrics.last_log_index).then_some(successor)
         };
+
         let caught_up = async {
             let paused = self.inner.proposer.pause().await;
             Some((self.wait_for_metrics(ready).await?, paused))
@@ -189,21 +194,24 @@ impl Consensus {
         info!("handing leadership to node {successor}, because {reason}");
         let term = self.leadership().term;
         self.record_transfer(term);
-        *self.inner.resigned_at.lock().expect(LOCK) = Some(RaftInstant::now());
+        *self.inner.resigned_at.lock().expect(NOT_POISONED) = Some(RaftInstant::now());
         self.update_candidacy();
+
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
             // The proposals that have waited learn at once that they must go to the successor.
             self.inner.proposer.resign(term);
             drop(paused);
+
             let elsewhere = self.wait(|now| now.stopped || now.leader.is_some_and(|leader| leader != self.inner.node));
             let _ = TypeConfig::timeout(MAJORITY_TIMEOUT, elsewhere).await;
         }
     }
 
-    /// Tells openraft whether this node may start an election: not while it can't store, nor while its successor has time to
-    /// take over. openraft would give that one only an election timeout, which two slow flushes outlast.
+    /// Tells openraft whether this node may start an election. It may not while its disk is full or stalled, or while
+    /// its successor still has time to take over. openraft would give the successor only one election timeout, which
+    /// two slow flushes can exceed.
     pub(super) fn update_candidacy(&self) {
-        let resigned_at = *self.inner.resigned_at.lock().expect(LOCK);
+        let resigned_at = *self.inner.resigned_at.lock().expect(NOT_POISONED);
         let hands_over = self.is_leader() && resigned_at.is_some_and(|at| at.elapsed() < MAJORITY_TIMEOUT);
         self.inner.raft.runtime_config().elect(self.can_store() && !hands_over);
     }

@@ -4,8 +4,9 @@
 //! and becomes a learner; once it has caught up, the leader makes it a voter, as long as there are fewer than
 //! [`VOTERS_MAX`]. A node that has left the membership can never rejoin under its id.
 //!
-//! A node that has caught up replaces its *former selves*: the older members at its address, whose disks were lost. It replaces a
-//! voter only by taking over the vote. An ephemeral node replaces only its like, since containers get the addresses of any others.
+//! A node that has caught up replaces its *predecessors*: older members with the same address, whose disks were lost.
+//! It replaces a voter only by becoming a voter itself. An ephemeral node replaces only other ephemeral nodes, since a
+//! container may be given the address of any other node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,7 +28,8 @@ use crate::domain::NodeId;
 use crate::rpc::{Channel, Sighting};
 use crate::state::log::{Command, Reply};
 
-/// More voters make every publish wait for more disks; add learners to scale reads.
+/// The maximum number of voters. More voters would make every publish wait for more disks. Learners scale reads
+/// instead.
 pub const VOTERS_MAX: usize = 5;
 
 /// Maximum lag, in entries, at which a learner is promoted to voter. It closes such a gap quickly.
@@ -51,11 +53,13 @@ pub(super) enum Change {
 impl Consensus {
     /// Allocates a never-used id for an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
-        // It could give the new node no snapshot, and as one of two it would neither start nor be backed up.
+        // A sole member with a damaged store admits no node. It couldn't send a snapshot, and as one of two members it
+        // could neither restart nor be backed up.
         let needs_snapshot = self.inner.log.state().purged.is_some();
         if needs_snapshot && self.members().nodes().count() == 1 && self.inner.replica.damage().is_some() {
             return JoinReply::NotLeader { leader: None };
         }
+
         let allocate_id = Command::AllotNode.encode();
         match self.replicate(vec![allocate_id]).await {
             Ok(proposed) => match proposed.outcomes.first() {
@@ -75,7 +79,10 @@ impl Consensus {
     /// The peer address of the leader, if it is another node.
     pub(super) fn other_leader(&self) -> Option<String> {
         let (node, member) = self.leader()?;
-        (node != self.inner.node).then(|| self.inner.peers.address(node).unwrap_or(member.peer))
+        if node == self.inner.node {
+            return None;
+        }
+        Some(self.inner.peers.address(node).unwrap_or(member.peer))
     }
 
     /// Records the addresses of a node; one that isn't a member yet becomes a learner. A former member is told to stop
@@ -88,11 +95,14 @@ impl Consensus {
         if self.was_removed(node) {
             return AnnounceReply::Expelled(Expelled::Removed);
         }
+
         let is_leader = self.is_leader();
         if !is_leader && self.has_leader_contact() {
             return AnnounceReply::NotLeader { leader: self.other_leader() };
         }
-        let (members, peers) = (self.members(), &self.inner.peers);
+
+        let members = self.members();
+        let peers = &self.inner.peers;
         let known = members.get_node(&node);
         if let Some(known) = known {
             let before = peers.address(node).unwrap_or_else(|| known.peer.clone());
@@ -104,7 +114,9 @@ impl Consensus {
         if !is_leader {
             return AnnounceReply::NotLeader { leader: None };
         }
-        // An operator may have promoted it since it joined, or changed its settings.
+
+        // A known member keeps its kind, since an operator may have promoted it or changed its settings after it
+        // joined.
         member.kind = known.map_or(member.kind, |known| known.kind);
         let change = match known {
             Some(known) if *known == member => return AnnounceReply::Done,
@@ -114,6 +126,7 @@ impl Consensus {
             Some(_) => ChangeMembers::SetNodes([(node, member.clone())].into()),
             None => ChangeMembers::AddNodes([(node, member.clone())].into()),
         };
+
         match self.change_members(change).await {
             Change::Done => {
                 info!(node = node.get(), peer = member.peer, "node announced its address");
@@ -129,6 +142,7 @@ impl Consensus {
         let metrics = self.inner.raft.metrics();
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             checks.tick().await;
             let members = self.members();
@@ -137,6 +151,7 @@ impl Consensus {
             if !self.is_leader() && self.has_leader_contact() {
                 self.inner.peers.forget_moved();
             }
+
             let next = next_change(&metrics.borrow_watched());
             if let Some((description, change)) = next
                 && matches!(self.change_members(change).await, Change::Done)
@@ -148,14 +163,14 @@ impl Consensus {
 
     pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, RaftNode>) -> Change {
         // openraft would refuse a second change and log an error, but it is normal that several nodes join at once.
-        let Ok(turn) = self.inner.changing.try_lock() else { return Change::Retry };
-        self.change_in_turn(change, turn).await
+        let Ok(guard) = self.inner.membership_lock.try_lock() else { return Change::Retry };
+        self.change_members_locked(change, guard).await
     }
 
-    pub(super) async fn change_in_turn(
+    pub(super) async fn change_members_locked(
         &self,
         change: ChangeMembers<NodeId, RaftNode>,
-        _turn: MutexGuard<'_, ()>,
+        _guard: MutexGuard<'_, ()>,
     ) -> Change {
         // openraft also refuses a change until a new leader has committed an entry.
         let may_change = |metrics: &Metrics| {
@@ -166,6 +181,7 @@ impl Consensus {
         let Ok(Some(())) = TypeConfig::timeout(MAJORITY_TIMEOUT, self.wait_for_metrics(may_change)).await else {
             return Change::Retry;
         };
+
         match self.inner.raft.change_membership(change, false).await {
             Ok(_) => Change::Done,
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Change::NotLeader,
@@ -185,8 +201,11 @@ impl Consensus {
     pub(crate) fn awaits_vote(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (members, node) = (metrics.committed_membership_config.membership(), self.inner.node);
-        members.get_node(&node).is_none() || is_joint(members) || is_due(node, members, metrics.current_leader)
+        let members = metrics.committed_membership_config.membership();
+        let node = self.inner.node;
+        members.get_node(&node).is_none()
+            || is_joint(members)
+            || awaits_promotion(node, members, metrics.current_leader)
     }
 
     /// Whether the voters are being changed, or will be for a learner that `is_up`. Until the change is complete, it needs a
@@ -197,18 +216,22 @@ impl Consensus {
         let members = metrics.committed_membership_config.membership();
         metrics.membership_config != metrics.committed_membership_config
             || is_joint(members)
-            || members.non_write_voter_ids().any(|node| is_up(node) && is_due(node, members, metrics.current_leader))
+            || members
+                .non_write_voter_ids()
+                .any(|node| is_up(node) && awaits_promotion(node, members, metrics.current_leader))
     }
 
     /// The recent sightings of other clusters, while this node is the only member of its own.
     pub(crate) fn other_clusters(&self) -> Vec<(Sighting, Uuid)> {
         let mut sightings = self.inner.peers.local().last_contact.sightings();
-        sightings.retain(|_| self.is_sole_member());
+        if !sightings.is_empty() && !self.is_sole_member() {
+            sightings.clear();
+        }
         sightings
     }
 
-    /// Whether this node runs alone although it is meant to be a member of another cluster. It must take no writes then, since
-    /// the clients of that cluster would take its acknowledgements for theirs.
+    /// Whether this node runs alone although it is meant to be a member of another cluster. It must then reject writes,
+    /// because that cluster's clients would believe that their cluster had stored them.
     pub(crate) fn has_second_cluster(&self) -> bool {
         self.other_clusters().iter().any(|(sighting, _)| !matches!(sighting, Sighting::ReusedSeed(_)))
     }
@@ -217,7 +240,7 @@ impl Consensus {
         self.members().nodes().map(|(id, _)| *id).eq([self.inner.node])
     }
 
-    /// Whether this was a member and left. That never changes, so any node can tell.
+    /// Whether `node` was a member and has been removed. Removal is permanent, so a follower can answer this too.
     pub(super) fn was_removed(&self, node: NodeId) -> bool {
         self.inner.replica.read_state(|state| state.departed.contains(&node))
     }
@@ -233,7 +256,7 @@ impl Consensus {
         self.inner.peers.address(node).or_else(listed)
     }
 
-    /// `None` if it is no member, as far as this node knows.
+    /// The kind of a member, or `None` if `node` is not a member as far as this node knows.
     pub(crate) fn kind_of(&self, node: NodeId) -> Option<NodeKind> {
         let metrics = self.inner.raft.metrics();
         metrics.borrow_watched().membership_config.membership().get_node(&node).map(|member| member.kind)
@@ -254,20 +277,21 @@ pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, no
     if before == now {
         return None;
     }
+
     let before = peers.connect(before, Some(node), Channel::Status);
     let peer = before.ask(&Identify, IDENTIFY_TIMEOUT).await.ok()?;
-    // It is the same process if both addresses lead to it.
+    // If the process at the old address advertises the new address, both addresses lead to the same process.
     (peer != now).then_some(Expelled::Doubled { address: peer })
 }
 
-/// Whether a learner has moved to an address at which another member is still listed. It waits until that one has announced its
-/// own: two members at one address mean that the learner [replaces](former_selves) the other. An ephemeral node would only join
-/// anew, and replaces no other.
+/// Whether a learner has moved to an address at which another member is still listed. The move must wait until that
+/// member has announced its own new address, because the learner could otherwise [replace](predecessors) it. Ephemeral
+/// nodes are exempt: they replace no permanent member, and simply rejoin if they are replaced.
 fn learner_address_conflicts(members: &Membership, node: NodeId, now: &RaftNode) -> bool {
-    let lasts = |member: &RaftNode| member.kind != NodeKind::Ephemeral;
+    let is_permanent = |member: &RaftNode| member.kind != NodeKind::Ephemeral;
     members.non_write_voter_ids().any(|learner| learner == node)
-        && lasts(now)
-        && members.nodes().any(|(other, member)| *other != node && lasts(member) && member.peer == now.peer)
+        && is_permanent(now)
+        && members.nodes().any(|(other, member)| *other != node && is_permanent(member) && member.peer == now.peer)
 }
 
 /// The next change to make, if this node is the leader and no other change is in progress.
@@ -277,6 +301,7 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
     if metrics.membership_config != metrics.committed_membership_config {
         return None;
     }
+
     let membership = metrics.membership_config.membership();
     if is_joint(membership) {
         // A previous leader began this change. Until it is complete, each decision needs the old majority as well. Any
@@ -284,19 +309,23 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
         return Some(("completed a change of voters that a previous leader began".into(), nothing));
     }
+
     let caught_up = |node: &NodeId| {
         let matched = replication.get(node).and_then(Option::as_ref).map(|matched| matched.index);
         matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
     };
     membership.non_write_voter_ids().filter(caught_up).find_map(|learner| {
         let leader = Some(metrics.id);
-        if is_due(learner, membership, leader) {
+        if awaits_promotion(learner, membership, leader) {
             let changes = promotion(learner, membership, leader)?;
             return Some((format!("learner {learner} became a voter"), ChangeMembers::Batch(changes)));
         }
-        let (_, replaced) = former_selves(learner, membership, leader);
-        let description = || format!("learner {learner} has replaced its former self");
-        (!replaced.is_empty()).then(|| (description(), ChangeMembers::RemoveNodes(replaced)))
+
+        let (_, replaced) = predecessors(learner, membership, leader);
+        if replaced.is_empty() {
+            return None;
+        }
+        Some((format!("learner {learner} has replaced its former self"), ChangeMembers::RemoveNodes(replaced)))
     })
 }
 
@@ -305,23 +334,25 @@ fn is_joint(membership: &Membership) -> bool {
 }
 
 /// Whether a node is a learner that the leader will promote once it has caught up.
-fn is_due(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> bool {
+fn awaits_promotion(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> bool {
     membership.non_write_voter_ids().any(|learner| learner == node)
         && membership.get_node(&node).is_some_and(|member| member.kind == NodeKind::Voter)
         && promotion(node, membership, leader).is_some()
 }
 
-/// The changes that make a learner a voter in place of its former selves. `None` if there would be more than [`VOTERS_MAX`].
+/// The changes that promote a learner to voter and remove its [`predecessors`]. Returns `None` if there would be more
+/// than [`VOTERS_MAX`] voters.
 pub(super) fn promotion(
     learner: NodeId,
     membership: &Membership,
     leader: Option<NodeId>,
 ) -> Option<Vec<ChangeMembers<NodeId, RaftNode>>> {
     // A removed voter leaves the membership when the change is complete; a learner can leave at once.
-    let (old_voters, old_learners) = former_selves(learner, membership, leader);
+    let (old_voters, old_learners) = predecessors(learner, membership, leader);
     if membership.voter_ids().count() - old_voters.len() >= VOTERS_MAX {
         return None;
     }
+
     let mut changes = vec![ChangeMembers::AddVoterIds(BTreeSet::from([learner]))];
     if !old_voters.is_empty() {
         changes.push(ChangeMembers::RemoveVoters(old_voters));
@@ -332,12 +363,9 @@ pub(super) fn promotion(
     Some(changes)
 }
 
-/// The voters and the learners that a node may replace. Only older ones: a dead node still seems to have caught up for a while.
-fn former_selves(
-    node: NodeId,
-    membership: &Membership,
-    leader: Option<NodeId>,
-) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+/// The voters and the learners that `node` may replace because they have its address. Only members with lower ids
+/// count: a dead node still appears caught up for a while, and must not replace its successor.
+fn predecessors(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
     let Some(own) = membership.get_node(&node) else { return Default::default() };
     let may_replace = |other: &RaftNode| own.kind != NodeKind::Ephemeral || other.kind == NodeKind::Ephemeral;
     membership

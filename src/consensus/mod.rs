@@ -71,7 +71,7 @@ pub(crate) use self::disk::rescue::{Loss, Rescue};
 pub use self::disk::snapshot::SnapshotError;
 use self::disk::state_machine::StateMachine;
 pub use self::disk::upkeep::CompactionError;
-use self::disk::upkeep::Keeper;
+use self::disk::upkeep::MaintenanceLoop;
 pub(crate) use self::ephemeral::Absences;
 pub use self::leadership::Leadership;
 pub use self::membership::VOTERS_MAX;
@@ -158,11 +158,11 @@ struct Inner {
     /// Held while a snapshot is fetched and installed.
     installing: tokio::sync::Mutex<()>,
     /// Held while the membership is changed.
-    changing: tokio::sync::Mutex<()>,
+    membership_lock: tokio::sync::Mutex<()>,
     /// When this node last accepted an append of the leader.
     last_append: Mutex<RaftInstant>,
     round_trips: Mutex<RoundTrips>,
-    /// The last term whose leader has asked for a transfer.
+    /// The last term whose leader has begun a leadership transfer.
     transferred_term: AtomicU64,
     /// When this node last began to hand over its leadership.
     resigned_at: Mutex<Option<RaftInstant>>,
@@ -174,7 +174,7 @@ pub enum Role {
     Leader,
     /// A voter that is not the leader.
     Follower,
-    /// Has all the data, but no vote.
+    /// A member that has all the data, but no vote.
     Learner,
 }
 
@@ -206,10 +206,12 @@ impl Consensus {
             export_dir,
             incoming_dir,
         } = options;
+
         let config = options::config(cluster, timing).map_err(|error| StartError::Timing(error.to_string()))?;
         let Recovered { log, store, machine, checkpoint_meta } = recovered;
         let replica = Replica::new(machine, checkpoint_meta, store);
         std::fs::create_dir_all(&export_dir).map_err(StartError::Exports)?;
+
         let exports = SnapshotExports::default();
         let clock = LogClock::new(replica.clone());
         let piggyback = Piggyback::default();
@@ -223,6 +225,7 @@ impl Consensus {
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
+
         let backoff = ElectionBackoff::new(timing.election_min);
         let entries = LogStorage::new(log.clone(), backoff.clone());
         let machine = StateMachine::new(
@@ -236,6 +239,9 @@ impl Consensus {
         let raft = Raft::new(node, Arc::new(config), network, entries.clone(), machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
+
+        // If this node's address has changed, make sure that no other process still runs under its id before it starts
+        // elections.
         let before = membership::members(&raft).get_node(&node).cloned();
         if let Some(before) = before
             && let Some(duplicate) = membership::find_duplicate(&peers, node, &before.peer, &member.peer).await
@@ -244,6 +250,7 @@ impl Consensus {
             return Err(StartError::Expelled(duplicate));
         }
         raft.runtime_config().elect(true);
+
         let (leaders, leader_and_term) = watch::channel((None, 0));
         tasks.spawn("leader changes", leadership::publish_leaders(raft.clone(), leaders));
         let now = clock.clone();
@@ -269,26 +276,30 @@ impl Consensus {
             incoming_dir,
             timing,
             installing: tokio::sync::Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
+            membership_lock: tokio::sync::Mutex::default(),
             last_append: Mutex::new(RaftInstant::now()),
             round_trips: Mutex::default(),
             transferred_term: AtomicU64::default(),
             resigned_at: Mutex::default(),
         };
         let consensus = Self { inner: Arc::new(inner) };
+
         if let Some(initial_members) = initial_members {
-            // Each of them may do this, as long as all use the same list. It does nothing if the log has entries.
+            // Every initial member may initialize the cluster, as long as all use the same list. The call does nothing
+            // if the log has entries.
             let members = initial_members.into_iter().map(|(node, member)| (node, RaftNode::from(member)));
             let _ = raft.initialize(members.collect::<BTreeMap<_, _>>()).await;
         }
+
         tasks.spawn("membership", consensus.clone().manage_membership());
         tasks.spawn("elections", consensus.clone().watch_elections(backoff));
         tasks.spawn("late replies", consensus.clone().tolerate_late_replies(late_replies));
+
         let stop = tasks.stop.clone();
         tasks.spawn_graceful("disk watcher", consensus.clone().watch_disk(stop.clone()));
-        let keeper = Keeper::new(consensus.clone(), checkpoint, erasure.within);
+        let maintenance = MaintenanceLoop::new(consensus.clone(), checkpoint, erasure.within);
         tasks.spawn_graceful("checkpoints", async move {
-            let ended = keeper.run(stop.clone()).await;
+            let ended = maintenance.run(stop.clone()).await;
             if let Err(error) = ended
                 && !(stop.is_cancelled() && matches!(error, CompactionError::Stopped))
             {
@@ -313,7 +324,7 @@ impl Consensus {
         commands: Vec<EncodedCommand>,
         term: Option<u64>,
     ) -> Result<types::Proposed, ProposeError> {
-        // Without a working disk, the proposal would wait for one.
+        // With a full or stalled disk, the proposal would wait indefinitely.
         if !self.can_store() || self.has_second_cluster() {
             return Err(ProposeError::NotLeader);
         }
@@ -377,16 +388,22 @@ impl Consensus {
         self.leadership_and_members().1.into_iter().map(|(id, addresses, _, role)| (id, addresses, role)).collect()
     }
 
-    /// The leadership and the [members](Self::members_with_roles) at one moment, so that the leader is that of the term.
+    /// Reads the leadership and the [members](Self::members_with_roles) atomically, so that the reported leader belongs
+    /// to the reported term.
     pub(crate) fn leadership_and_members(&self) -> (Leadership, Vec<(NodeId, ClusterNode, NodeKind, Role)>) {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let leader = self.leader_in_contact(&metrics);
-        let role = |node: NodeId| match () {
-            () if leader == Some(node) => Role::Leader,
-            () if membership.voter_ids().any(|voter| voter == node) => Role::Follower,
-            () => Role::Learner,
+
+        let role = |node: NodeId| {
+            if leader == Some(node) {
+                Role::Leader
+            } else if membership.voter_ids().any(|voter| voter == node) {
+                Role::Follower
+            } else {
+                Role::Learner
+            }
         };
         let members = membership.nodes().map(|(node, member)| (*node, member.into(), member.kind, role(*node)));
         (Leadership::from(&*metrics), members.collect())
@@ -394,8 +411,8 @@ impl Consensus {
 
     /// Waits until the entries that were on disk at the start are known to be committed, and applied.
     pub async fn recovered(&self) {
-        // Not openraft's `wait_for_recovery`: that waits until all entries are committed, and under load a follower's last
-        // one never is.
+        // openraft's `wait_for_recovery` doesn't fit here. It waits until all entries are committed, and under load a
+        // follower's last entry never is.
         let on_disk = self.inner.log.state().last().map(LogIndex::get);
         self.wait(|now| now.stopped || (now.committed.is_some() && now.committed >= on_disk.min(now.last))).await;
     }
@@ -427,7 +444,8 @@ impl Consensus {
     /// # Errors
     /// See [`SnapshotError`].
     pub async fn back_up(&self) -> Result<std::fs::File, SnapshotError> {
-        let (export, dir) = (self.export().await?, self.inner.export_dir.clone());
+        let export = self.export().await?;
+        let dir = self.inner.export_dir.clone();
         let write = move || {
             let mut file = tempfile::tempfile_in(dir)?;
             export.write_to(&mut file)?;
@@ -437,31 +455,34 @@ impl Consensus {
         task::spawn_blocking(write).await.expect("an export never panics")
     }
 
-    /// Everything that is applied here. Needs no disk space but that of a checkpoint.
+    /// Exports everything that this node has applied. It needs disk space only for a checkpoint.
     pub(crate) async fn export(&self) -> Result<VirtualExport, SnapshotError> {
         let replica = &self.inner.replica;
         if !self.checkpoint(replica.read_state(|state| state.applied)).await {
             let why = "the newest messages can't be saved first: the disk is full or stalled";
             return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
         }
+
         Ok(disk::exports::export(replica).await?.1)
     }
 
-    /// After [`Self::export`] has found damage: what is intact, and what is left out.
+    /// Exports the intact data after [`Self::export`] has found damage, and lists what was left out.
     pub(crate) async fn export_intact(&self) -> Result<(VirtualExport, Vec<LeftOut>), SnapshotError> {
         Ok(disk::exports::export_intact(&self.inner.replica).await?)
     }
 
-    /// Takes a checkpoint if the store doesn't hold everything up to `min_id`, which is applied. Goes through Raft, so
-    /// the node stops if its store can't be written. `false` if there is no room for it, or it takes too long.
+    /// Takes a checkpoint unless the store already includes the applied entry `min_id`. The checkpoint goes through
+    /// Raft, so the node stops if its store can't be written. Returns `false` if there is no room for a checkpoint, it
+    /// takes too long, or Raft has stopped.
     async fn checkpoint(&self, min_id: Option<LogId>) -> bool {
         let Inner { raft, replica, .. } = &*self.inner;
         let deadline = tokio::time::Instant::now() + CHECKPOINT_TIMEOUT;
-        // openraft ignores a trigger while it takes a snapshot, which may be older.
+        // The trigger is repeated, because openraft ignores it while building a snapshot, which may be too old.
         while replica.last_checkpoint().applied < min_id {
             if !self.can_store() || !disk::checkpoint::has_room(replica).await || deadline.elapsed() > Duration::ZERO {
                 return false;
             }
+
             if raft.trigger().snapshot().await.is_err() {
                 return false;
             }

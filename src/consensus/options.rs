@@ -17,10 +17,11 @@ use crate::state::{DedupWindow, Quotas};
 pub struct Timing {
     /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that has received nothing for `election_max` waits for a random time between the two and then starts an
-    /// election; a leader that no majority has answered for `election_max` stops accepting writes.
+    /// The lower bound of the election timeout. A follower that has received nothing for `election_max` waits for a
+    /// random time between the two bounds, and then starts an election. A leader that no majority has answered for
+    /// `election_max` stops accepting writes.
     pub election_min: Duration,
-    /// See [`Self::election_min`].
+    /// The upper bound of the election timeout. See [`Self::election_min`].
     pub election_max: Duration,
 }
 
@@ -69,7 +70,7 @@ pub(super) fn config(cluster: Uuid, timing: Timing) -> Result<Config, openraft::
         // (openraft #2080).
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(millis(timing.election_max * 3)),
-        // Enabled once it is known that no other process votes as this node.
+        // Elections are enabled later, once it is known that no other process votes as this node.
         enable_elect: false,
         // Checkpoints decide when there is a snapshot and how far the log is purged.
         snapshot_policy: SnapshotPolicy::Never,

@@ -43,8 +43,10 @@ impl Proposer {
         dedup_window: DedupWindow,
         quotas: Quotas,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let (gate, resigned_term) = (Arc::<RwLock<()>>::default(), Arc::<AtomicU64>::default());
+        let gate = Arc::<RwLock<()>>::default();
+        let resigned_term = Arc::<AtomicU64>::default();
         let shared = (raft, gate.clone(), resigned_term.clone());
+
         let propose = move |commands: Vec<EncodedCommand>, terms: Vec<Option<u64>>| {
             // One outdated request fails its whole batch. That is rare, and the other callers retry.
             let term = terms.into_iter().flatten().min();
@@ -52,13 +54,15 @@ impl Proposer {
             let (raft, gate, resigned_term) = shared.clone();
             async move {
                 let _guard = gate.read().await;
-                // Raft would refuse it too, but only after it has flushed its vote. By then the caller may have given up.
+                // Raft would reject the proposal too, but only after flushing its vote. By then the caller may have
+                // given up.
                 if !leads_after(&raft, resigned_term.load(Ordering::Relaxed)) {
                     return Err(ProposeError::NotLeader);
                 }
                 write(&raft, Proposal(encoded_entry), term).await
             }
         };
+
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
         (Self { batcher, commit_latency: DurationHistogram::default(), gate, resigned_term }, batching)
     }

@@ -1,4 +1,4 @@
-//! Tells those who hold a credential that it may have been revoked, and nobody else.
+//! Notifies the holders of a credential that it may have been revoked, without waking the holders of other credentials.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -10,10 +10,12 @@ use futures_util::task::AtomicWaker;
 
 use crate::domain::{RevocationTarget, TokenIdentity, lookup_hash};
 
-/// Stands in for the name of a token that has none. Only the removal of its key revokes it.
+/// The key under which a token without a subject, id or ticket is watched. Only the removal of its signing key revokes
+/// such a token.
 const NAMELESS: u64 = 0;
 
-/// Signals by the hash of each subject, token id and ticket that they watch, and by their address.
+/// The registered signals. The key is the hash of a watched subject, token id or ticket, followed by the signal's
+/// memory address to make it unique.
 type Signals = BTreeMap<(u64, usize), Arc<RevocationSignal>>;
 
 #[derive(Debug, Default)]
@@ -26,7 +28,7 @@ pub(crate) struct RevocationSignal {
     waker: AtomicWaker,
 }
 
-/// Keeps a signal connected until it is dropped.
+/// Keeps a [`RevocationSignal`] registered until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct RevocationWatch {
     pub(crate) signal: Arc<RevocationSignal>,
@@ -35,11 +37,16 @@ pub(crate) struct RevocationWatch {
 }
 
 impl RevocationWatchers {
-    /// The signal begins set: the credential may have been revoked since it was checked.
+    /// Registers a signal for a credential. The signal is initially set, because the credential may have been revoked
+    /// since it was checked.
     pub(super) fn watch(self: &Arc<Self>, identity: &TokenIdentity) -> RevocationWatch {
         let TokenIdentity { subject, token, ticket, issued_at: _ } = identity;
         let names = [subject, token].into_iter().flatten().map(lookup_hash).chain(ticket.map(lookup_hash));
-        let names = Some(names.collect::<Box<_>>()).filter(|names| !names.is_empty()).unwrap_or([NAMELESS].into());
+        let mut names: Box<[u64]> = names.collect();
+        if names.is_empty() {
+            names = Box::new([NAMELESS]);
+        }
+
         let signal = Arc::new(RevocationSignal { is_set: AtomicBool::new(true), waker: AtomicWaker::new() });
         let watch = RevocationWatch { signal, watchers: Arc::clone(self), names };
         self.lock().extend(watch.keys().map(|key| (key, Arc::clone(&watch.signal))));
@@ -51,11 +58,15 @@ impl RevocationWatchers {
             RevocationTarget::Token(name) | RevocationTarget::Subject(name) => lookup_hash(name),
             RevocationTarget::Ticket(ticket) => lookup_hash(ticket),
         };
-        self.lock().range((name, 0)..=(name, usize::MAX)).for_each(|(_, signal)| signal.set());
+        for (_, signal) in self.lock().range((name, 0)..=(name, usize::MAX)) {
+            signal.set();
+        }
     }
 
     pub(super) fn signal_all(&self) {
-        self.lock().values().for_each(|signal| signal.set());
+        for signal in self.lock().values() {
+            signal.set();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Signals> {
@@ -68,12 +79,12 @@ impl RevocationSignal {
         self.is_set.load(Ordering::SeqCst)
     }
 
-    /// Call it before the credential is checked, so that a revocation during the check isn't missed.
+    /// Clears the signal. Call this before checking the credential, so that a revocation during the check isn't missed.
     pub(crate) fn clear(&self) {
         self.is_set.store(false, Ordering::SeqCst);
     }
 
-    /// Completes while it is set. For one task at a time.
+    /// Waits until the signal is set. Only one task may wait at a time.
     pub(crate) fn wait(&self) -> impl Future<Output = ()> {
         poll_fn(|context| {
             self.waker.register(context.waker());

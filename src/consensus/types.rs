@@ -44,7 +44,7 @@ impl fmt::Display for Proposal {
 pub(crate) struct Proposed {
     /// The entry that holds the commands. A node that forwarded them must apply it before it answers its own client.
     pub(crate) index: LogIndex,
-    /// One for each command, in their order.
+    /// One outcome for each command, in the order of the commands.
     #[serde(serialize_with = "serialize_outcomes")]
     pub(crate) outcomes: Vec<Outcome>,
 }
@@ -66,22 +66,23 @@ pub enum ProposeError {
 /// A member of the cluster, as stored in the membership entries of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RaftNode {
-    /// `host:port` of its peer listener.
+    /// The `host:port` of the node's peer listener.
     pub(crate) peer: String,
-    /// The URL of its client listener.
+    /// The URL of the node's client listener.
     pub(crate) client: String,
     pub(crate) kind: NodeKind,
 }
 
-/// What a node has joined as. Releases read the first two as `false` and `true`: don't reorder the variants.
+/// The kind of member that a node has joined as. Don't reorder the variants: released versions decode the first two as
+/// `false` and `true`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum NodeKind {
-    /// It has a vote, or gets one when it has caught up and there is room.
+    /// The node is a voter, or becomes one once it has caught up and the cluster has room for another voter.
     #[default]
     Voter,
-    /// Only an operator makes it a voter.
+    /// The node stays a learner unless an operator promotes it.
     Learner,
-    /// It never votes, and [leaves by itself](super::ephemeral).
+    /// The node never votes, and [leaves the cluster automatically](super::ephemeral).
     Ephemeral,
 }
 
@@ -106,11 +107,11 @@ impl From<&RaftNode> for ClusterNode {
 /// The addresses of a member of the cluster, and whether it is to vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterNode {
-    /// `host:port` of its peer listener.
+    /// The `host:port` of the node's peer listener.
     pub peer: String,
-    /// The URL of its client listener.
+    /// The URL of the node's client listener.
     pub client: String,
-    /// A permanent learner: it joined as one on purpose, so only an operator makes it a voter.
+    /// Whether the node has joined as a permanent learner, which only an operator can promote to voter.
     pub reads_along: bool,
 }
 
@@ -120,7 +121,7 @@ impl ClusterNode {
         Self { peer, client, reads_along: is_permanent_learner }
     }
 
-    /// Whether only an operator makes it a voter.
+    /// Whether the node stays a learner unless an operator promotes it.
     #[must_use]
     pub fn is_permanent_learner(&self) -> bool {
         self.reads_along

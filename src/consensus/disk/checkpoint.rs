@@ -21,11 +21,11 @@ use crate::task;
 /// When to take a checkpoint: whichever limit is reached first.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointOptions {
-    /// Bytes that the log has grown by since the last one, or that have been evicted from the store.
+    /// The bytes that the log has grown by, or that were evicted from the store, since the last checkpoint.
     pub bytes: u64,
-    /// Rows of the state that have changed since the last one.
+    /// The number of rows that have changed since the last checkpoint.
     pub rows: usize,
-    /// Time since the last one, if the log has grown.
+    /// The time since the last checkpoint. It applies only if entries were applied in the meantime.
     pub interval: Duration,
     /// Segments of the log that are always kept, so that a follower that was down for a while needs no snapshot.
     pub log_keep_segments: u64,
@@ -41,7 +41,7 @@ impl Default for CheckpointOptions {
 /// checkpoint, the store can't keep up, and the apply loop begins one itself to bound memory.
 const BACKLOG_MAX: u32 = 4;
 
-/// The damaged rows that one checkpoint writes anew. Applying waits about 10 ms while they are encoded.
+/// The most damaged rows that one checkpoint rewrites. Encoding this many blocks the apply loop for about 10 ms.
 const REPAIRED_ROWS_MAX: usize = 16 * 1024;
 
 impl CheckpointOptions {
@@ -52,12 +52,12 @@ impl CheckpointOptions {
     }
 }
 
-/// Takes a checkpoint now, if anything has been applied since the last one, or numbered rows of the store are damaged. The replica
-/// remembers a failure.
+/// Takes a checkpoint now if anything was applied since the last checkpoint, or if metadata rows of the store are
+/// damaged. A failure is also recorded in the replica.
 pub(in crate::consensus) async fn take(replica: &Replica) -> Result<(), CheckpointError> {
     let (_, task) = spawn(replica);
     match task.await {
-        // The runtime ends, and drops this task too.
+        // The runtime is shutting down, and will drop the calling task too.
         Err(error) if error.is_cancelled() => std::future::pending().await,
         joined => joined.expect("a checkpoint never panics"),
     }
@@ -70,9 +70,11 @@ pub(super) async fn begin(replica: &Replica) -> Result<(), CheckpointError> {
     replica.failure().map_or(Ok(()), Err)
 }
 
-/// A checkpoint can't be cancelled, so it has a task of its own. The channel closes when it has begun.
+/// Runs a checkpoint in its own task, because a checkpoint must not be cancelled. The returned channel closes once the
+/// checkpoint has begun.
 fn spawn(replica: &Replica) -> (oneshot::Receiver<()>, JoinHandle<Result<(), CheckpointError>>) {
-    let (replica, (beginning, has_begun)) = (replica.clone(), oneshot::channel());
+    let replica = replica.clone();
+    let (beginning, has_begun) = oneshot::channel();
     let task = tokio::spawn(async move {
         while !has_room(&replica).await && replica.disk_space().wait().await {}
         let written = write(&replica, beginning).await;
@@ -84,67 +86,87 @@ fn spawn(replica: &Replica) -> (oneshot::Receiver<()>, JoinHandle<Result<(), Che
 
 async fn write(replica: &Replica, beginning: oneshot::Sender<()>) -> Result<(), CheckpointError> {
     let _lock = replica.lock_store().await;
-    replica.failure().map_or(Ok(()), Err)?;
-    // Before the state is read: an installation that a stop has left to itself may replace both at any time.
+    if let Some(failure) = replica.failure() {
+        return Err(failure);
+    }
+
+    // The store is fetched before the state is read. During shutdown, a snapshot installation may still be running
+    // without the lock, and can replace both at any time.
     let store = replica.store();
     let damaged = store.damaged_metadata_rows(REPAIRED_ROWS_MAX);
-    let damage = store.damage().filter(|_| !damaged.is_empty());
+    let damage = if damaged.is_empty() { None } else { store.damage() };
+
     let taken = replica.write_state(|state| {
         let metadata = state.metadata();
-        // It has none after an installation that failed, or that a stop has left to finish by itself.
-        (state.has_topics && (!damaged.is_empty() || metadata != replica.last_checkpoint())).then(|| {
-            damaged.iter().for_each(|key| state.machine.touch_row(key));
-            (state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata)
-        })
+        // The state has no topics if a snapshot installation has failed, or is still running during shutdown.
+        if !state.has_topics {
+            return None;
+        }
+        if damaged.is_empty() && metadata == replica.last_checkpoint() {
+            return None;
+        }
+
+        for key in &damaged {
+            state.machine.touch_row(key);
+        }
+        Some((state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata))
     });
     drop(beginning);
     let Some((rows, checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = Arc::new(checkpoint.expect("one at a time, within lock_store"));
+
     let started = Instant::now();
     loop {
-        let (store, checkpoint, metadata) = (store.clone(), Arc::clone(&checkpoint), metadata.clone());
+        let store = store.clone();
+        let checkpoint = Arc::clone(&checkpoint);
+        let metadata = metadata.clone();
         let commit = move || (store.commit(changes(&checkpoint, &metadata)), store.has_failed());
         match task::spawn_blocking(commit).await.expect("a commit never panics") {
-            // Something else has filled the disk just now, or sled can't create its files.
+            // The commit has changed nothing, and can be retried: the disk has just filled up, or descriptors have run
+            // out.
             (Err(error), false)
                 if (error.is_disk_full() || error.lacks_descriptors()) && replica.disk_space().wait().await => {}
             (committed, _) => break committed.map_err(|error| replica.fail(error))?,
         }
     }
+
     replica.write_state(|state| state.machine.end_checkpoint(&checkpoint));
     // Freeing millions of messages takes too long for a thread that serves requests.
     task::drop_blocking(checkpoint);
+
     debug!(
         entry = metadata.applied.map(|applied| applied.index),
         rows,
         elapsed_ms = started.elapsed().as_millis(),
         "checkpoint"
     );
-    damage
-        .inspect(|damage| info!(rows = damaged.len(), error = damage as &dyn std::error::Error, "repaired the store"));
+    if let Some(damage) = &damage {
+        info!(rows = damaged.len(), error = damage as &dyn std::error::Error, "repaired the store");
+    }
     replica.set_last_checkpoint(metadata);
     Ok(())
 }
 
-/// About the disk space that a checkpoint would take now. Does no I/O.
+/// Estimates the disk space that a checkpoint would take now. Does no I/O.
 pub(in crate::consensus) fn needed_bytes(replica: &Replica) -> u64 {
     replica.read(Machine::checkpoint_bytes) + replica.store().manifest_bytes()
 }
 
-/// Whether the disk has room for a checkpoint now. After any error but a full disk it says yes: the commit will fail if the store
-/// is broken.
+/// Whether the disk has room for a checkpoint now. Errors other than a full disk yield `true`, so that the commit
+/// reports them.
 pub(in crate::consensus) async fn has_room(replica: &Replica) -> bool {
-    let (store, bytes) = (replica.store(), needed_bytes(replica));
+    let store = replica.store();
+    let bytes = needed_bytes(replica);
     task::spawn_blocking(move || store.has_room_for(bytes)).await.expect("reserving never panics").unwrap_or(true)
 }
 
-/// What a checkpoint commits.
+/// The changes that a checkpoint commits to the store: the changed rows, and Raft's metadata.
 pub(super) fn changes(checkpoint: &Checkpoint, metadata: &StoreMetadata) -> impl Iterator<Item = Change> {
     let metadata = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(metadata).to_vec() };
     checkpoint.changes().map(change).chain([metadata])
 }
 
-/// `state` and `storage` don't know each other, so each has its own type of change.
+/// Converts a row change of the state machine to the store's equivalent type.
 fn change(row: RowChange) -> Change {
     match row {
         RowChange::Put { key, value } => Change::Put { key, value },

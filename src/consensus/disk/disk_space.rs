@@ -1,10 +1,10 @@
 //! A disk that is full or stalled: the node stays a member, but takes no part in Raft until it can store again.
 //!
-//! The log keeps what it could not write and retries, so to openraft the disk is just slow. A checkpoint
-//! is put off, and waits only when memory is used up or another node needs it. Left at that, this
-//! node would be a leader that flushes nothing, or a voter that never responds. So it transfers leadership if it has
-//! it, stops its heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes
-//! each vote before it does anything else.
+//! The log keeps what it could not write and retries, so to openraft the disk is just slow. Checkpoints are postponed,
+//! and block only when memory is used up or another node needs one. Without further action, this node would be a leader
+//! that flushes nothing, or a voter that never responds. It therefore transfers its leadership, stops its heartbeats in
+//! case the transfer failed, and starts no elections. openraft itself may be blocked, because it flushes each vote
+//! before it does anything else.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,40 +18,44 @@ use super::checkpoint;
 use super::plan::Room;
 use crate::consensus::Consensus;
 
-/// A write that takes longer means that the disk is stalled. By then publishes have timed out, by default.
+/// The duration of a write after which the disk counts as stalled. With default settings, publishes have timed out by
+/// then.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// How often a disk is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The most that an import writes before it has freed as much of its file.
+/// The extra space that importing a snapshot needs, because the import writes rows before it frees the same part of the
+/// snapshot's file.
 const IMPORT_BYTES: u64 = 32 * 1024 * 1024;
 
-/// How long later snapshots are taken to grow as much as one that didn't fit.
-const MISFIT_TTL: Duration = Duration::from_secs(10 * 60);
+/// How long an [`OversizedSnapshot`] is used to estimate the space that later snapshots need.
+const OVERSIZED_SNAPSHOT_TTL: Duration = Duration::from_secs(10 * 60);
 
-/// Whether checkpoints wait for disk space.
+/// Tracks the free disk space, and whether a checkpoint or a snapshot is waiting for more.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct DiskSpace {
     is_full: watch::Sender<bool>,
     room: watch::Sender<Room>,
     /// The size of the last snapshot, if it was refused for lack of space. Otherwise zero.
     refused_snapshot: AtomicU64,
-    misfit: watch::Sender<Option<Misfit>>,
+    oversized: watch::Sender<Option<OversizedSnapshot>>,
     /// Cancelled when the node stops.
     stopping: CancellationToken,
 }
 
-/// A snapshot whose rows turned out not to fit: as a store, topics and short messages take up to twice as much.
+/// A downloaded snapshot that turned out not to fit on the disk. Topics and short messages take up to twice as much
+/// space in a store as in a snapshot.
 #[derive(Clone, Copy, Debug)]
-struct Misfit {
+struct OversizedSnapshot {
     bytes: u64,
     needed_bytes: u64,
     at: Instant,
 }
 
 impl DiskSpace {
-    /// Waits a moment for space. `false` if the node stops: then the checkpoint is attempted anyway.
+    /// Marks the disk as full, and waits for one check interval. Returns `false` if the node is stopping, in which case
+    /// the caller must stop waiting for space.
     pub(in crate::consensus) async fn wait(&self) -> bool {
         self.is_full.send_replace(true);
         self.stopping.run_until_cancelled(sleep(CHECK_INTERVAL)).await.is_some()
@@ -69,23 +73,23 @@ impl DiskSpace {
         self.refused_snapshot.store(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn record_misfit(&self, bytes: u64, needed_bytes: u64) {
-        self.misfit.send_replace(Some(Misfit { bytes, needed_bytes, at: Instant::now() }));
+    pub(super) fn record_oversized_snapshot(&self, bytes: u64, needed_bytes: u64) {
+        self.oversized.send_replace(Some(OversizedSnapshot { bytes, needed_bytes, at: Instant::now() }));
     }
 
     pub(super) fn refused_snapshot(&self) -> Option<u64> {
         Some(self.refused_snapshot.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// To be called when the node applies something, and so needs no snapshot.
+    /// Forgets the rejected snapshot. A node that applies entries again no longer needs a snapshot.
     pub(super) fn forget_refused_snapshot(&self) {
         self.refused_snapshot.store(0, Ordering::Relaxed);
     }
 
-    /// The free space from which a snapshot of this size is worth fetching.
+    /// Estimates the free space that is needed to fetch and import a snapshot of `bytes`.
     pub(super) fn needed_for_snapshot(&self, bytes: u64) -> u64 {
-        let misfit = self.misfit.borrow().filter(|misfit| misfit.at.elapsed() < MISFIT_TTL);
-        let needed_bytes = misfit.map_or(0, |misfit| scale(misfit.needed_bytes, bytes, misfit.bytes));
+        let oversized = self.oversized.borrow().filter(|oversized| oversized.at.elapsed() < OVERSIZED_SNAPSHOT_TTL);
+        let needed_bytes = oversized.map_or(0, |oversized| scale(oversized.needed_bytes, bytes, oversized.bytes));
         needed_bytes.max(with_import_overhead(bytes))
     }
 }
@@ -100,7 +104,7 @@ impl Consensus {
         self.inner.replica.disk_space().refused_snapshot()
     }
 
-    /// What the next checkpoint writes.
+    /// The estimated size of the next checkpoint.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         checkpoint::needed_bytes(&self.inner.replica)
     }
@@ -129,7 +133,7 @@ impl Consensus {
         self.inner.log.write_age() >= STALLED_AFTER
     }
 
-    /// Whether the log can flush nothing at present.
+    /// Whether the log can't flush at present, because the disk is full or stalled.
     pub(in crate::consensus) fn is_log_blocked(&self) -> bool {
         self.inner.log.full().borrow().is_some() || self.is_disk_stalled()
     }
@@ -139,16 +143,20 @@ impl Consensus {
         !self.is_disk_full() && !self.is_disk_stalled()
     }
 
-    /// Keeps this node from being the leader while it can't store, and ends consensus if the log fails. Runs until `stop`.
+    /// Keeps this node from leading while its disk is full or stalled, and shuts consensus down if the log fails. Runs
+    /// until `stop` is cancelled.
     pub(in crate::consensus) async fn watch_disk(self, stop: CancellationToken) {
         let disk_space = self.inner.replica.disk_space();
-        let (mut log, mut checkpoints) = (self.inner.log.full(), disk_space.is_full.subscribe());
-        let (mut failed, mut could_store) = (self.inner.log.failed(), true);
+        let mut log = self.inner.log.full();
+        let mut checkpoints = disk_space.is_full.subscribe();
+        let mut failed = self.inner.log.failed();
+        let mut could_store = true;
+
         loop {
             tokio::select! {
                 Ok(()) = log.changed() => {}
                 Ok(()) = checkpoints.changed() => {}
-                // While nothing is written, openraft would not notice.
+                // openraft would not notice a failed log until its next write.
                 Ok(()) = failed.changed() => self.shut_down().await,
                 () = sleep(CHECK_INTERVAL) => {}
                 () = stop.cancelled() => {
@@ -157,12 +165,14 @@ impl Consensus {
                     return;
                 }
             }
+
             self.update_candidacy();
             let can_store = self.can_store();
             if can_store == could_store {
                 continue;
             }
             could_store = can_store;
+
             if can_store {
                 info!("the disk works again");
             } else if self.is_disk_full() {
@@ -172,6 +182,7 @@ impl Consensus {
             } else {
                 error!("disk stalled, suspending Raft participation until the write completes");
             }
+
             if !can_store {
                 self.transfer_leadership().await;
             }
@@ -180,7 +191,7 @@ impl Consensus {
     }
 }
 
-/// `bytes`, grown or shrunk as something else has.
+/// Scales `bytes` by the ratio `now / before`.
 pub(in crate::consensus) fn scale(bytes: u64, now: u64, before: u64) -> u64 {
     u64::try_from(u128::from(bytes) * u128::from(now) / u128::from(before.max(1))).unwrap_or(u64::MAX)
 }

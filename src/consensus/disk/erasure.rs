@@ -1,13 +1,15 @@
-//! The bound within which what was deleted leaves this node's files, and why it is missed. The [plan](super::plan) keeps it.
+//! Detects that deleted data has stayed in this node's files for too long (`--erase-within`), and finds the reason. The
+//! [maintenance plan](super::plan) does the erasing.
 
 use std::time::{Duration, Instant};
 
 use crate::consensus::Consensus;
 
-/// With a bound of seconds, a busy machine is late by this much without anything being wrong.
+/// An extra delay before erasure counts as overdue. It avoids false alarms on a busy machine if the time limit is only
+/// seconds.
 const TOLERATED_DELAY: Duration = Duration::from_secs(5);
 
-/// The bound, and since when this node could work on it.
+/// The time limit for erasing deleted data, and when this node was started.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Erasure {
     pub(in crate::consensus) within: Duration,
@@ -20,9 +22,9 @@ pub(crate) enum Obstacle {
     Damage,
     /// A backup or a snapshot that is being read.
     Export,
-    /// It isn't purged.
+    /// The log hasn't been purged.
     Log,
-    /// It is too slow, or too full.
+    /// The disk is too slow or too full.
     Disk,
 }
 
@@ -45,6 +47,7 @@ impl Consensus {
         if !erasure.is_overdue(store.unswept_since()) {
             return erasure.is_overdue(self.inner.log.oldest_closed_at()).then_some(Obstacle::Log);
         }
+
         Some(match store.damage() {
             Some(_) => Obstacle::Damage,
             None if store.is_exported() => Obstacle::Export,

@@ -27,15 +27,17 @@ pub(in crate::consensus) struct SnapshotExports {
     exported: Arc<Mutex<Vec<Exported>>>,
     /// The log may have been purged up to this entry.
     purged: Arc<AtomicU64>,
-    /// When a chunk of any of them was last read, or a follower has installed one.
+    /// When a chunk of any snapshot was last read, or a follower last installed a snapshot.
     active_at: Arc<Mutex<Option<Instant>>>,
     /// The number of [`Transfer`]s.
     transfers: Arc<AtomicUsize>,
-    /// Until when a follower that has installed one may take for the entries that have come meanwhile.
+    /// The end of the time that a follower gets, after installing a snapshot, to fetch the entries that were appended
+    /// meanwhile.
     catch_up_until: Arc<Mutex<Option<Instant>>>,
     /// Held during an export.
     exporting: Arc<tokio::sync::Mutex<()>>,
-    /// Held while a chunk is read. However many nodes join at once, they leave the other cores and the disk to publishes.
+    /// Held while a chunk is read. Reading one chunk at a time leaves cores and disk bandwidth for publishes, however
+    /// many nodes join at once.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -43,35 +45,35 @@ pub(in crate::consensus) struct SnapshotExports {
 struct Exported {
     offer: SnapshotOffer,
     content: Arc<VirtualExport>,
-    made: Instant,
-    used: Instant,
+    created_at: Instant,
+    last_used: Instant,
     reading: Reading,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
     NotBegun,
-    /// The chunk that was read last has others after it.
+    /// A node has read a chunk other than the final one.
     UnderWay,
     Finished,
 }
 
-/// A follower is getting a snapshot, from its export to its installation.
+/// A guard that represents the transfer of a snapshot to a follower, from its export to its installation.
 #[derive(Debug)]
 pub(in crate::consensus) struct Transfer {
     exports: SnapshotExports,
-    begun: Instant,
+    started: Instant,
 }
 
 impl Transfer {
     pub(in crate::consensus) fn complete(self) {
         self.exports.record_activity();
-        let mut until = self.exports.catch_up_until.lock().expect(LOCK);
-        *until = (*until).max(Some(Instant::now() + self.begun.elapsed()));
+        let mut until = self.exports.catch_up_until.lock().expect(NOT_POISONED);
+        *until = (*until).max(Some(Instant::now() + self.started.elapsed()));
     }
 
-    /// The follower may have no room for long, and while there is an export, the store can neither free space nor erase. So the
-    /// export goes, unless other followers share it.
+    /// Ends a transfer that the follower has rejected, and drops the exports unless other nodes are using them. The
+    /// follower may lack space for a long time, and an export keeps the store from freeing space and erasing data.
     pub(in crate::consensus) fn abandon(self) {
         let exports = self.exports.clone();
         drop(self);
@@ -90,17 +92,18 @@ impl Drop for Transfer {
 impl SnapshotExports {
     pub(in crate::consensus) fn begin_transfer(&self) -> Transfer {
         self.transfers.fetch_add(1, Ordering::Relaxed);
-        Transfer { exports: self.clone(), begun: Instant::now() }
+        Transfer { exports: self.clone(), started: Instant::now() }
     }
 
-    /// Whether a node is getting a snapshot, or has got one within this time.
+    /// Whether a follower is catching up from a snapshot, or a snapshot was read or installed in the last `within`.
     pub(super) fn is_in_use(&self, within: Duration) -> bool {
         self.is_follower_catching_up() || self.was_active(within)
     }
 
-    /// From the export of a snapshot to its installation, and as long again.
+    /// Whether a snapshot transfer is in progress or has just completed. After a transfer, the follower gets as much
+    /// time to catch up as the transfer took.
     pub(super) fn is_follower_catching_up(&self) -> bool {
-        self.has_transfers() || *self.catch_up_until.lock().expect(LOCK) > Some(Instant::now())
+        self.has_transfers() || *self.catch_up_until.lock().expect(NOT_POISONED) > Some(Instant::now())
     }
 
     /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an interrupted
@@ -109,7 +112,8 @@ impl SnapshotExports {
         self.lock().last().filter(|newest| self.is_current(newest)).map(|newest| newest.offer.meta.clone())
     }
 
-    /// Stops offering the snapshots that purging the log up to `entry` leaves a gap after.
+    /// Stops offering snapshots that end before `entry`. Once the log is purged up to `entry`, a follower couldn't
+    /// continue from them.
     pub(super) fn withdraw_before(&self, entry: u64) {
         self.purged.fetch_max(entry, Ordering::Relaxed);
     }
@@ -118,14 +122,16 @@ impl SnapshotExports {
     pub(super) fn remove_unwanted(&self, bytes_max: u64) {
         // A follower begins to read when it is done with the snapshot of an earlier attempt, which can take minutes.
         let is_awaited = |exported: &Exported| exported.reading == Reading::NotBegun && self.has_transfers();
-        let is_idle = |exported: &Exported| exported.used.elapsed() >= IDLE_MAX && !is_awaited(exported);
+        let is_idle = |exported: &Exported| exported.last_used.elapsed() >= IDLE_MAX && !is_awaited(exported);
         self.remove(|exported| is_idle(exported) || exported.content.segments_bytes() > bytes_max);
     }
 
     /// Forgets old snapshots, unless they are being read.
     pub(in crate::consensus) fn remove_older_than(&self, age: Duration) {
         let is_read = self.was_active(CHUNK_TIMEOUT);
-        self.remove(|exported| exported.made.elapsed() >= age && !(exported.reading == Reading::UnderWay && is_read));
+        self.remove(|exported| {
+            exported.created_at.elapsed() >= age && !(exported.reading == Reading::UnderWay && is_read)
+        });
     }
 
     fn has_transfers(&self) -> bool {
@@ -133,17 +139,17 @@ impl SnapshotExports {
     }
 
     fn was_active(&self, within: Duration) -> bool {
-        self.active_at.lock().expect(LOCK).is_some_and(|at| at.elapsed() < within)
+        self.active_at.lock().expect(NOT_POISONED).is_some_and(|at| at.elapsed() < within)
     }
 
     fn record_activity(&self) {
-        *self.active_at.lock().expect(LOCK) = Some(Instant::now());
+        *self.active_at.lock().expect(NOT_POISONED) = Some(Instant::now());
     }
 
     fn remove(&self, is_unwanted: impl Fn(&Exported) -> bool) {
         let unwanted: Vec<_> = self.lock().extract_if(.., |exported| is_unwanted(exported)).collect();
         if !unwanted.is_empty() {
-            // It may delete files.
+            // Dropping an export may delete files, which blocks.
             task::drop_blocking(unwanted);
         }
     }
@@ -155,38 +161,51 @@ impl SnapshotExports {
         min_id: Option<LogId>,
     ) -> Result<SnapshotOffer, SnapshotError> {
         let _exporting = self.exporting.lock().await;
+
         let suffices = |newest: &&mut Exported| self.is_current(newest) && newest.offer.meta.last_log_id >= min_id;
         if let Some(newest) = self.lock().last_mut().filter(suffices) {
-            newest.used = Instant::now();
+            newest.last_used = Instant::now();
             return Ok(newest.offer.clone());
         }
+
         let (meta, content) = export(replica).await?;
         let last = meta.last_log_id.ok_or(SnapshotError::NoOffer)?;
         info!(entry = last.index, bytes = content.bytes(), "exported a snapshot");
+
         let offer = SnapshotOffer { meta, bytes: content.bytes(), digest: content.digest };
-        let (content, made) = (Arc::new(content), Instant::now());
-        self.lock().push(Exported { offer: offer.clone(), content, made, used: made, reading: Reading::NotBegun });
+        let content = Arc::new(content);
+        let created_at = Instant::now();
+        self.lock().push(Exported {
+            offer: offer.clone(),
+            content,
+            created_at,
+            last_used: created_at,
+            reading: Reading::NotBegun,
+        });
         Ok(offer)
     }
 
     pub(in crate::consensus) async fn read(&self, request: &ReadSnapshot) -> Result<SnapshotChunk, StoreError> {
         let content =
             self.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
-                exported.used = Instant::now();
+                exported.last_used = Instant::now();
                 exported.reading = Reading::UnderWay;
                 Arc::clone(&exported.content)
             });
         let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
         self.record_activity();
-        let _turn = self.reading.lock().await;
-        let (offset, exports) = (request.offset, self.clone());
+
+        let _reading = self.reading.lock().await;
+        let offset = request.offset;
+        let exports = self.clone();
         let read = task::spawn_blocking(move || {
-            // A repair doesn't change the segments that it reads.
+            // An export that fails to read is dropped: it would keep reading the damaged segments even after a repair.
             let forget = |_: &StoreError| exports.lock().retain(|exported| !Arc::ptr_eq(&exported.content, &content));
             content.read(offset, CHUNK_BYTES / 2).inspect_err(forget)
         });
         let mut data = read.await.expect("reading never panics")?;
         data.truncate(CHUNK_BYTES);
+
         for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
             let has_more = offset + (data.len() as u64) < exported.offer.bytes;
             exported.reading = if has_more { Reading::UnderWay } else { Reading::Finished };
@@ -194,29 +213,32 @@ impl SnapshotExports {
         Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
     }
 
-    /// Whether the log has all later entries.
+    /// Whether the log still has all entries that follow the snapshot.
     fn is_current(&self, exported: &Exported) -> bool {
         exported.offer.meta.last_log_id.is_some_and(|last| last.index >= self.purged.load(Ordering::Relaxed))
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Exported>> {
-        self.exported.lock().expect(LOCK)
+        self.exported.lock().expect(NOT_POISONED)
     }
 }
 
-const LOCK: &str = "nothing panics under these locks";
+const NOT_POISONED: &str = "nothing panics under these locks";
 
-/// Exports the last checkpoint. Later ones don't wait for it.
+/// Exports the last checkpoint. The export doesn't block later checkpoints.
 pub(in crate::consensus) async fn export(replica: &Replica) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
     let attempt = || async {
-        replica.damage().map_or(Ok(()), Err)?;
+        if let Some(damage) = replica.damage() {
+            return Err(damage);
+        }
+
         let (meta, rows) = freeze(replica).await?;
         Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
     };
-    repairing(replica, attempt).await
+    retry_after_repair(replica, attempt).await
 }
 
-/// As [`export`], but without what is damaged, and all that comes before it in its topic.
+/// Like [`export`], but omits damaged records, and all earlier records of the same kind in their topics.
 pub(in crate::consensus) async fn export_intact(
     replica: &Replica,
 ) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
@@ -225,16 +247,16 @@ pub(in crate::consensus) async fn export_intact(
         let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
         task::spawn_blocking(export).await.expect("an export never panics")
     };
-    repairing(replica, attempt).await
+    retry_after_repair(replica, attempt).await
 }
 
-/// Tries once more if an attempt meets damage that memory can repair.
-async fn repairing<T, Attempt>(replica: &Replica, attempt: impl Fn() -> Attempt) -> Result<T, StoreError>
+/// Runs `attempt`, and retries it once if it finds damaged metadata rows that can be rewritten from memory.
+async fn retry_after_repair<T, Attempt>(replica: &Replica, attempt: impl Fn() -> Attempt) -> Result<T, StoreError>
 where
     Attempt: Future<Output = Result<T, StoreError>>,
 {
     match attempt().await {
-        Err(StoreError::Damaged { .. }) if repair::all_numbered_rows(replica).await => attempt().await,
+        Err(StoreError::Damaged { .. }) if repair::all_metadata_rows(replica).await => attempt().await,
         done => done,
     }
 }
@@ -242,7 +264,8 @@ where
 async fn freeze(replica: &Replica) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
     // No checkpoint may change the rows between reading the metadata and freezing them.
     let _lock = replica.lock_store().await;
-    let (meta, store) = (replica.last_checkpoint().into(), replica.store());
+    let meta = replica.last_checkpoint().into();
+    let store = replica.store();
     Ok((meta, task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?))
 }
 

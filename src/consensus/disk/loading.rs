@@ -23,22 +23,23 @@ pub(super) fn open<E: From<StoreError>>(
     Ok((store, loaded))
 }
 
-/// From a store that is open, into the memory of earlier topics. Of messages, it reads only the summaries.
+/// Loads the state from an open store, and reuses the memory of the `earlier` topics. For messages, it reads only the
+/// rows' summaries.
 pub(super) fn load(store: &Store, earlier: UnindexedTopics) -> Loaded {
     let mut builder = MachineBuilder::reusing(earlier);
-    for row in store.range(&[], &rows::MESSAGE_ROWS.start, false).chain(store.range(
-        &rows::MESSAGE_ROWS.end,
-        &[u8::MAX],
-        false,
-    )) {
+
+    let before_messages = store.range(&[], &rows::MESSAGE_ROWS.start, false);
+    let after_messages = store.range(&rows::MESSAGE_ROWS.end, &[u8::MAX], false);
+    for row in before_messages.chain(after_messages) {
         let (key, value) = row?;
         builder.row(&key, &value).map_err(snapshot_error)?;
     }
+
     store.for_each_summary(RestoreError::Read, |key, summary| builder.summary(key, summary)).map_err(snapshot_error)?;
     Ok((builder.finish().map_err(|error| snapshot_error(error.into()))?, metadata(store)?))
 }
 
-/// From a store that lacks some of its rows: see [`Salvage`]. Reads all the others.
+/// Loads the state from a store with missing or damaged rows, by reading every row that is intact. See [`Salvage`].
 pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
     let mut rows = store.all();
     while let Some((key, value)) = rows.next_with_key() {
@@ -47,6 +48,7 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
             value => salvage.add(&key, &value?).map_err(snapshot_error)?,
         }
     }
+
     if salvage.discarded_rows() > 0 {
         error!(
             rows = salvage.discarded_rows(),
@@ -60,6 +62,7 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
 pub(super) fn check(file: &Path) -> Result<(Contents, StoreMetadata), SnapshotError> {
     let mut metadata_row = None;
     let mut rows = exported_rows(file)?.inspect(|row| keep_metadata(row, &mut metadata_row)).peekable();
+
     let contents = if file.is_file() {
         Machine::check(rows, || exported_rows(file))
     } else {
@@ -70,11 +73,12 @@ pub(super) fn check(file: &Path) -> Result<(Contents, StoreMetadata), SnapshotEr
         let reread = || head.iter().cloned().map(Ok);
         Machine::check(reread().chain(rows), || Ok(reread()))
     };
+
     Ok((contents.map_err(snapshot_error)?, decode_metadata(metadata_row)?))
 }
 
-/// What a store should hold, according to its metadata row.
-pub(super) fn census(store: &Store) -> Result<RowCounts, SnapshotError> {
+/// Reads how many rows of each kind the store should hold, according to the counters that the checkpoint saved.
+pub(super) fn row_counts(store: &Store) -> Result<RowCounts, SnapshotError> {
     let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
     for row in store.range(&[], &rows::TOPIC_ROWS.start, false) {
         let (key, value) = row?;
@@ -83,7 +87,7 @@ pub(super) fn census(store: &Store) -> Result<RowCounts, SnapshotError> {
     Ok(builder.row_counts())
 }
 
-/// Only Raft's metadata.
+/// Reads only Raft's metadata from a store.
 pub(super) fn metadata(store: &Store) -> Result<StoreMetadata, SnapshotError> {
     decode_metadata(store.get(&[rows::RESERVED_CONSENSUS])?)
 }

@@ -20,8 +20,8 @@ use crate::task;
 /// Size limit of the entries in one append request or apply batch. A larger entry is read alone.
 const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// openraft holds the entries that wait to be applied in memory, a thousand or more. Larger proposals are left in the log
-/// until it is their turn.
+/// The largest proposal that stays in memory while it waits to be applied. openraft holds a thousand or more such
+/// entries, so larger proposals are read from the log again when they are applied.
 const WAITING_PROPOSAL_BYTES_MAX: usize = 1024;
 
 /// The log as openraft sees it. Every clone is a handle to the same log.
@@ -41,11 +41,12 @@ impl LogStorage {
         self.read_from(index, index + 1, None).await.ok()?.pop()
     }
 
-    /// An entry of [`RaftLogReader::entries_stream`], with its proposal.
-    pub(super) async fn complete(&self, entry: RaftEntry) -> io::Result<RaftEntry> {
+    /// Reads an entry's proposal from the log again, if [`strip_large_proposal`] has removed it.
+    pub(super) async fn restore_proposal(&self, entry: RaftEntry) -> io::Result<RaftEntry> {
         if !matches!(&entry.payload, EntryPayload::Normal(Proposal(bytes)) if bytes.is_empty()) {
             return Ok(entry);
         }
+
         let index = entry.log_id.index;
         let read = self.read_from(index, index + 1, None).await?.pop();
         read.ok_or_else(|| io::Error::other(format!("entry {index} has left the log before it was applied")))
@@ -62,10 +63,11 @@ impl LogStorage {
     }
 
     async fn read(&self, from: u64, to_exclusive: u64, max_bytes: Option<u64>) -> io::Result<Vec<RaftEntry>> {
-        let (from, to_exclusive) = (LogIndex::new(from), LogIndex::new(to_exclusive));
+        let from = LogIndex::new(from);
+        let to_exclusive = LogIndex::new(to_exclusive);
         let records = match self.log.read_cached(from, to_exclusive, max_bytes) {
             Some(records) => records,
-            // Blocks for tens of milliseconds: each entry is a read, and 4 MiB hold many small ones.
+            // Reading from disk can block for tens of milliseconds, because each entry is a separate read.
             None => {
                 let log = self.log.clone();
                 let read = task::spawn_blocking(move || log.read(from, to_exclusive, max_bytes));
@@ -85,8 +87,8 @@ async fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Sen
     wait.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
 }
 
-/// The entry, with an empty proposal in place of a large one. No real proposal is empty.
-fn abridge(mut entry: RaftEntry) -> RaftEntry {
+/// Replaces a large proposal with an empty placeholder. No real proposal is empty.
+fn strip_large_proposal(mut entry: RaftEntry) -> RaftEntry {
     if let EntryPayload::Normal(Proposal(bytes)) = &mut entry.payload
         && bytes.len() > WAITING_PROPOSAL_BYTES_MAX
     {
@@ -110,14 +112,15 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<TypeConfig> for LogStorage {
-    /// The entries to apply, [abridged](abridge).
+    /// Streams the entries to apply, [without their large proposals](strip_large_proposal).
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<RaftEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = bounds(&range);
         let storage = self.clone();
-        // In chunks: a node that was down has gigabytes to apply.
+
+        // The entries are read in chunks, because a node that was down may have gigabytes to apply.
         let chunks = stream::unfold(from, move |from| {
             let storage = storage.clone();
             async move {
@@ -128,7 +131,10 @@ impl RaftLogReader<TypeConfig> for LogStorage {
                     Ok(entries) if entries.is_empty() => None,
                     Ok(entries) => {
                         let next = from + u64::try_from(entries.len()).expect("fewer entries than indexes");
-                        Some((stream::iter(entries.into_iter().map(abridge).map(Ok).collect::<Vec<_>>()), next))
+                        Some((
+                            stream::iter(entries.into_iter().map(strip_large_proposal).map(Ok).collect::<Vec<_>>()),
+                            next,
+                        ))
                     }
                     Err(error) => Some((stream::iter(vec![Err(error)]), to)),
                 }
@@ -164,6 +170,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             .as_ref()
             .map(|(_, encoded_id)| codec::decode::<LogId>(encoded_id).map_err(io::Error::other))
             .transpose()?;
+
         let last_log_id = match state.last() {
             Some(last) => self.read(last.get(), last.get() + 1, None).await?.first().map(|entry| entry.log_id),
             None => None,
@@ -176,7 +183,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // Before, so that the flush doesn't use up the timeout; and after, in case the disk has only now become slow.
+        // The election timeout is adjusted before the flush, so that the flush doesn't use it up, and again afterwards,
+        // in case the disk has only now become slow.
         let back_off = || self.backoff.record_vote(vote.leader_id.term, self.log.flush_time());
         back_off();
         write_and_flush(|done| self.log.save_vote(codec::encode(vote), done)).await?;
@@ -211,8 +219,9 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         write_and_flush(|done| self.log.truncate_from(from, done)).await
     }
 
-    /// Doesn't wait for the flush, during which openraft would send and answer no heartbeat. A purge that a crash undoes
-    /// leaves only entries that the checkpoint covers, and a later write is never flushed before it.
+    /// Queues the purge without waiting for its flush, since openraft would neither send nor answer heartbeats
+    /// meanwhile. This is safe: if a crash undoes the purge, only entries that the checkpoint covers return, and no
+    /// later write is flushed before the purge.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let purged = write_and_flush(|done| self.log.purge(LogIndex::new(upto.index), codec::encode(&upto), done));
         purged.now_or_never().unwrap_or(Ok(()))

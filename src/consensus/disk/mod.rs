@@ -1,4 +1,4 @@
-//! What consensus keeps: the log, the replica and its checkpoints, snapshots, and the way back from them at a start.
+//! The persistent state of consensus: the log, the replica and its checkpoints, snapshots, and recovery at startup.
 
 pub(super) mod checkpoint;
 pub(super) mod disk_space;

@@ -94,9 +94,11 @@ fn check(backup: &Path) -> Result<(BackupSummary, StoreMetadata, LogId), NewClus
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
     let (summary, checkpoint_meta, applied) = check(backup)?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
+
     Store::open(state_dir)?.import(backup)?;
     write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
-    // Without its old address: a call there would make the original node take itself for a second cluster.
+    // The node's old address is dropped. A call to that address would make the original node believe that a second
+    // cluster exists.
     append_sole_member(log, applied, node, RaftNode::default())?;
     Ok((summary, node))
 }
@@ -117,10 +119,13 @@ pub fn force_new_cluster(
     if purged.is_some() && Store::is_blank(state_dir) {
         return Err(hole);
     }
+
     let is_recent = |store: &Store| if loading::metadata(store)?.applied < purged { Err(hole) } else { Ok(()) };
     let (store, loaded) = loading::open(state_dir, is_recent)?;
     // As a sole member, the node will start with whatever is intact.
     let (machine, checkpoint_meta) = loaded.or_else(|_| loading::salvage(&store, Salvage::new()))?;
+
+    // Find the last log id, membership and timestamp, including uncommitted entries.
     let mut last = checkpoint_meta.applied.max(purged);
     let mut membership = checkpoint_meta.membership.membership().clone();
     let mut time = machine.time();
@@ -135,11 +140,13 @@ pub fn force_new_cluster(
             EntryPayload::Blank => {}
         }
     }
+
     let last = last.ok_or(NewClusterError::Empty)?;
     let member = membership.get_node(&node).cloned().ok_or(NewClusterError::NotMember { node })?;
     if membership.nodes().count() == 1 && membership.voter_ids().eq([node]) {
         return Ok(None);
     }
+
     before_write()?;
     append_sole_member(log, last, node, member)?;
     Ok(Some(RecoveryPoint { entry: LogIndex::new(last.index), time }))
@@ -155,11 +162,13 @@ pub(super) fn append_sole_member(
     member.kind = NodeKind::Voter;
     let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(io_error)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(*last.leader_id) + 1;
+
     let sole_member = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)])).map_err(io_error)?;
     let log_id = LogId { leader_id: term.into(), index: last.index + 1 };
     let entry = RaftEntry::new(log_id, EntryPayload::Membership(sole_member));
+
     log.append(vec![(LogIndex::new(log_id.index), codec::encode_entry(&entry))], |_| {});
-    // Both are written at once.
+    // Flushing the vote also flushes the entry, which was queued before it.
     write_and_flush(|done| log.save_vote(codec::encode(&Vote::new(term, node)), done))
 }
 

@@ -1,11 +1,13 @@
-//! Decides when files go: space does, and age bounds it. The [upkeep](super::upkeep) measures, and carries out the plan.
+//! Decides when to take checkpoints, and when to delete or rewrite files. Disk space normally drives these decisions,
+//! and `--erase-within` sets a deadline. The [maintenance loop](super::upkeep) takes the measurements and executes the
+//! plan.
 //!
-//! The bound on the age of what was deleted is spent like this:
+//! The time limit for erasing deleted data is divided like this:
 //!
 //! | part | for |
 //! |---|---|
 //! | 1/8 | a checkpoint records the deletion in the store, and the log closes the segment with the message |
-//! | 1/2 | waiting: most segments go by themselves meanwhile, followers catch up from the log, and a segment that keeps losing rows is rewritten only twice within the bound |
+//! | 1/2 | waiting: most segments become empty meanwhile, followers catch up from the log, and a segment that keeps losing rows is rewritten only twice within the limit |
 //! | 1/4 | purging the log, and sweeping the store at a steady pace |
 //! | 1/8 | reserve: erasing is reported as [overdue](super::erasure) before the bound has passed |
 
@@ -13,13 +15,15 @@ use std::time::Duration;
 
 use super::checkpoint::CheckpointOptions;
 
-/// After this long without headroom, the log gives up all that it holds. By then followers have what was published before.
-const SQUEEZE_AFTER: Duration = Duration::from_secs(2);
+/// After this long without headroom, checkpoints and log rotation are brought forward so that the whole log can be
+/// purged. By then, followers have the entries that were published before.
+const FULL_PURGE_AFTER: Duration = Duration::from_secs(2);
 
 /// A checkpoint is due when it would take this fraction of the free space, so that it still fits when it is late.
 const FREE_SPACE_DIVISOR: u64 = 4;
 
-/// A follower needs a moment to begin reading a snapshot, however short the bound is.
+/// The minimum time for which a snapshot is kept, so that a follower can begin to read it even if `--erase-within` is
+/// very short.
 const SNAPSHOT_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// The free space above the watermark.
@@ -36,84 +40,85 @@ pub(crate) enum Headroom {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     pub(crate) free: u64,
-    /// Above the watermark, after the next checkpoint.
+    /// The space that will be free above the watermark after the next checkpoint.
     pub(crate) spare: u64,
     pub(crate) headroom: Headroom,
 }
 
-/// Until it is measured.
+/// The room is assumed to be unlimited until it is measured.
 impl Default for Room {
     fn default() -> Self {
         Self { free: u64::MAX, spare: u64::MAX, headroom: Headroom::Plenty }
     }
 }
 
-/// What a disk holds, in bytes and in indexes of entries.
+/// The measurements of the log and the store on which a plan is based.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
     pub(super) limits: CheckpointOptions,
     pub(super) room: Room,
-    /// `None` if the store has all that is applied.
-    pub(super) unstored: Option<Unstored>,
+    /// The changes since the last checkpoint, or `None` if the store includes every applied entry.
+    pub(super) pending: Option<PendingChanges>,
     pub(super) store_bytes: u64,
-    /// What is deleted, and stays as long as a snapshot or a backup has its segment.
+    /// The size of the deleted data that can't be freed because a snapshot or a backup is reading its segments.
     pub(super) held_bytes: u64,
     pub(super) log_bytes: u64,
     /// The last entry before [`CheckpointOptions::log_keep_segments`] segments of the log.
     pub(super) before_kept: Option<u64>,
-    /// The last entry before its newest segment.
+    /// The last entry before the log's newest segment.
     pub(super) before_newest: Option<u64>,
 }
 
 /// What has changed since the last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Unstored {
+pub(super) struct PendingChanges {
     pub(super) rows: usize,
-    /// What the next one would write.
+    /// The bytes that the next checkpoint would write.
     pub(super) bytes: u64,
-    /// What it would delete.
+    /// The bytes that the next checkpoint would delete.
     pub(super) freed_bytes: u64,
-    /// What the log has grown by.
+    /// The bytes that were written to the log since the last checkpoint.
     pub(super) logged_bytes: u64,
 }
 
-/// How old things are. Zero if there is no such thing.
+/// The ages on which a plan is based. An age is zero if the thing that it describes doesn't exist.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Ages {
-    /// What is deleted has to leave all files within this time.
+    /// The time within which deleted data must be erased from all files (`--erase-within`).
     pub(super) bound: Duration,
     pub(super) checkpoint: Duration,
     pub(super) newest_log_segment: Duration,
-    /// The last entry in segments of the log that were closed half of the bound ago.
+    /// The last entry in the log segments that have been closed for more than half of `bound`.
     pub(super) last_old_entry: Option<u64>,
-    /// The oldest deletion whose bytes the store still has.
+    /// The age of the oldest deletion whose data is still in the store's files.
     pub(super) unswept: Duration,
-    /// What interrupted transfers of snapshots may have left.
+    /// The time since the leftovers of interrupted snapshot transfers were last removed.
     pub(super) incoming: Duration,
     /// For how long there has been [no headroom](Headroom::None).
     pub(super) shortage: Duration,
 }
 
-/// What the followers of a leader need of its log. An entry is `None` if one of them has nothing.
+/// How much of a leader's log its followers still need. An index is `None` if one of the followers is not known to have
+/// any entry.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Followers {
-    /// The last entry that all have which respond.
+    /// The last entry that all responding followers have.
     pub(super) responding: Option<u64>,
-    /// The same with those that may only be restarting.
+    /// Like `responding`, but also counts followers that have been silent so briefly that they may only be restarting.
     pub(super) expected: Option<u64>,
-    /// One is getting a snapshot, or the entries that have come meanwhile.
+    /// Whether a follower is receiving a snapshot, or the entries that were appended during the transfer.
     pub(super) is_catching_up: bool,
-    /// Or it has done so lately.
+    /// Whether a follower is catching up from a snapshot, or has done so recently.
     pub(super) had_snapshot: bool,
 }
 
-/// A step of upkeep.
+/// A step of storage maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Upkeep {
     Checkpoint,
     /// Closes the newest segment of the log: only closed ones can be deleted.
     RollLog,
-    /// As far as the store has the entries.
+    /// Purges the log up to the entry `upto`, but never beyond the last checkpoint.
     PurgeLog {
         upto: u64,
     },
@@ -122,7 +127,8 @@ pub(super) enum Upkeep {
     Sweep {
         age: Duration,
     },
-    /// A snapshot keeps what was deleted after it on disk. One that is being read may grow older.
+    /// Drops exported snapshots that are too old or too large, since they keep deleted data on disk. A snapshot that is
+    /// being read may exceed `age_max`.
     DropSnapshots {
         age_max: Duration,
         bytes_max: u64,
@@ -132,38 +138,45 @@ pub(super) enum Upkeep {
         age: Duration,
         why: &'static str,
     },
-    /// Rewrites the segments that are worth it.
+    /// Rewrites the segments in which enough space can be freed.
     Reclaim {
         spare_bytes: u64,
         is_urgent: bool,
     },
 }
 
-/// What to do next, in this order.
+/// Returns the maintenance steps to run next, in order.
 pub(super) fn plan(disk: &Usage, ages: &Ages, followers: &Followers) -> Vec<Upkeep> {
     let is_low = disk.room.headroom != Headroom::Plenty;
-    // For this long, a checkpoint and the newest segment of the log may hold on to what was deleted.
-    let delay_max = if ages.shortage >= SQUEEZE_AFTER { SQUEEZE_AFTER.min(ages.bound / 8) } else { ages.bound / 8 };
-    let is_due = |unstored: Unstored| {
-        unstored.logged_bytes.max(unstored.freed_bytes) >= disk.limits.bytes
-            || unstored.rows >= disk.limits.rows
-            || unstored.bytes >= disk.room.free / FREE_SPACE_DIVISOR
-            || (unstored.freed_bytes > 0 && is_low)
+
+    // `delay_max` is how long the next checkpoint and the next log rotation may be delayed.
+    let delay_max =
+        if ages.shortage >= FULL_PURGE_AFTER { FULL_PURGE_AFTER.min(ages.bound / 8) } else { ages.bound / 8 };
+    let is_due = |pending: PendingChanges| {
+        pending.logged_bytes.max(pending.freed_bytes) >= disk.limits.bytes
+            || pending.rows >= disk.limits.rows
+            || pending.bytes >= disk.room.free / FREE_SPACE_DIVISOR
+            || (pending.freed_bytes > 0 && is_low)
             || ages.checkpoint >= disk.limits.interval.min(delay_max)
     };
+
     let (age, why) = if is_low {
         (Duration::ZERO, "the disk is nearly full")
     } else {
         (ages.bound / 4 * 3, "it may hold deleted messages (--erase-within)")
     };
+
     let bytes_max = if is_low { disk.store_bytes + disk.store_bytes / 4 } else { u64::MAX };
-    // Nodes that keep joining would hand it on from one snapshot to the next, until the disk is full.
+    // If nodes keep joining, their overlapping snapshots could keep deleted data on disk until the disk is full.
     let holds_much = is_low && disk.held_bytes > disk.room.spare.max(disk.store_bytes / 4);
     let age_max = if holds_much { SNAPSHOT_AGE_MIN } else { SNAPSHOT_AGE_MIN.max(ages.bound / 4) };
+
     let steps = [
-        disk.unstored.is_some_and(is_due).then_some(Upkeep::Checkpoint),
+        disk.pending.is_some_and(is_due).then_some(Upkeep::Checkpoint),
         (ages.newest_log_segment > delay_max).then_some(Upkeep::RollLog),
-        purged_for_space(disk, followers).max(purged_for_age(ages, followers)).map(|upto| Upkeep::PurgeLog { upto }),
+        purge_target_for_space(disk, followers)
+            .max(purge_target_for_age(ages, followers))
+            .map(|upto| Upkeep::PurgeLog { upto }),
         (ages.incoming >= ages.bound / 4).then_some(Upkeep::RemoveIncoming),
         Some(Upkeep::DropSnapshots { age_max, bytes_max }),
         Some(Upkeep::RemoveSetAside { age, why }),
@@ -173,10 +186,11 @@ pub(super) fn plan(disk: &Usage, ages: &Ages, followers: &Followers) -> Vec<Upke
     steps.into_iter().flatten().collect()
 }
 
-fn purged_for_space(disk: &Usage, followers: &Followers) -> Option<u64> {
+fn purge_target_for_space(disk: &Usage, followers: &Followers) -> Option<u64> {
     let is_smaller_than_snapshot = disk.log_bytes < disk.store_bytes;
     let (upto, waits) = match disk.room.headroom {
-        // Otherwise a follower that needs a large snapshot would need the next one when it is done.
+        // The log is kept for a follower that is catching up. Otherwise it would need another snapshot as soon as it
+        // has installed a large one.
         Headroom::Plenty => (disk.before_kept, is_smaller_than_snapshot || followers.is_catching_up),
         Headroom::Low => (disk.before_newest, is_smaller_than_snapshot),
         Headroom::None => (disk.before_newest, false),
@@ -184,7 +198,7 @@ fn purged_for_space(disk: &Usage, followers: &Followers) -> Option<u64> {
     if waits { upto.min(followers.expected) } else { upto }
 }
 
-fn purged_for_age(ages: &Ages, followers: &Followers) -> Option<u64> {
+fn purge_target_for_age(ages: &Ages, followers: &Followers) -> Option<u64> {
     if followers.had_snapshot { ages.last_old_entry.min(followers.responding) } else { ages.last_old_entry }
 }
 
@@ -223,12 +237,12 @@ mod tests {
         matches!(step, DropSnapshots { .. } | RemoveSetAside { .. } | Reclaim { .. })
     }
 
-    fn unstored(case: &mut Case) -> &mut Unstored {
-        case.disk.unstored.get_or_insert_default()
+    fn pending(case: &mut Case) -> &mut PendingChanges {
+        case.disk.pending.get_or_insert_default()
     }
 
-    const CHANGED: Given = |case| unstored(case).bytes = MIB;
-    const DELETED: Given = |case| unstored(case).freed_bytes = 1;
+    const CHANGED: Given = |case| pending(case).bytes = MIB;
+    const DELETED: Given = |case| pending(case).freed_bytes = 1;
     const LOW: Given = |case| case.disk.room = Room { free: 12 * MIB, spare: 3 * MIB, headroom: Headroom::Low };
     const FULL: Given = |case| case.disk.room = Room { free: 8 * MIB, spare: 0, headroom: Headroom::None };
     const FOR_LONG: Given = |case| case.ages.shortage = seconds(2);
@@ -244,12 +258,12 @@ mod tests {
             ("small changes wait", &[CHANGED, DELETED, LATELY], &[]),
             ("an idle node takes no checkpoint", &[|case| case.ages.checkpoint = seconds(900)], &[]),
             ("the interval", &[CHANGED, |case| case.ages.checkpoint = seconds(60)], &[Checkpoint]),
-            ("the log has grown", &[|case| unstored(case).logged_bytes = 16 * MIB], &[Checkpoint]),
-            ("much is deleted", &[|case| unstored(case).freed_bytes = 16 * MIB], &[Checkpoint]),
-            ("many rows", &[|case| unstored(case).rows = case.disk.limits.rows], &[Checkpoint]),
+            ("the log has grown", &[|case| pending(case).logged_bytes = 16 * MIB], &[Checkpoint]),
+            ("much is deleted", &[|case| pending(case).freed_bytes = 16 * MIB], &[Checkpoint]),
+            ("many rows", &[|case| pending(case).rows = case.disk.limits.rows], &[Checkpoint]),
             ("space is low", &[LOW, CHANGED, LATELY], &[]),
             ("any deletion frees some", &[LOW, DELETED], &[Checkpoint]),
-            ("it would soon not fit", &[LOW, |case| unstored(case).bytes = 3 * MIB], &[Checkpoint]),
+            ("it would soon not fit", &[LOW, |case| pending(case).bytes = 3 * MIB], &[Checkpoint]),
             ("publishes are refused for a moment", &[FULL, CHANGED, LATELY], &[]),
             ("or for long", &[FULL, FOR_LONG, CHANGED, LATELY], &[Checkpoint, RollLog]),
             ("a short bound", &[CHANGED, LATELY, |case| case.ages.bound = seconds(16)], &[Checkpoint, RollLog]),

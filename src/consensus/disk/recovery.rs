@@ -8,11 +8,12 @@
 //! 1. If the log reaches back to the beginning, the store is rebuilt from it.
 //! 2. If only rows of messages are damaged, the node starts, and [repairs](super::repair) them as it runs.
 //! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless the manifest or a whole segment
-//!    of numbered rows is lost, each with its copy.
+//!    of metadata rows is lost, each with its copy.
 //! 4. Another node's snapshot replaces the store.
 //! 5. The node doesn't start, and has changed no file of the store.
 //!
-//! A store is set aside only when its replacement is at hand, or is offered and needs the room.
+//! A damaged store is set aside only when its replacement is available, or when an offered snapshot needs the disk
+//! space.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -74,7 +75,7 @@ pub enum RecoveryError {
     Log(#[source] CodecError),
 }
 
-/// How many times each of the other nodes is asked.
+/// How many times each of the other nodes is asked for a snapshot.
 const REPAIR_ROUNDS: usize = 3;
 
 /// Timeout for a node to export its snapshot: it reads its whole store, perhaps after a checkpoint and another export.
@@ -83,13 +84,13 @@ pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How often a start that lacks disk space is tried again.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A store, and what it holds.
+/// An open store, with the state machine and the Raft metadata that were loaded from it.
 type Loaded = (Store, Machine, StoreMetadata);
 
 /// Why a store is not used.
 #[derive(Debug)]
 enum Unusable {
-    /// It needs a replacement.
+    /// The store is missing, damaged or outdated, and must be replaced.
     Lost(String),
     Refused(RecoveryError),
 }
@@ -121,6 +122,7 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
         Err(error) if error.is_damage() => error,
         opened => return opened,
     };
+
     let remains = LogRemains::read(&dir.log_dir())?;
     let applied = match Store::remains_in(&dir.state_dir()) {
         Ok(Some(found)) => loading::metadata(&found.store).ok().and_then(|metadata| metadata.applied),
@@ -128,6 +130,7 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
         Ok(None) if !dir.peers().is_empty() => remains.purged().and_then(|(_, log_id)| codec::decode(log_id).ok()),
         Ok(None) | Err(_) => None,
     };
+
     let covers_damage = |applied: &LogId| remains.is_vote_certain() && remains.is_complete_from(applied.index + 1);
     let Some(applied) = applied.filter(covers_damage) else { return Err(damage) };
     // The entries before the checkpoint may be the only good copy of what the store has lost.
@@ -175,11 +178,13 @@ pub(crate) async fn recover_reporting(
         Ok(loaded) => return Ok(recovery.finish(loaded)),
         Err(why) => why,
     };
+
     if recovery.purged.is_none() {
         warn!(error = why, "the checkpoint is lost; replaying the whole log");
         let store = wait_for_space(lacks_space, async || recovery.empty_store().map_err(RecoveryError::Store)).await?;
         return Ok(recovery.finish((store, Machine::new(), StoreMetadata::default())));
     }
+
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
     let replacement =
         Replacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
@@ -209,6 +214,7 @@ where
                 return done;
             }
         };
+
         if !lacks_space.swap(true, Ordering::Relaxed) {
             error!(error = &lack as &dyn std::error::Error, "disk full, waiting for space to start");
         }
@@ -216,17 +222,18 @@ where
     }
 }
 
-/// Replaces a lost store by the snapshot of another node.
+/// Replaces a lost store with a snapshot from another node.
 struct Replacement<'a> {
     recovery: &'a Recovery,
     incoming_dir: &'a Path,
-    /// The new, empty store, once the snapshot is fetched or needs the room.
+    /// The new, empty store. It is created only once the snapshot is downloaded, or needs the old store's disk space.
     store: OnceLock<Store>,
     space: DiskSpace,
 }
 
 impl Replacement<'_> {
-    /// `None` if no node gives one.
+    /// Asks the nodes in turn for a snapshot, and returns the restored store. Returns `None` if no node provides a
+    /// snapshot.
     async fn ask_any(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Store>, RecoveryError> {
         snapshot::wait_for_room(self.incoming_dir, &self.space).await;
         for address in addresses.iter().cycle().take(REPAIR_ROUNDS * addresses.len()) {
@@ -250,18 +257,20 @@ impl Replacement<'_> {
         let purged = self.recovery.purged;
         let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.ok();
         let offer = offer.filter(|offer| offer.meta.last_log_id >= purged).ok_or(SnapshotError::NoOffer)?;
+
         let received = snapshot::receive(source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
         Ok(received.put_in_place(self.store()?).await?)
     }
 
-    /// The first call sets the lost store aside.
+    /// Returns the new store. The first call sets the lost store aside and creates an empty one.
     fn store(&self) -> Result<Store, StoreError> {
         if let Some(store) = self.store.get() {
             return Ok(store.clone());
         }
+
         let empty = self.recovery.empty_store();
         if empty.as_ref().is_err_and(StoreError::is_disk_full) {
-            SetAside::of(&self.recovery.dir).remove(Duration::ZERO, snapshot::NEEDS_THE_ROOM);
+            SetAside::of(&self.recovery.dir).remove(Duration::ZERO, snapshot::SNAPSHOT_NEEDS_SPACE);
         }
         empty.map(|empty| self.store.get_or_init(|| empty).clone())
     }
@@ -271,12 +280,12 @@ impl Replacement<'_> {
 struct Recovery {
     log: Log,
     purged: Option<LogId>,
-    /// Of the store.
+    /// The store's directory.
     dir: PathBuf,
 }
 
 impl Recovery {
-    /// The store, or why it needs a replacement.
+    /// Loads the store. The inner error is the reason why the store must be replaced.
     async fn load(&self) -> Result<Result<Loaded, String>, RecoveryError> {
         let this = self.clone();
         match task::spawn_blocking(move || this.open()).await.expect("opening never panics") {
@@ -293,20 +302,25 @@ impl Recovery {
         Recovered { log: self.log.clone(), store, machine, checkpoint_meta }
     }
 
-    /// Blocks.
+    /// Opens the store, checks it against the log, and loads the state. Does blocking I/O.
     fn open(&self) -> Result<Loaded, Unusable> {
         let Self { log, purged, dir } = self;
         if purged.is_some() && Store::is_blank(dir) {
             return Err(Unusable::Lost("it is missing".to_owned()));
         }
+
         let unusable = |error| Unusable::of(error, dir);
         let (store, loaded) = loading::open(dir, |store| match loading::metadata(store).map_err(unusable)? {
             StoreMetadata { applied: Some(_), .. } if log.state().is_blank() => {
                 Err(Unusable::Refused(RecoveryError::LogMissing { dir: dir.clone() }))
             }
             metadata if metadata.applied < *purged => Err(Unusable::Lost("it is older than the log".to_owned())),
-            _ => store.unreadable().filter(|_| !self.is_last_copy(store)).map_or(Ok(()), |error| Err(error.into())),
+            _ => match store.unreadable() {
+                Some(error) if !self.is_last_copy(store) => Err(error.into()),
+                Some(_) | None => Ok(()),
+            },
         })?;
+
         let (machine, metadata) = match loaded.map_err(unusable) {
             Err(Unusable::Lost(why)) if self.is_last_copy(&store) => {
                 warn!(error = why, "the checkpoint is damaged, and there is no other node; reading all that is intact");
@@ -321,6 +335,7 @@ impl Recovery {
                         "the entries after the checkpoint are applied without what is lost: messages of any topic may get other ids"
                     );
                 }
+
                 let checkpoint = machine.begin_checkpoint().expect("it is the first");
                 store.commit(checkpoint::changes(&checkpoint, &metadata))?;
                 machine.end_checkpoint(&checkpoint);
@@ -328,7 +343,14 @@ impl Recovery {
             }
             loaded => loaded?,
         };
-        store.damage().filter(|_| purged.is_none()).map_or(Ok((store, machine, metadata)), |error| Err(error.into()))
+
+        // If the log is complete, a damaged store is rebuilt from it instead of being repaired.
+        if purged.is_none()
+            && let Some(error) = store.damage()
+        {
+            return Err(error.into());
+        }
+        Ok((store, machine, metadata))
     }
 
     /// Whether neither the log nor another node has what a store holds.
@@ -345,7 +367,7 @@ impl Recovery {
         self.purged.is_some() && members() == Some(1)
     }
 
-    /// Moves whatever is there aside, where an operator can examine it.
+    /// Creates an empty store. An existing store is first set aside, where an operator can examine it.
     fn empty_store(&self) -> Result<Store, StoreError> {
         if !Store::is_blank(&self.dir) {
             let aside = Store::quarantine(&self.dir)?;
@@ -360,7 +382,7 @@ pub(super) fn purged(log: &Log) -> Result<Option<LogId>, CodecError> {
     log.state().purged.map(|(_, encoded_id)| codec::decode(&encoded_id)).transpose()
 }
 
-/// How a log records that it is purged up to this entry.
+/// Encodes the index and the log id with which the log records a purge up to `upto`.
 pub(super) fn purge_record(upto: LogId) -> (LogIndex, Bytes) {
     (LogIndex::new(upto.index), codec::encode(&upto))
 }

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 
 use super::disk_space::with_import_overhead;
 use super::recovery::{self, OFFER_TIMEOUT};
-use super::snapshot::NEEDS_THE_ROOM;
+use super::snapshot::SNAPSHOT_NEEDS_SPACE;
 use crate::consensus::transport::wire::{DescribeStore, OpenSnapshot, StoreDescription};
 use crate::consensus::types::LogId;
 use crate::consensus::{Consensus, Peers, codec};
@@ -40,28 +40,33 @@ impl MajorityCopy {
         };
         let (peers, stores): (Vec<_>, Vec<_>) =
             join_all(addresses.iter().map(describe)).await.into_iter().flatten().unzip();
+
         // Verifying is expensive, so it begins only if it can succeed.
         Self::among(&stores)?;
         let verified = join_all(peers.into_iter().zip(stores).map(verify)).await;
         Self::among(&Vec::from_iter(verified.into_iter().flatten()))
     }
 
-    /// Deletes the entries and the store of a stopped node, unless its log has more than this copy. Returns whether it did. Blocks.
+    /// Deletes the log entries and the store of a stopped node, unless its log is newer than the majority's copy or its
+    /// vote is uncertain. Returns whether it deleted them. Does blocking I/O.
     pub(crate) fn discard_own_data(self, dir: &DataDir) -> io::Result<bool> {
         let log = LogRemains::read(&dir.log_dir())?;
         if !log.is_vote_certain() || last_log_id(&log)? > Some(self.upto) {
             return Ok(false);
         }
-        // The store goes first, since the new log needs room. After a crash, the start replaces what is left of the store.
+
+        // The store is deleted first, since the new log needs room. After a crash, recovery replaces what is left of
+        // the store.
         if dir.state_dir().exists() {
             fs::remove_dir_all(dir.state_dir())?;
         }
         log.rewrite(Some(recovery::purge_record(self.upto)), Vec::new(), &SetAside::logs(dir.path()).next_path())?;
-        SetAside::of(&dir.state_dir()).remove(Duration::ZERO, NEEDS_THE_ROOM);
+        SetAside::of(&dir.state_dir()).remove(Duration::ZERO, SNAPSHOT_NEEDS_SPACE);
         Ok(true)
     }
 
-    /// The newest entry that a majority has in these stores, by the newest membership that they know.
+    /// Finds the newest entry that a majority of the voters has applied, according to the newest membership in
+    /// `stores`.
     fn among(stores: &[StoreDescription]) -> Option<Self> {
         let newest = stores.iter().max_by_key(|store| store.applied)?;
         let is_on_majority = |entry: &LogId| {
@@ -81,6 +86,7 @@ impl Consensus {
         if !self.can_store() || replica.damage().is_some() {
             return None;
         }
+
         let store = replica.store();
         let bytes = store.segments_bytes().saturating_sub(store.dead_bytes().mixed) + self.checkpoint_bytes();
         replica.read_state(|state| {
@@ -90,7 +96,8 @@ impl Consensus {
     }
 }
 
-/// Has a node export a snapshot, for which it takes a checkpoint and reads all of its rows.
+/// Verifies another node's store by asking it to export a snapshot, for which it takes a checkpoint and reads all of
+/// its rows.
 async fn verify((peer, store): (Peer, StoreDescription)) -> Option<StoreDescription> {
     let offer = peer.ask(&OpenSnapshot { purged: Some(store.applied) }, OFFER_TIMEOUT).await.ok()?.ok()?;
     (offer.meta.last_log_id >= Some(store.applied)).then_some(store)
@@ -98,9 +105,12 @@ async fn verify((peer, store): (Peer, StoreDescription)) -> Option<StoreDescript
 
 fn last_log_id(log: &LogRemains) -> io::Result<Option<LogId>> {
     let Some(index) = log.next_index().checked_sub(1) else { return Ok(None) };
-    if let Some((_, log_id)) = log.purged().filter(|(upto, _)| upto.get() == index) {
+    if let Some((upto, log_id)) = log.purged()
+        && upto.get() == index
+    {
         return codec::decode(log_id).map(Some).map_err(io::Error::other);
     }
+
     let payload = log.payloads(index..index + 1).next().ok_or(io::ErrorKind::InvalidData)??;
     Ok(Some(codec::decode_entry(index, &payload)?.log_id))
 }

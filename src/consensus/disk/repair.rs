@@ -14,45 +14,46 @@ use crate::state::{Machine, MissingMessages, PackedRows, RowContent, TopicLoss};
 use crate::storage::{Change, DamagedRow, Store, StoreError};
 use crate::task;
 
-/// The rows of one repair, which are in memory together: those of a whole segment.
+/// The most rows that one repair holds in memory. It equals the capacity of a segment.
 const ROWS_MAX: usize = 16 * 1024;
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// The rows that are fetched at a time, so that distance doesn't slow a repair.
+/// The number of rows that are fetched concurrently, to hide the network's latency.
 const FETCHES_MAX: usize = 32;
 
-/// After this many rows that no node had, the others are left to the next repair.
+/// The number of failed fetches after which the remaining rows are left to the next repair.
 const FAILURES_MAX: usize = 2 * FETCHES_MAX;
 
-/// How much of the numbered rows a stop reads: those of a million topics, in about a second.
+/// How many bytes of metadata rows are scrubbed at shutdown. This covers a million topics, and takes about a second.
 const SCRUBBED_AT_STOP_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Looks for damage in the numbered rows while memory still has them, and repairs it.
+/// Looks for damage in the metadata rows while memory still has them, and repairs it.
 pub(super) async fn before_stop(replica: &Replica) -> Result<(), CheckpointError> {
-    attempt(replica, |store| store.scrub_metadata(SCRUBBED_AT_STOP_BYTES)).await;
-    from_memory(replica).await
+    run_and_log(replica, |store| store.scrub_metadata(SCRUBBED_AT_STOP_BYTES)).await;
+    rewrite_from_memory(replica).await
 }
 
-/// If some numbered rows are known to be damaged, finds and repairs all that are. Returns whether it did.
-pub(super) async fn all_numbered_rows(replica: &Replica) -> bool {
+/// If any metadata row is known to be damaged, scrubs all metadata rows and repairs the damaged ones. Returns whether
+/// such a repair ran without an error.
+pub(super) async fn all_metadata_rows(replica: &Replica) -> bool {
     if replica.store().damaged_metadata_rows(1).is_empty() {
         return false;
     }
-    attempt(replica, |store| store.scrub_metadata(u64::MAX)).await;
-    from_memory(replica).await.is_ok()
+    run_and_log(replica, |store| store.scrub_metadata(u64::MAX)).await;
+    rewrite_from_memory(replica).await.is_ok()
 }
 
-/// Writes the numbered rows that are known to be damaged anew, as far as there is room. Only a checkpoint can: memory has them as of
-/// the last entry.
-async fn from_memory(replica: &Replica) -> Result<(), CheckpointError> {
+/// Rewrites the damaged metadata rows from memory, as long as the disk has room. This requires a checkpoint, because
+/// memory has the rows only as of the last applied entry.
+async fn rewrite_from_memory(replica: &Replica) -> Result<(), CheckpointError> {
     while !replica.store().damaged_metadata_rows(1).is_empty() && checkpoint::has_room(replica).await {
         checkpoint::take(replica).await?;
     }
     Ok(())
 }
 
-/// Work on the store whose failure is only logged.
-async fn attempt(replica: &Replica, work: fn(&Store) -> Result<(), StoreError>) {
+/// Runs `work` on a blocking thread, and logs a failure instead of returning it.
+async fn run_and_log(replica: &Replica, work: fn(&Store) -> Result<(), StoreError>) {
     let store = replica.store();
     match task::spawn_blocking(move || work(&store)).await.expect("a scrub never panics") {
         Ok(()) | Err(StoreError::Replaced) => {}
@@ -63,20 +64,24 @@ async fn attempt(replica: &Replica, work: fn(&Store) -> Result<(), StoreError>) 
 impl Consensus {
     /// Replaces the store's database, and so removes any damage in it. A scrub can't read sled's file while it is in use.
     pub(crate) async fn renew_database(&self) {
-        attempt(&self.inner.replica, Store::renew_database).await;
+        run_and_log(&self.inner.replica, Store::renew_database).await;
     }
 
-    /// Repairs some of the rows that are known to be damaged, with the messages that `fetch` finds. Returns how many packed ones.
+    /// Repairs some of the rows that are known to be damaged, using `fetch` to get missing messages. Returns the number
+    /// of packed rows that were repaired.
     pub(crate) async fn repair<Fetch>(&self, fetch: impl Fn(MissingMessages) -> Fetch) -> Result<usize, StoreError>
     where
         Fetch: Future<Output = Option<PackedRows>>,
     {
         let replica = &self.inner.replica;
         // The next checkpoint reports a failure, and stops the node.
-        let _ = from_memory(replica).await;
+        let _ = rewrite_from_memory(replica).await;
+
+        // Pick a bounded set of damaged rows, and ask the state machine what each should contain.
         let lock = replica.lock_store().await;
         let store = replica.store();
-        let (mut damaged, mut bytes) = (store.damaged_rows(ROWS_MAX), 0);
+        let mut damaged = store.damaged_rows(ROWS_MAX);
+        let mut bytes = 0;
         damaged.retain(|row| {
             bytes += row.bytes;
             bytes - row.bytes < BYTES_MAX
@@ -88,7 +93,8 @@ impl Consensus {
         });
         drop(lock);
 
-        let (mut repaired, mut wanted): (Vec<(PackedKey, PackedRows)>, _) = (Vec::new(), Vec::new());
+        let mut repaired: Vec<(PackedKey, PackedRows)> = Vec::new();
+        let mut wanted = Vec::new();
         for (key, content) in contents {
             match content {
                 RowContent::Known(rows) => repaired.push((key, rows)),
@@ -96,9 +102,11 @@ impl Consensus {
                 RowContent::Lost => {}
             }
         }
+
         let fetch = &fetch;
         let fetches = stream::iter(wanted).map(|(key, messages)| async move { Some((key, fetch(messages).await?)) });
-        let (mut fetches, mut failures) = (fetches.buffer_unordered(FETCHES_MAX), 0);
+        let mut fetches = fetches.buffer_unordered(FETCHES_MAX);
+        let mut failures = 0;
         while failures < FAILURES_MAX
             && let Some(fetched) = fetches.next().await
         {
@@ -106,10 +114,14 @@ impl Consensus {
             repaired.extend(fetched);
         }
         drop(fetches);
-        // The new rows lack what was evicted since the last checkpoint, so the store must first know that it was.
+
+        // The new rows omit records that were evicted since the last checkpoint, so a checkpoint must save those
+        // evictions first.
         if repaired.is_empty() || !self.checkpoint(applied).await || !checkpoint::has_room(replica).await {
             return Ok(0);
         }
+
+        // Rows may have been deleted while the lock was released, and must not be brought back.
         let _lock = replica.lock_store().await;
         repaired.retain(|(key, rows)| !rows.is_empty() && store.has_packed_row(key));
         let count = repaired.len();
@@ -123,18 +135,20 @@ impl Consensus {
 
     /// Removes the segments that were unreadable at the start, once all that they held is evicted.
     pub(crate) async fn forget_unreadable(&self) -> Result<(), StoreError> {
-        let (replica, store) = (&self.inner.replica, self.inner.replica.store());
+        let replica = &self.inner.replica;
+        let store = self.inner.replica.store();
         if store.unreadable().is_none() || replica.read(Machine::has_placeholders) {
             return Ok(());
         }
+
         if self.checkpoint(replica.read_state(|state| state.applied)).await && checkpoint::has_room(replica).await {
             task::spawn_blocking(move || store.forget_unreadable()).await.expect("a commit never panics")?;
         }
         Ok(())
     }
 
-    /// The topics that have lost something. Of very many damaged rows, it looks at some.
-    pub(crate) fn hurt_topics(&self) -> BTreeMap<TopicName, TopicLoss> {
+    /// Lists the topics that have lost data. It examines at most [`ROWS_MAX`] of the damaged rows.
+    pub(crate) fn damaged_topics(&self) -> BTreeMap<TopicName, TopicLoss> {
         let damaged = self.inner.replica.store().damaged_rows(ROWS_MAX);
         self.inner.replica.read(|machine| machine.damaged_topics(damaged.into_iter().map(|row| (row.key, row.next))))
     }

@@ -24,10 +24,10 @@ use crate::storage::{Store, StoreError};
 /// For how many terms a node remembers the first entry. Each adds a few bytes to the offer of a snapshot.
 const TERM_STARTS_MAX: usize = 256;
 
-/// How far this node has applied.
+/// How far this node has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The last entry, `None` before the first.
+    /// The index of the last applied entry, or `None` if no entry was applied yet.
     pub index: Option<LogIndex>,
     /// The position of the last message.
     pub position: Position,
@@ -46,8 +46,8 @@ pub struct Replica {
 
 #[derive(Debug)]
 struct Inner {
-    /// With the standard lock, a search that takes one short step after another gets it back before the woken writer runs, and
-    /// can keep entries from being applied for many steps.
+    /// This is a `parking_lot` lock for fairness. With the standard lock, a search that runs in short steps reacquires
+    /// the lock before the woken writer runs, and can delay the apply loop for many steps.
     state: parking_lot::RwLock<State>,
     /// Locked while a snapshot is loaded.
     loading: parking_lot::RwLock<()>,
@@ -56,7 +56,7 @@ struct Inner {
     last_checkpoint: RwLock<StoreMetadata>,
     failure: OnceLock<CheckpointError>,
     disk_space: DiskSpace,
-    /// Held during a checkpoint, a repair, the installation of a snapshot, and to freeze one: one at a time.
+    /// Serializes checkpoints, repairs, snapshot installations, and freezing the store for an export.
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
     /// Changes when tokens are revoked: [`Machine::revocations`].
@@ -74,10 +74,11 @@ pub(in crate::consensus) struct State {
     pub(in crate::consensus) departed: BTreeSet<NodeId>,
     /// The first entries of the latest terms that this process has applied, oldest first.
     pub(in crate::consensus) term_starts: Vec<LogId>,
-    /// Not while a snapshot is loaded.
+    /// Whether `machine` has its topics. They are taken out while a snapshot is being loaded.
     pub(super) has_topics: bool,
-    /// Stays set if a write panics, since this lock isn't poisoned. Half an entry must be neither served nor saved.
-    is_torn: bool,
+    /// Set during a write, so that it stays set if the write panics. The lock has no poisoning of its own, and a
+    /// half-applied entry must be neither served nor saved.
+    is_poisoned: bool,
 }
 
 /// The Raft metadata saved with a checkpoint.
@@ -96,6 +97,7 @@ impl Replica {
         let revocation_version = watch::Sender::new(machine.revocations());
         let state = State::new(machine, &checkpoint_meta);
         let progress = watch::Sender::new(state.progress());
+
         let inner = Inner {
             state: parking_lot::RwLock::new(state),
             loading: parking_lot::RwLock::default(),
@@ -120,8 +122,9 @@ impl Replica {
             let _loaded = block(|| self.inner.loading.read());
             state = self.inner.state.read();
         }
+
         assert!(state.has_topics, "a node that can't load its snapshot stops");
-        assert!(!state.is_torn, "{LOCK}");
+        assert!(!state.is_poisoned, "{NOT_POISONED}");
         read(&state.machine)
     }
 
@@ -133,14 +136,19 @@ impl Replica {
     /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
     #[must_use]
     pub fn store(&self) -> Store {
-        self.inner.store.read().expect(LOCK).clone()
+        self.inner.store.read().expect(NOT_POISONED).clone()
     }
 
-    /// Why some of the retained messages or keys can't be read, if that is so.
+    /// Returns an error that describes the damage, if any retained messages or idempotency keys can't be read.
     pub(crate) fn damage(&self) -> Option<StoreError> {
         let store = self.store();
-        let lacking = || self.read(Machine::has_placeholders).then(|| store.lacks("what was damaged at the start"));
-        store.damage().or_else(lacking)
+        if let Some(damage) = store.damage() {
+            return Some(damage);
+        }
+        if self.read(Machine::has_placeholders) {
+            return Some(store.lacks("what was damaged at the start"));
+        }
+        None
     }
 
     /// Watches this node's applied index and message position.
@@ -167,30 +175,31 @@ impl Replica {
 
     /// When this node last applied a revocation, or was started.
     pub(crate) fn last_revocation(&self) -> Instant {
-        *self.inner.last_revocation.read().expect(LOCK)
+        *self.inner.last_revocation.read().expect(NOT_POISONED)
     }
 
-    /// Doesn't wait for a snapshot, so that heartbeats are answered. Votes do wait for it, in openraft. Read topics only within [`Self::lock_store`].
+    /// Reads the state without waiting for a snapshot to load, so that heartbeats are still answered (openraft makes
+    /// votes wait). The topics may be missing meanwhile, so read them only while holding [`Self::lock_store`].
     pub(in crate::consensus) fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         let state = self.inner.state.read();
-        assert!(!state.is_torn, "{LOCK}");
+        assert!(!state.is_poisoned, "{NOT_POISONED}");
         read(&state)
     }
 
     pub(super) fn write_state<T>(&self, write: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.inner.state.write();
-        assert!(!std::mem::replace(&mut state.is_torn, true), "{LOCK}");
+        assert!(!std::mem::replace(&mut state.is_poisoned, true), "{NOT_POISONED}");
         let written = write(&mut state);
-        state.is_torn = false;
+        state.is_poisoned = false;
         written
     }
 
     pub(in crate::consensus) fn last_checkpoint(&self) -> StoreMetadata {
-        self.inner.last_checkpoint.read().expect(LOCK).clone()
+        self.inner.last_checkpoint.read().expect(NOT_POISONED).clone()
     }
 
     pub(super) fn set_last_checkpoint(&self, checkpoint_meta: StoreMetadata) {
-        *self.inner.last_checkpoint.write().expect(LOCK) = checkpoint_meta;
+        *self.inner.last_checkpoint.write().expect(NOT_POISONED) = checkpoint_meta;
     }
 
     /// Why the store can't be written, if it can't.
@@ -220,7 +229,9 @@ impl Replica {
     /// # Errors
     /// An entry can't be decoded. This node must stop.
     pub(in crate::consensus) fn apply(&self, entries: Vec<RaftEntry>) -> io::Result<(Vec<Vec<Outcome>>, Vec<Event>)> {
-        let (mut decoded, mut revoked) = (Vec::with_capacity(entries.len()), Vec::new());
+        // The entries are decoded before the write lock is taken.
+        let mut decoded = Vec::with_capacity(entries.len());
+        let mut revoked = Vec::new();
         for entry in entries {
             let change = match entry.payload {
                 openraft::EntryPayload::Blank => Change::Nothing,
@@ -245,9 +256,12 @@ impl Replica {
             let apply = |(log_id, change)| state.apply(log_id, change, &mut events);
             (decoded.into_iter().map(apply).collect(), state.machine.revocations())
         });
+
         if *self.inner.revocation_version.borrow() != revocation_version {
             self.announce_revocations(revocation_version);
-            revoked.iter().for_each(|target| self.inner.revocation_watchers.signal(target));
+            for target in &revoked {
+                self.inner.revocation_watchers.signal(target);
+            }
         }
         Ok((outcomes, events))
     }
@@ -259,11 +273,12 @@ impl Replica {
         self.inner.disk_space.forget_refused_snapshot();
     }
 
-    /// Switches to the store of a snapshot, and to the state that `load` writes over the old topics: there may be no memory for
-    /// both. Blocks. Call it within [`Self::lock_store`], and [`Self::publish_progress`] afterwards.
+    /// Switches to a snapshot's store, and to the state that `load` returns. `load` reuses the memory of the old
+    /// topics, since there may not be enough for two states. This blocks. Call it while holding [`Self::lock_store`],
+    /// and call [`Self::publish_progress`] afterwards.
     ///
     /// # Errors
-    /// That of `load`. There is no state then, and this node must stop.
+    /// The error of `load`. The node then has no state, and must stop.
     pub(super) fn replace<E>(
         &self,
         store: Store,
@@ -272,12 +287,14 @@ impl Replica {
         let loading = self.inner.loading.write();
         let (topics, old_store) = self.write_state(|state| {
             state.has_topics = false;
-            (state.machine.take_topics(), std::mem::replace(&mut *self.inner.store.write().expect(LOCK), store))
+            (state.machine.take_topics(), std::mem::replace(&mut *self.inner.store.write().expect(NOT_POISONED), store))
         });
         drop(old_store);
+
         let (machine, checkpoint_meta) = load(topics)?;
         drop(self.write_state(|state| std::mem::replace(state, State::new(machine, &checkpoint_meta))));
         self.set_last_checkpoint(checkpoint_meta);
+
         // The snapshot replaces all revocations; they are not diffed.
         self.announce_revocations(self.read(Machine::revocations));
         self.signal_all_credentials();
@@ -286,14 +303,15 @@ impl Replica {
     }
 
     fn announce_revocations(&self, revocation_version: u64) {
-        *self.inner.last_revocation.write().expect(LOCK) = Instant::now();
+        *self.inner.last_revocation.write().expect(NOT_POISONED) = Instant::now();
         self.inner.revocation_version.send_replace(revocation_version);
     }
 }
 
-const LOCK: &str = "applying an entry never panics";
+const NOT_POISONED: &str = "applying an entry never panics";
 
-/// Lets another thread run the other tasks of this one meanwhile, if its runtime can.
+/// Runs the blocking function `wait`. On a multi-threaded runtime, this thread's other tasks move to another thread
+/// meanwhile.
 fn block<T>(wait: impl FnOnce() -> T) -> T {
     let has_threads = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
     if has_threads { tokio::task::block_in_place(wait) } else { wait() }
@@ -308,7 +326,7 @@ enum Change {
 impl State {
     fn new(machine: Machine, checkpoint_meta: &StoreMetadata) -> Self {
         let StoreMetadata { applied, membership, departed } = checkpoint_meta.clone();
-        Self { machine, applied, membership, departed, term_starts: Vec::new(), has_topics: true, is_torn: false }
+        Self { machine, applied, membership, departed, term_starts: Vec::new(), has_topics: true, is_poisoned: false }
     }
 
     /// The metadata of a store that holds this state.
@@ -320,6 +338,7 @@ impl State {
         let index = LogIndex::new(log_id.index);
         let begins_term = self.applied.is_none_or(|applied| applied.leader_id != log_id.leader_id);
         self.applied = Some(log_id);
+
         if begins_term {
             if self.term_starts.len() == TERM_STARTS_MAX {
                 self.term_starts.remove(0);
@@ -340,7 +359,10 @@ impl State {
                     let before = self.membership.membership().nodes().map(|(node, _)| *node);
                     self.departed.extend(before.filter(|node| !is_member(node)));
                 }
-                membership.membership().nodes().for_each(|(node, _)| self.machine.reserve_node_id(*node));
+
+                for (node, _) in membership.membership().nodes() {
+                    self.machine.reserve_node_id(*node);
+                }
                 self.membership = membership;
             }
             Change::Commands(entry) => return self.machine.apply_entry(index, entry, events),

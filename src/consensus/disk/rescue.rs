@@ -1,4 +1,4 @@
-//! Gets the most out of a log and a store in any condition, for `repl recover`.
+//! Salvages as much as possible from a damaged log and store, for `repl recover`.
 //!
 //! A rescue keeps the checkpoint and the entries that follow it, up to the first one that can't be read. It never skips an entry,
 //! since that would leave holes in topics which no reader could notice. Files that it can't use are set aside.
@@ -24,28 +24,28 @@ use crate::storage::{self, DataDir, Log, LogOptions, LogRemains, Store, StoreErr
 /// Data that a directory once had, or may have had, and that a rescue can't keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// The state before this entry. The kept entries are applied to an empty state.
+    /// The state before the entry `before` is lost. The kept entries are applied to an empty state.
     Checkpoint { before: u64 },
-    /// So many numbered rows of the checkpoint.
+    /// The checkpoint has lost this many metadata rows of each kind.
     Rows { topics: u64, revocations: u64, policies: u64 },
-    /// Some messages of the checkpoint, whose topics are kept.
+    /// Some messages of the checkpoint are lost, but their topics are kept.
     Messages,
-    /// These entries, the first of which can't be read.
+    /// The log entries in this range are lost, because the first of them can't be used.
     Entries(Range<u64>),
-    /// Whatever a damaged or missing part of the log has held.
+    /// A part of the log is damaged or missing, and it is unknown what that part held.
     Unknown,
 }
 
-/// What can be kept of a data directory. All methods block.
+/// A plan that says which data of a data directory can be kept. Its methods may do blocking I/O.
 #[derive(Debug)]
 pub(crate) struct Rescue {
     log: LogRemains,
     checkpoint: Option<Checkpoint>,
     /// The indexes of the entries to keep.
     kept: Range<u64>,
-    /// Whether a store that gives no checkpoint may have data all the same.
+    /// Whether there is a store that can't serve as the checkpoint, but may still hold data. Such a store is set aside.
     has_unusable_store: bool,
-    /// The following three are as of the last entry that is kept.
+    /// The id of the last entry that is kept. `time` and `membership` are also as of that entry.
     last: Option<LogId>,
     time: Timestamp,
     membership: Membership,
@@ -57,7 +57,7 @@ struct Checkpoint {
     store: Store,
     applied: LogId,
     metadata: StoreMetadata,
-    census: RowCounts,
+    row_counts: RowCounts,
     lacks_segments: bool,
     /// The intact part of the state, if the store is damaged.
     salvaged: Option<Machine>,
@@ -77,22 +77,25 @@ impl Rescue {
             Err(SnapshotError::Store(StoreError::Damaged { .. }) | SnapshotError::Rows(_)) => (None, true),
             Err(error) => return Err(error.into()),
         };
+
         let kept = match &checkpoint {
             Some(checkpoint) => log.run_from(checkpoint.applied.index + 1),
             None if log.purged().is_none() && !log.run_from(0).is_empty() => log.run_from(0),
             None => log.longest_run(),
         };
+
         let base = checkpoint.as_ref();
         let mut rescue = Self {
             last: base.map(|base| base.applied),
-            time: base.map(|base| base.census.time).unwrap_or_default(),
+            time: base.map(|base| base.row_counts.time).unwrap_or_default(),
             membership: base.map(|base| base.metadata.membership.membership().clone()).unwrap_or_default(),
             log,
             checkpoint,
             kept,
             has_unusable_store,
         };
-        rescue.read_kept_entries().map(|()| rescue)
+        rescue.read_kept_entries()?;
+        Ok(rescue)
     }
 
     /// The last entry that is kept. `None` if nothing is.
@@ -104,8 +107,10 @@ impl Rescue {
         let Self { log, kept, .. } = self;
         let mut losses = match &self.checkpoint {
             Some(checkpoint) => checkpoint.losses(),
-            None => Vec::from_iter((kept.start > 0).then_some(Loss::Checkpoint { before: kept.start })),
+            None if kept.start > 0 => vec![Loss::Checkpoint { before: kept.start }],
+            None => Vec::new(),
         };
+
         if kept.end < log.next_index() {
             losses.push(Loss::Entries(kept.end..log.next_index()));
         } else if !log.is_complete_from(kept.start) {
@@ -119,14 +124,16 @@ impl Rescue {
         own.filter(|own| self.membership.get_node(own).is_some()).or_else(|| self.membership.voter_ids().min()).or(own)
     }
 
-    /// Leaves a log and a store with which `node` starts as the only member. Creates `aside` only if it has files for it.
+    /// Executes the plan, which leaves a log and a store with which `node` starts as the only member. The directory
+    /// `aside` is created only if files have to be set aside.
     pub(crate) fn carry_out(mut self, dir: &DataDir, node: NodeId, aside: &Path) -> Result<(), NewClusterError> {
-        self.settle_store(&dir.state_dir(), aside)?;
+        self.prepare_store(&dir.state_dir(), aside)?;
         let log = match self.open_intact_log(&dir.log_dir())? {
             Some(log) => log,
             None => self.rewrite_log(&dir.log_dir(), &aside.join("log"))?,
         };
         log.fail_on_full_disk();
+
         let last = LogId { index: log.state().next.get() - 1, ..self.last.unwrap_or_else(first_log_id) };
         // The old address is dropped. The directory may be a copy, and a call to the original node would stop its writes.
         append_sole_member(&log, last, node, RaftNode::default())
@@ -140,6 +147,7 @@ impl Rescue {
                 self.kept.end = index;
                 break;
             }
+
             self.last = Some(entry.log_id);
             match entry.payload {
                 EntryPayload::Membership(membership) => self.membership = membership,
@@ -152,15 +160,18 @@ impl Rescue {
         Ok(())
     }
 
-    fn settle_store(&mut self, dir: &Path, aside: &Path) -> Result<(), NewClusterError> {
+    fn prepare_store(&mut self, dir: &Path, aside: &Path) -> Result<(), NewClusterError> {
         if self.has_unusable_store {
             storage::move_into(dir, aside)?;
         }
+
         let Some(Checkpoint { store, applied, metadata, salvaged, .. }) = &mut self.checkpoint else { return Ok(()) };
-        // A store deletes the messages of lost topics, and the segments that an outdated manifest doesn't name.
+        // Preserve the original files, since the store will delete the messages of lost topics, and any segments that
+        // an outdated manifest doesn't list.
         if salvaged.is_some() || self.log.purged().is_some_and(|(upto, _)| upto.get() > applied.index) {
             storage::link_into(dir, aside)?;
         }
+
         if let Some(machine) = salvaged {
             store.commit(checkpoint::changes(&machine.begin_checkpoint().expect("it is the first"), metadata))?;
         }
@@ -173,20 +184,26 @@ impl Rescue {
         let fits = self.last.is_some()
             && self.kept == (first..self.log.next_index())
             && self.log.purged().is_none_or(|(upto, _)| upto.get() < first);
-        match fits.then(|| Log::open(dir, LogOptions::default())).transpose() {
+        if !fits {
+            return Ok(None);
+        }
+
+        match Log::open(dir, LogOptions::default()) {
             Err(error) if error.is_damage() => Ok(None),
-            opened => Ok(opened?),
+            opened => Ok(Some(opened?)),
         }
     }
 
-    /// Without a checkpoint, the new log numbers the kept entries from zero.
+    /// Writes a new log with the kept entries. Without a checkpoint, the entries are renumbered so that the log begins
+    /// at index zero.
     fn rewrite_log(&self, dir: &Path, aside: &Path) -> Result<Log, NewClusterError> {
         let mut payloads: Vec<Bytes> = self.log.payloads(self.kept.clone()).collect::<Result<_, _>>()?;
         let purged = self.checkpoint.as_ref().map(|checkpoint| recovery::purge_record(checkpoint.applied));
         if purged.is_none() && !self.kept.contains(&0) {
-            payloads
-                .insert(0, codec::encode_entry(&RaftEntry { log_id: first_log_id(), payload: EntryPayload::Blank }));
+            let blank = RaftEntry { log_id: first_log_id(), payload: EntryPayload::Blank };
+            payloads.insert(0, codec::encode_entry(&blank));
         }
+
         self.log.rewrite(purged, payloads, aside)?;
         Ok(Log::open(dir, LogOptions::default())?)
     }
@@ -200,21 +217,25 @@ impl Checkpoint {
         };
         let metadata = loading::metadata(&store)?;
         let Some(applied) = metadata.applied else { return Ok(None) };
+
         let mut scrubbed = 0;
         while let Some(step) = store.scrub(scrubbed)? {
             scrubbed = step.segment;
         }
+
         let lacks_segments = !lost_segments.is_empty() || store.unreadable().is_some();
         let is_intact =
             || !lacks_segments && store.damage().is_none() && loading::load(&store, UnindexedTopics::default()).is_ok();
-        // The start converts a store of an earlier version, and then deals with damaged messages.
+
+        // A store of an earlier version isn't salvaged here. The node converts it at startup, and then deals with
+        // damaged messages.
         let salvaged =
             if needs_conversion || is_intact() { None } else { Some(loading::salvage(&store, Salvage::forced())?.0) };
-        Ok(Some(Self { census: loading::census(&store)?, store, applied, metadata, lacks_segments, salvaged }))
+        Ok(Some(Self { row_counts: loading::row_counts(&store)?, store, applied, metadata, lacks_segments, salvaged }))
     }
 
-    /// Whether replaying the log from its beginning keeps more. In a copy of a running node, the manifest may be newer than the
-    /// log, and name segments that were not copied.
+    /// Whether replaying the log from its beginning keeps more data than this checkpoint. In a copy of a running node's
+    /// directory, the manifest may be newer than the log, and list segments that were not copied.
     fn is_worse_than(&self, log: &LogRemains) -> bool {
         let replayable = log.run_from(0);
         let is_whole_log = !replayable.is_empty() && replayable.end == log.next_index();
@@ -224,11 +245,18 @@ impl Checkpoint {
     fn losses(&self) -> Vec<Loss> {
         let Some(machine) = &self.salvaged else { return Vec::new() };
         let kept = machine.row_counts();
-        let topics = self.census.topics.saturating_sub(kept.topics);
-        let revocations = self.census.revocations.saturating_sub(kept.revocations);
-        let policies = self.census.policies.saturating_sub(kept.policies);
-        let rows = (topics + revocations + policies > 0).then_some(Loss::Rows { topics, revocations, policies });
-        rows.into_iter().chain(machine.has_placeholders().then_some(Loss::Messages)).collect()
+        let topics = self.row_counts.topics.saturating_sub(kept.topics);
+        let revocations = self.row_counts.revocations.saturating_sub(kept.revocations);
+        let policies = self.row_counts.policies.saturating_sub(kept.policies);
+
+        let mut losses = Vec::new();
+        if topics + revocations + policies > 0 {
+            losses.push(Loss::Rows { topics, revocations, policies });
+        }
+        if machine.has_placeholders() {
+            losses.push(Loss::Messages);
+        }
+        losses
     }
 }
 

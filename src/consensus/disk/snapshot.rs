@@ -29,23 +29,26 @@ use crate::state::{self, Machine, UnindexedTopics};
 use crate::storage::{self, Import, Space, Store, StoreError};
 use crate::task;
 
-/// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
+/// The size of a snapshot chunk. It bounds a transfer's memory, and is small enough to arrive within [`CHUNK_TIMEOUT`]
+/// on a slow link.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Timeout of one chunk. 1 MiB in 10 s is 100 KB/s: with less, a follower could not keep up anyway.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a node that had no room for a snapshot looks whether it has some, and when it asks whether that has shrunk.
+/// How often a node that had no room for a snapshot checks its free space.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long that node waits for space before it asks for a snapshot again, in case the snapshot has shrunk.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(2 * 60);
 
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How a follower refuses a snapshot that it has no room for. Released versions say the same, and the leader has only this text.
-pub(in crate::consensus) const FILE_REFUSAL: &str = "the snapshot's file can't be read or written";
+/// The error text with which a follower rejects a snapshot that it has no room for. It must not change: released
+/// versions send the same text, and the leader matches on it.
+pub(in crate::consensus) const FILE_ERROR_TEXT: &str = "the snapshot's file can't be read or written";
 
-/// Why a damaged store that was set aside is removed.
-pub(super) const NEEDS_THE_ROOM: &str = "a snapshot of another node needs the room";
+/// The reason that is logged when a set-aside store is deleted to make room for a snapshot.
+pub(super) const SNAPSHOT_NEEDS_SPACE: &str = "a snapshot of another node needs the room";
 
 /// A snapshot could not be fetched or installed. Retrying is safe.
 #[derive(Debug, Error)]
@@ -54,13 +57,13 @@ pub enum SnapshotError {
     Source(#[from] CallError),
     #[error("the snapshot's source uses an incompatible protocol version")]
     Wire(#[from] CodecError),
-    /// The source has replaced it by a newer one.
+    /// The source no longer has the snapshot, for example because a newer one has replaced it.
     #[error("the snapshot is gone at its source")]
     Gone,
     /// A chunk is corrupt, or the partial file of an earlier attempt is.
     #[error("the snapshot was damaged in transit or on disk")]
     Damaged,
-    #[error("{FILE_REFUSAL}")]
+    #[error("{FILE_ERROR_TEXT}")]
     File(#[from] io::Error),
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -97,7 +100,7 @@ impl SnapshotError {
     }
 }
 
-/// A snapshot that is checked, and in new files of the store. Dropping it removes the files.
+/// A snapshot that is verified and staged in new files of the store. Dropping it deletes those files.
 #[derive(Debug)]
 pub(in crate::consensus) struct Received {
     import: Import,
@@ -105,7 +108,7 @@ pub(in crate::consensus) struct Received {
 }
 
 impl Received {
-    /// Reads a file, and deletes it. Blocks.
+    /// Verifies and stages a snapshot file, and then deletes the file. Does blocking I/O.
     pub(super) fn read(store: &Store, file: &Path) -> Result<Self, SnapshotError> {
         let received =
             loading::check(file).and_then(|(_, metadata)| Ok(Self { import: store.begin_import(file)?, metadata }));
@@ -131,19 +134,26 @@ pub(in crate::consensus) async fn receive(
     let path = file_for(offer, dir).await?;
     let attempt = async {
         make_room(space.needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
-        // Only the rows tell what they need. If writing them fails, another program may have taken the room for a moment.
+
+        // The exact space requirement is known only once the rows are downloaded. Only a failure of that check updates
+        // the estimate: a failed write may just mean that another program took the space briefly.
         let needed = fetch(source, offer, &path).await?;
-        make_room(needed, dir, &path, &store).await.inspect_err(|_| space.record_misfit(offer.bytes, needed))?;
-        let (store, file) = (store()?, path.clone());
+        make_room(needed, dir, &path, &store)
+            .await
+            .inspect_err(|_| space.record_oversized_snapshot(offer.bytes, needed))?;
+
+        let store = store()?;
+        let file = path.clone();
         task::spawn_blocking(move || Received::read(&store, &file)).await.expect("an import never panics")
     };
+
     match attempt.await {
         Ok(received) if SnapshotMeta::from(received.metadata.clone()) != offer.meta => {
             Err(SnapshotError::Rows("they don't match the offer".to_owned()))
         }
         Err(error) if error.is_disk_full() => {
             space.record_refused_snapshot(offer.bytes);
-            // It may be gone already.
+            // The file may have been deleted already.
             let _ = fs::remove_file(&path).await;
             Err(error)
         }
@@ -151,8 +161,8 @@ pub(in crate::consensus) async fn receive(
     }
 }
 
-/// Fails unless `dir` has so many bytes, with those of the file at `path`. Damaged stores that were set aside give way, if that is
-/// enough.
+/// Fails unless `needed` bytes are available in `dir`, counting the partial download at `path` as available. Deletes
+/// the damaged stores that were set aside, if that frees enough space.
 async fn make_room(
     needed: u64,
     dir: &Path,
@@ -161,16 +171,18 @@ async fn make_room(
 ) -> Result<(), SnapshotError> {
     let fetched = fs::metadata(path).await.map_or(0, |metadata| metadata.len());
     let measure = || Space::of(dir).map(|space| space.free + fetched);
+
     let room = measure()?;
     if room < needed {
         let set_aside = store()?.predecessors();
-        let give_way = move || {
+        let delete_set_aside = move || {
             if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed) {
-                set_aside.remove(Duration::ZERO, NEEDS_THE_ROOM);
+                set_aside.remove(Duration::ZERO, SNAPSHOT_NEEDS_SPACE);
             }
         };
-        task::spawn_blocking(give_way).await.expect("removing never panics");
+        task::spawn_blocking(delete_set_aside).await.expect("removing never panics");
     }
+
     if measure()? < needed {
         let why = format!("it needs at least {needed} bytes of free space");
         return Err(SnapshotError::from(io::Error::new(io::ErrorKind::StorageFull, why)));
@@ -178,7 +190,8 @@ async fn make_room(
     Ok(())
 }
 
-/// Waits until there is room in `dir` for the snapshot that was refused last, if any. Asking for one makes its source export it.
+/// Waits for a limited time until `dir` has room for the snapshot that was last rejected, if any. Asking earlier would
+/// make the source export a snapshot for nothing.
 pub(super) async fn wait_for_room(dir: &Path, space: &DiskSpace) {
     let needed = space.refused_snapshot().map_or(0, |bytes| space.needed_for_snapshot(bytes));
     let begun = Instant::now();
@@ -187,12 +200,13 @@ pub(super) async fn wait_for_room(dir: &Path, space: &DiskSpace) {
     }
 }
 
-/// The file in `dir` for this snapshot. Removes those of others.
+/// Returns the download path in `dir` for this snapshot, and deletes the partial downloads of other snapshots.
 async fn file_for(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(name);
-    remove_files(dir, Some(&path)).await.map(|()| path)
+    remove_files(dir, Some(&path)).await?;
+    Ok(path)
 }
 
 /// Removes what transfers have left in `dir`.
@@ -206,17 +220,20 @@ pub(super) async fn remove_files(dir: &Path, kept: Option<&Path>) -> io::Result<
     Ok(())
 }
 
-/// Resumes an earlier attempt. Verifies the whole file, since a power cut may have damaged the earlier part. Returns the disk
-/// space that its import needs.
+/// Downloads a snapshot to `path`, resuming an earlier attempt if there was one. It verifies the whole file, since a
+/// power cut may have damaged the earlier part. Returns the disk space that the import needs.
 async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64, SnapshotError> {
     let mut file = fs::OpenOptions::new().create(true).append(true).open(path).await?;
-    let (mut offset, mut unsynced) = (file.metadata().await?.len(), Unsynced::default());
+    let mut offset = file.metadata().await?.len();
+    let mut unsynced = Unsynced::default();
+
     while offset < offer.bytes {
         let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
         let data = chunk.data.ok_or(SnapshotError::Gone)?;
         if data.is_empty() || crc32c::crc32c(&data) != chunk.crc32c {
             return Err(SnapshotError::Damaged);
         }
+
         file.write_all(&data).await?;
         if unsynced.is_due_with(data.len()) {
             file.sync_data().await?;
@@ -224,6 +241,7 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
         offset += data.len() as u64;
     }
     file.flush().await?;
+
     let fetched = path.to_owned();
     let verified = task::spawn_blocking(move || storage::import_bytes(&fetched)).await.expect("verifying never panics");
     if verified.is_err() {
@@ -240,15 +258,17 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
 pub(super) async fn install(replica: &Replica, received: Received) -> Result<(), SnapshotError> {
     let _lock = replica.lock_store().await;
     let entry = received.metadata.applied.map(|last| last.index);
-    let (store, replica) = (received.put_in_place(replica.store()).await?, replica.clone());
-    let replace = move || replica.replace(store.clone(), |topics| load_patiently(&store, topics));
+
+    let store = received.put_in_place(replica.store()).await?;
+    let replica = replica.clone();
+    let replace = move || replica.replace(store.clone(), |topics| load_with_retries(&store, topics));
     task::spawn_blocking(replace).await.expect("loading never panics")?;
     info!(entry, "installed a snapshot");
     Ok(())
 }
 
-/// Waits for a file descriptor, since there is no way back to the old state.
-fn load_patiently(store: &Store, mut topics: UnindexedTopics) -> Result<(Machine, StoreMetadata), SnapshotError> {
+/// Loads the state from `store`, and retries while file descriptors are exhausted, since the old state is already gone.
+fn load_with_retries(store: &Store, mut topics: UnindexedTopics) -> Result<(Machine, StoreMetadata), SnapshotError> {
     loop {
         match loading::load(store, std::mem::take(&mut topics)) {
             Err(SnapshotError::Store(error)) if error.lacks_descriptors() => {

@@ -32,14 +32,15 @@ pub(in crate::consensus) type Snapshot = openraft::type_config::alias::SnapshotO
 pub(in crate::consensus) enum SnapshotData {
     /// The local checkpoint store, exported only when a follower needs it.
     Store(Store),
-    /// From another node.
+    /// A snapshot that was received from another node.
     Received(Box<Received>),
 }
 
 #[derive(Debug)]
 pub(in crate::consensus) struct StateMachine {
     replica: Replica,
-    /// Completes the entries that it has abridged. `None` with another log.
+    /// The log from which large proposals are read again before they are applied. It is `None` if the entries come from
+    /// a log that doesn't strip them.
     log: Option<LogStorage>,
     exports: SnapshotExports,
     checkpoints: CheckpointOptions,
@@ -90,31 +91,40 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut stream = stream.fuse();
         while let Some(first) = stream.next().await {
             self.bound_memory().await?;
-            let (mut entries, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+
+            // Group the entries that are available without waiting.
+            let mut entries = Vec::new();
+            let mut responders = Vec::new();
+            let mut bytes = 0;
             for item in iter::once(first).chain(iter::from_fn(|| stream.next().now_or_never().flatten())) {
                 let (mut entry, responder) = item?;
                 if let Some(log) = &self.log {
-                    entry = log.complete(entry).await?;
+                    entry = log.restore_proposal(entry).await?;
                 }
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     bytes += proposal.0.len();
                 }
+
                 responders.push((LogIndex::new(entry.log_id.index), responder));
                 entries.push(entry);
                 if entries.len() == GROUP_ENTRIES_MAX || bytes >= GROUP_BYTES_MAX {
                     break;
                 }
             }
+
             let (outcomes, events) = self.replica.apply(entries)?;
             let wake_on_drop = self.producer.stage(&events);
             self.replica.publish_progress();
+
             for ((index, responder), outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(Proposed { index, outcomes });
                 }
             }
+
             if let Some(wake_on_drop) = wake_on_drop {
-                // Lets this thread answer publishers first. Once SSE streams run, it may wait milliseconds for a core.
+                // Yield so that publishers are answered first. Once the SSE streams are woken, this thread may wait
+                // milliseconds for a core.
                 tokio::task::yield_now().await;
                 drop(wake_on_drop);
             }
@@ -130,11 +140,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let received = match data {
             SnapshotData::Received(received) => *received,
             SnapshotData::Store(store) => {
-                let (own, file) = (self.replica.store(), self.incoming_dir.join("copy"));
+                let own = self.replica.store();
+                let file = self.incoming_dir.join("copy");
                 let copy = task::spawn_blocking(move || Received::read(&own, &store.export(&file)?.file));
                 copy.await.expect("an export never panics").map_err(io::Error::other)?
             }
         };
+
         snapshot::install(&self.replica, received).await.map_err(io::Error::other)?;
         // There is now a gap between any older exported snapshot and the log.
         self.exports.withdraw_before(meta.last_log_id.map_or(0, |last| last.index));

@@ -1,5 +1,5 @@
-//! The one loop that keeps the disk small, and takes what was deleted out of its files: it measures, asks for a
-//! [plan](super::plan), and carries that out.
+//! The storage maintenance loop, which frees disk space and erases deleted data. In each round it takes measurements,
+//! computes a [plan](super::plan), and executes the plan.
 
 use openraft::async_runtime::WatchReceiver;
 use thiserror::Error;
@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::checkpoint::{self, CheckpointOptions};
-use super::plan::{Ages, Followers, Headroom, Unstored, Upkeep, Usage, plan};
+use super::plan::{Ages, Followers, Headroom, PendingChanges, Upkeep, Usage, plan};
 use super::replica::CheckpointError;
 use super::{repair, snapshot};
 use crate::consensus::{Consensus, Inner};
@@ -28,10 +28,11 @@ pub enum CompactionError {
 /// How often a plan is made. At 100 MB/s a checkpoint is late by 20 MB.
 const ROUND: Duration = Duration::from_millis(200);
 
-/// After this time a checkpoint goes on in the background: it may wait for the space that the next steps free.
+/// How long the loop waits for a checkpoint. A slower checkpoint continues in the background, since it may be waiting
+/// for space that the next steps free.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
 
-/// A follower that is silent for longer doesn't respond.
+/// The silence after which a follower counts as not responding.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A follower may take this long to restart, or to catch up after a snapshot.
@@ -40,33 +41,35 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// The pause after segments could not be rewritten.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// The same if a step has found damage. The store then repairs that segment or passes over it, and others may free space.
-const REPAIR_TIME: Duration = Duration::from_secs(2);
+/// The pause after a rewrite has found damage. It is short, because the damaged segment is then repaired or skipped,
+/// and other segments may free space.
+const RETRY_AFTER_DAMAGE: Duration = Duration::from_secs(2);
 
-/// The pace of a sweep, unless the store is too large for it.
+/// The normal read rate of a sweep. A store that is too large to finish in time at this rate is swept faster.
 const SWEEP_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 
-/// With less free space the log isn't rolled early: if that failed, no purge could be written.
+/// The free space that is required to rotate the log early. A rotation that hit a full disk would block the purges that
+/// free space.
 const ROLL_BYTES: u64 = 1024 * 1024;
 
-/// What the loop remembers between its rounds.
-pub(in crate::consensus) struct Keeper {
+/// The maintenance loop, and the state that it keeps between rounds.
+pub(in crate::consensus) struct MaintenanceLoop {
     consensus: Consensus,
     limits: CheckpointOptions,
-    /// See [`Ages::bound`].
+    /// The time within which deleted data must be erased (`--erase-within`).
     bound: Duration,
     checkpointed_at: Instant,
-    /// What the log had written when the last checkpoint began.
+    /// The log's counter of written bytes when the last checkpoint began.
     logged_bytes: u64,
-    /// What the log was asked to purge.
+    /// The highest index up to which a purge was requested.
     purged: Option<u64>,
     had_headroom_at: Instant,
-    tidied_at: Instant,
+    incoming_cleaned_at: Instant,
     reclaim_at: Instant,
     sweep_at: Instant,
 }
 
-impl Keeper {
+impl MaintenanceLoop {
     pub(in crate::consensus) fn new(consensus: Consensus, limits: CheckpointOptions, bound: Duration) -> Self {
         let now = Instant::now();
         Self {
@@ -77,26 +80,30 @@ impl Keeper {
             checkpointed_at: now,
             purged: None,
             had_headroom_at: now,
-            tidied_at: now,
+            incoming_cleaned_at: now,
             reclaim_at: now,
             sweep_at: now,
         }
     }
 
-    /// After `stop`, takes a last checkpoint, so that the next start is fast.
+    /// Runs maintenance until `stop` is cancelled. It then takes a final checkpoint, so that the next start is fast.
     pub(in crate::consensus) async fn run(mut self, stop: CancellationToken) -> Result<(), CompactionError> {
         let replica = &self.consensus.replica().clone();
         let mut rounds = interval(ROUND.min(self.bound / 32));
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while stop.run_until_cancelled(rounds.tick()).await.is_some() {
-            let (disk, begun) = (self.usage(), Instant::now());
+            let disk = self.usage();
+            let started = Instant::now();
             if disk.room.headroom != Headroom::None {
                 self.had_headroom_at = Instant::now();
             }
+
             for step in plan(&disk, &self.ages(), &self.followers()) {
-                self.carry_out(step, begun.elapsed().clamp(ROUND, CHECKPOINT_WAIT)).await?;
+                self.run_step(step, started.elapsed().clamp(ROUND, CHECKPOINT_WAIT)).await?;
             }
         }
+
         if checkpoint::has_room(replica).await {
             checkpoint::take(replica).await?;
             repair::before_stop(replica).await?;
@@ -108,12 +115,14 @@ impl Keeper {
         let Inner { raft, log, replica, .. } = &*self.consensus.inner;
         let stored = raft.metrics().borrow_watched().snapshot;
         let (rows, freed_bytes) = replica.read(|machine| (machine.changed_rows(), machine.freed_bytes()));
-        let (bytes, logged_bytes) = (checkpoint::needed_bytes(replica), log.written_bytes() - self.logged_bytes);
-        let unstored = Unstored { rows, bytes, freed_bytes, logged_bytes };
+        let bytes = checkpoint::needed_bytes(replica);
+        let logged_bytes = log.written_bytes() - self.logged_bytes;
+        let pending = PendingChanges { rows, bytes, freed_bytes, logged_bytes };
+
         Usage {
             limits: self.limits,
             room: replica.disk_space().room(),
-            unstored: (replica.read_state(|state| state.applied) > stored).then_some(unstored),
+            pending: (replica.read_state(|state| state.applied) > stored).then_some(pending),
             store_bytes: replica.store().segments_bytes(),
             held_bytes: replica.store().dead_bytes().held,
             log_bytes: log.metrics().disk_bytes,
@@ -130,7 +139,7 @@ impl Keeper {
             newest_log_segment: log.newest_segment_age().unwrap_or_default(),
             last_old_entry: ago(self.bound / 2).and_then(|time| log.last_closed_before(time)).map(LogIndex::get),
             unswept: replica.store().unswept_since().map(|since| since.elapsed()).unwrap_or_default(),
-            incoming: self.tidied_at.elapsed(),
+            incoming: self.incoming_cleaned_at.elapsed(),
             shortage: self.had_headroom_at.elapsed(),
         }
     }
@@ -144,6 +153,7 @@ impl Keeper {
                 followers.filter(|(member, _)| self.consensus.responded_within(&metrics, **member, silence_max));
             alive.map(|(_, matched)| matched.map(|id| id.index)).fold(Some(u64::MAX), Option::min)
         };
+
         Followers {
             responding: replicated(RESPONSE_TIME_MAX),
             expected: replicated(ABSENCE_MAX),
@@ -152,8 +162,9 @@ impl Keeper {
         }
     }
 
-    /// Rewriting may go on for `turn`: as long as the earlier steps of the round took, so that slow checkpoints don't starve it.
-    async fn carry_out(&mut self, step: Upkeep, turn: Duration) -> Result<(), CompactionError> {
+    /// Executes one step. A step that rewrites segments may run for `time_slice`, which grows with the time that the
+    /// round's earlier steps took, so that slow checkpoints don't starve it.
+    async fn run_step(&mut self, step: Upkeep, time_slice: Duration) -> Result<(), CompactionError> {
         let Inner { log, replica, exports, installing, incoming_dir, .. } = &*self.consensus.inner;
         match step {
             Upkeep::Checkpoint => self.checkpoint().await?,
@@ -167,9 +178,9 @@ impl Keeper {
             Upkeep::PurgeLog { upto } => self.purge(upto).await?,
             Upkeep::RemoveIncoming => {
                 if let Ok(_no_transfer) = installing.try_lock() {
-                    // A transfer that can't remove them reports it.
+                    // Errors are ignored here. The next transfer removes the same files, and reports a failure.
                     let _ = snapshot::remove_files(incoming_dir, None).await;
-                    self.tidied_at = Instant::now();
+                    self.incoming_cleaned_at = Instant::now();
                 }
             }
             Upkeep::DropSnapshots { age_max, bytes_max } => {
@@ -182,11 +193,14 @@ impl Keeper {
             }
             Upkeep::Reclaim { spare_bytes, is_urgent } => {
                 let reclaim = move |store: &Store, free| {
-                    // Unless it is urgent, it leaves the disk to the log for half of the time.
-                    let (begun, pause_max) = (Instant::now(), if is_urgent { Duration::ZERO } else { ROUND });
-                    Ok(store.reclaim(free, spare_bytes)?.then(|| pause_max.min(begun.elapsed() * 2)))
+                    // Unless space is urgently needed, compaction pauses to leave the disk to the log for half of the
+                    // time.
+                    let started = Instant::now();
+                    let pause_max = if is_urgent { Duration::ZERO } else { ROUND };
+                    let has_worked = store.reclaim(free, spare_bytes)?;
+                    Ok(if has_worked { Some(pause_max.min(started.elapsed() * 2)) } else { None })
                 };
-                self.reclaim_at = self.rewrite(self.reclaim_at, turn, reclaim).await?;
+                self.reclaim_at = self.rewrite(self.reclaim_at, time_slice, reclaim).await?;
             }
             Upkeep::Sweep { age } => {
                 let time = self.bound / 8;
@@ -194,21 +208,25 @@ impl Keeper {
                     let Some(before) = ago(age) else { return Ok(None) };
                     Ok(store.sweep(before, free)?.map(|bytes| pace(bytes, store.segments_bytes(), time)))
                 };
-                self.sweep_at = self.rewrite(self.sweep_at, turn, sweep).await?;
+                self.sweep_at = self.rewrite(self.sweep_at, time_slice, sweep).await?;
             }
         }
         Ok(())
     }
 
-    /// Through Raft, whose snapshots are checkpoints. Without room for one, purging and deleting go on until there is some.
+    /// Takes a checkpoint by triggering a Raft snapshot. If the disk has no room for it, the checkpoint is skipped, so
+    /// that the other steps can free space.
     async fn checkpoint(&mut self) -> Result<(), CompactionError> {
         let Inner { raft, log, replica, .. } = &*self.consensus.inner;
-        let (stored, logged_bytes) = (raft.metrics().borrow_watched().snapshot, log.written_bytes());
+        let stored = raft.metrics().borrow_watched().snapshot;
+        let logged_bytes = log.written_bytes();
+
         if checkpoint::has_room(replica).await {
             raft.trigger().snapshot().await.map_err(|_| CompactionError::Stopped)?;
             let wait = raft.wait(Some(CHECKPOINT_WAIT));
             if wait.metrics(|now| now.snapshot > stored, "a newer snapshot").await.is_ok() {
-                (self.checkpointed_at, self.logged_bytes) = (Instant::now(), logged_bytes);
+                self.checkpointed_at = Instant::now();
+                self.logged_bytes = logged_bytes;
             }
         }
         Ok(())
@@ -217,25 +235,31 @@ impl Keeper {
     async fn purge(&mut self, upto: u64) -> Result<(), CompactionError> {
         let Inner { raft, exports, .. } = &*self.consensus.inner;
         let stored = raft.metrics().borrow_watched().snapshot.map(|id| id.index);
-        let Some(upto) = stored.min(Some(upto)).filter(|upto| Some(*upto) > self.purged) else { return Ok(()) };
+        let Some(upto) = stored.min(Some(upto)) else { return Ok(()) };
+        if Some(upto) <= self.purged {
+            return Ok(());
+        }
+
         self.purged = Some(upto);
         exports.withdraw_before(upto);
         info!(entry = upto, "purging the log");
         raft.trigger().purge_log(upto).await.map_err(|_| CompactionError::Stopped)
     }
 
-    /// Repeats a step from `due` on, for `turn` at most, and returns when the next one is due. A step gets the free bytes of the
-    /// disk, and returns the pause after it, or `None` if there was nothing to do.
+    /// Repeats `step` while it is due, for at most `time_slice`, and returns when the next step is due. `step` gets the
+    /// disk's free bytes, and returns the pause before the next step, or `None` if there was nothing to do.
     async fn rewrite(
         &self,
         due: Instant,
-        turn: Duration,
+        time_slice: Duration,
         step: impl Fn(&Store, u64) -> Result<Option<Duration>, StoreError> + Copy + Send + 'static,
     ) -> Result<Instant, CheckpointError> {
-        let (replica, begun) = (self.consensus.replica(), Instant::now());
-        // The time since the last round counts for the pauses.
-        let mut due = due.max(begun.checked_sub(turn).unwrap_or(begun));
-        while due <= Instant::now() && begun.elapsed() < turn {
+        let replica = self.consensus.replica();
+        let started = Instant::now();
+
+        // The time since the last round counts towards the pauses, up to one time slice.
+        let mut due = due.max(started.checked_sub(time_slice).unwrap_or(started));
+        while due <= Instant::now() && started.elapsed() < time_slice {
             let store = replica.store();
             let step = move || (store.space().and_then(|space| step(&store, space.free)), store.has_failed());
             match task::spawn_blocking(step).await.expect("rewriting never panics") {
@@ -244,7 +268,8 @@ impl Keeper {
                 (Err(error), false) => {
                     warn!(error = &error as &dyn std::error::Error, "can't compact the store");
                     let is_damage = matches!(error, StoreError::Damaged { .. });
-                    due = Instant::now() + if is_damage { REPAIR_TIME } else { RETRY_AFTER }.min(self.bound / 8);
+                    let pause = if is_damage { RETRY_AFTER_DAMAGE } else { RETRY_AFTER };
+                    due = Instant::now() + pause.min(self.bound / 8);
                 }
                 (Err(error), true) => return Err(replica.fail(error)),
             }

@@ -12,13 +12,15 @@ use tokio::sync::watch;
 use super::runtime;
 use crate::consensus::Consensus;
 
-/// Flushes that a node waits for before its election timer is restarted: one under way, its own vote, and the other's.
+/// The number of flushes that an election timeout must allow for: one that is in progress, this node's vote, and the
+/// other node's vote.
 const FLUSHES: u32 = 3;
 
 /// How often timeouts are doubled at most. With the default timing, a vote may then take 1.4 s.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// Limit of the shortest election timeout, so that one flush that hung doesn't delay the next election by as long.
+/// The cap on the scaled minimum election timeout, so that one hung flush doesn't delay the next election by just as
+/// long.
 const TIMEOUT_MAX: Duration = Duration::from_secs(6);
 
 /// The election that this node takes part in, if any. Clones share it.
@@ -31,9 +33,9 @@ pub(in crate::consensus) struct ElectionBackoff {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Election {
-    /// Of this node's last vote.
+    /// The term of this node's last vote.
     term: u64,
-    /// Earlier terms in which it has voted since a leader last committed an entry.
+    /// The number of earlier terms in which this node has voted since a leader last committed an entry.
     failed_terms: u32,
 }
 
@@ -54,7 +56,11 @@ impl ElectionBackoff {
     /// Records that an entry of a term is committed, which ends the elections up to that term.
     fn record_commit(&self, term: u64) {
         self.election.send_if_modified(|election| {
-            election.take_if(|election| election.term <= term).inspect(|_| runtime::set_election_scale(1)).is_some()
+            let has_ended = election.take_if(|election| election.term <= term).is_some();
+            if has_ended {
+                runtime::set_election_scale(1);
+            }
+            has_ended
         });
     }
 }

@@ -38,7 +38,7 @@ pub(crate) struct LogClock {
 struct Clocks {
     /// This machine's clock, without a jump that is not accepted yet.
     own: Timestamp,
-    /// The monotonic clock's time at the jump.
+    /// The monotonic time at which a jump of this machine's clock was first seen, until the jump is accepted.
     jumped: Option<Duration>,
     others: BTreeMap<NodeId, Timestamp>,
     /// While the log is ahead: a log time, and the monotonic time at which it was read.
@@ -54,7 +54,7 @@ struct Readings {
     wall: Timestamp,
     /// The time according to the clocks of all nodes.
     cluster: Timestamp,
-    /// The same, unless the log is ahead.
+    /// The time for the next log entry. It equals `cluster` unless the log is ahead of the clocks.
     log: Timestamp,
 }
 
@@ -73,13 +73,14 @@ impl LogClock {
     /// follower it is early by the time that the leader's last status took to arrive.
     pub(crate) fn leader_time(&self, leader: Option<NodeId>) -> Timestamp {
         let log = self.replica.read_state(|state| state.machine.time());
-        let mut clocks = self.clocks.lock().expect(LOCK);
+        let mut clocks = self.clocks.lock().expect(NOT_POISONED);
         if let Some(clock) = leader.and_then(|leader| clocks.others.get(&leader).copied()) {
             let now = monotonic();
             // Rounding two readings of the monotonic clock can add a millisecond.
             let cluster = clocks.trusted(clock).plus(now).minus(Duration::from_millis(1));
             return clocks.log_time(cluster, log, now);
         }
+
         drop(clocks);
         self.now()
     }
@@ -105,32 +106,34 @@ impl LogClock {
         self.readings().offset()
     }
 
-    /// The same for the other nodes' clocks that are known.
+    /// How far each other node's clock is from log time, for the nodes whose clocks are known.
     pub(crate) fn other_offsets(&self) -> BTreeMap<NodeId, ClockOffset> {
-        let (log, now) = (self.now(), monotonic());
-        let clocks = self.clocks.lock().expect(LOCK);
+        let log = self.now();
+        let now = monotonic();
+        let clocks = self.clocks.lock().expect(NOT_POISONED);
         clocks.others.iter().map(|(node, started)| (*node, ClockOffset::between(started.plus(now), log))).collect()
     }
 
     /// Notes the time that another node has just sent, unless its version sends none.
     pub(crate) fn record_time(&self, node: NodeId, time: Option<Timestamp>) {
         if let Some(time) = time {
-            self.clocks.lock().expect(LOCK).others.insert(node, time.minus(monotonic()));
+            self.clocks.lock().expect(NOT_POISONED).others.insert(node, time.minus(monotonic()));
         }
     }
 
     /// Forgets the clocks of nodes that have left.
     pub(crate) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
-        self.clocks.lock().expect(LOCK).others.retain(|node, _| is_member(*node));
+        self.clocks.lock().expect(NOT_POISONED).others.retain(|node, _| is_member(*node));
     }
 
     fn readings(&self) -> Readings {
         let log = self.replica.read_state(|state| state.machine.time());
-        let mut clocks = self.clocks.lock().expect(LOCK);
+        let mut clocks = self.clocks.lock().expect(NOT_POISONED);
         let readings = clocks.read(Timestamp::now(), monotonic(), log);
         let offset = readings.offset();
         let had_warned = std::mem::replace(&mut clocks.has_warned, offset.is_large());
         drop(clocks);
+
         match (had_warned, offset.is_large()) {
             (false, true) => warn!("this machine's clock is {offset}; timestamps and expiry use cluster time"),
             (true, false) => info!("this machine's clock is back in sync with the cluster"),
@@ -140,7 +143,7 @@ impl LogClock {
     }
 }
 
-const LOCK: &str = "nothing panics under this lock";
+const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// The monotonic clock: the time since this machine was started, including sleep.
 fn monotonic() -> Duration {
@@ -152,7 +155,8 @@ impl Clocks {
         Self { own, jumped: None, others: BTreeMap::new(), ahead: None, has_warned: false }
     }
 
-    /// `now`: the monotonic clock's time. `log`: that of the last entry.
+    /// Updates the jump detection and reads the clocks. `now` is the monotonic time, and `log` is the timestamp of the
+    /// last entry.
     fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> Readings {
         let boot_time = wall.minus(now);
         let jump = distance(boot_time, self.own);
@@ -161,6 +165,7 @@ impl Clocks {
             self.own = boot_time;
             self.jumped = None;
         }
+
         let cluster = self.trusted(self.own).plus(now);
         Readings { wall, cluster, log: self.log_time(cluster, log, now) }
     }
@@ -169,11 +174,11 @@ impl Clocks {
         if cluster < log { self.slewed_time(log, now) } else { cluster }
     }
 
-    /// A node's clock, or the median if it is far from that.
+    /// Returns `clock`, or the median of all nodes' clocks if `clock` is far from that median.
     fn trusted(&self, clock: Timestamp) -> Timestamp {
         let mut all: Vec<Timestamp> = self.others.values().copied().chain([self.own]).collect();
         all.sort_unstable();
-        // The earlier one of two, since log time can't go back.
+        // With an even number of clocks, the earlier median is safer, since log time can't go back.
         let median = all.get((all.len() - 1) / 2).copied().unwrap_or(self.own);
         if distance(clock, median) > ClockOffset::TOLERANCE { median } else { clock }
     }
@@ -181,10 +186,14 @@ impl Clocks {
     /// Log time while it is ahead of the clocks, and so advances more slowly.
     fn slewed_time(&mut self, log: Timestamp, now: Duration) -> Timestamp {
         let time = self.ahead.map(|(time, then)| time.plus(slowed(now.saturating_sub(then))));
-        time.filter(|time| *time >= log).unwrap_or_else(|| {
-            self.ahead = Some((log, now));
-            log
-        })
+        if let Some(time) = time
+            && time >= log
+        {
+            return time;
+        }
+
+        self.ahead = Some((log, now));
+        log
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::{self, Instant};
 /// openraft's runtime has no state of its own, so there is one clock for the whole process.
 static CLOCK: RwLock<Clock> = RwLock::new(Clock::REAL);
 
-const LOCK: &str = "nothing panics under this lock";
+const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// How often a sleep looks at a slowed clock. It must end in time if the clock speeds up, or a leader's next heartbeat would
 /// come after its followers' timeouts.
@@ -52,7 +52,7 @@ impl Clock {
         self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale())
     }
 
-    /// Runs at another rate from now on.
+    /// Applies `change` to the scale factors. The clock continues from its current reading at the new rate.
     fn change(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
         let before = *self;
         change(self);
@@ -63,17 +63,17 @@ impl Clock {
 }
 
 pub(in crate::consensus) fn network_scale() -> u32 {
-    CLOCK.read().expect(LOCK).network_scale
+    CLOCK.read().expect(NOT_POISONED).network_scale
 }
 
 pub(in crate::consensus) fn set_network_scale(scale: u32) {
-    CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.network_scale = scale);
+    CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.network_scale = scale);
 }
 
 pub(super) fn set_election_scale(scale: u32) {
     // Unit tests share this clock between many nodes, some of them on paused time.
     if !cfg!(test) {
-        CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.election_scale = scale);
+        CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.election_scale = scale);
     }
 }
 
@@ -95,13 +95,13 @@ impl Drop for SlowedClock {
 fn set_load_scale(scale: u32) {
     // Unit tests share this clock between many nodes, some of them on paused time.
     if !cfg!(test) {
-        CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.load_scale = scale);
+        CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.load_scale = scale);
     }
 }
 
 /// Converts a duration on this clock to real time.
 pub(in crate::consensus) fn scale_timeout(duration: Duration) -> Duration {
-    duration.saturating_mul(CLOCK.read().expect(LOCK).timeout_scale())
+    duration.saturating_mul(CLOCK.read().expect(NOT_POISONED).timeout_scale())
 }
 
 /// An instant on this clock.
@@ -110,7 +110,7 @@ pub(crate) struct RaftInstant(Instant);
 
 impl openraft::Instant for RaftInstant {
     fn now() -> Self {
-        Self(CLOCK.read().expect(LOCK).at(Instant::now()))
+        Self(CLOCK.read().expect(NOT_POISONED).at(Instant::now()))
     }
 
     fn checked_add(&self, duration: Duration) -> Option<Self> {
@@ -180,7 +180,7 @@ impl<F: Future> Future for Timeout<F> {
     }
 }
 
-/// Tokio, with this clock.
+/// openraft's Tokio runtime, with timers that use the scaled clock.
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(TokioRuntime);
 
@@ -202,7 +202,8 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        // In a box, so that tokio's task is compiled once for each type of output, and not for each of openraft's futures.
+        // The future is boxed, so that tokio's task is compiled once per output type instead of once for each of
+        // openraft's futures.
         TokioRuntime::spawn(Box::pin(future) as Pin<Box<dyn Future<Output = T::Output> + Send>>)
     }
 

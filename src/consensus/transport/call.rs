@@ -14,7 +14,8 @@ use thiserror::Error;
 use crate::consensus::codec::{self, CodecError};
 use crate::rpc::{CallError, Peer, Pending};
 
-/// A request or a response. Types that serde knows use postcard, in which `()` and unit structs are empty.
+/// The body of a request or a response. Serde types are encoded with postcard, in which `()` and unit structs are
+/// empty.
 pub(crate) trait Body: Sized {
     fn encode(&self) -> Bytes;
 
@@ -33,12 +34,12 @@ impl<T: Serialize + DeserializeOwned> Body for T {
 
 /// A request to another node.
 pub(crate) trait Call: Body {
-    /// Its [type code](super::wire::kind).
+    /// The request's [type code](super::wire::kind).
     const KIND: u8;
 
     type Response: Body;
 
-    /// Encodes a response to it.
+    /// Encodes a response to this type of request.
     fn respond(response: &Self::Response) -> Bytes {
         response.encode()
     }
@@ -59,7 +60,7 @@ macro_rules! calls {
         }
 
         impl $name {
-            /// `None` if the type code is none of these, or the body can't be decoded.
+            /// Decodes a request. Returns `None` if the type code is not in this table, or the body is invalid.
             $visibility fn decode(kind: u8, body: &Bytes) -> Option<Self> {
                 match kind {
                     $($kind => Some(Self::$request(Body::decode(body).ok()?, $request::respond)),)+
@@ -83,7 +84,7 @@ pub(crate) enum AskError {
 }
 
 impl Peer {
-    /// [`Peer::call`], with types. The future doesn't borrow the request.
+    /// Sends a typed request with [`Peer::call`], and decodes the response. The future doesn't borrow the request.
     pub(crate) fn ask<C: Call>(
         &self,
         request: &C,
@@ -93,7 +94,7 @@ impl Peer {
         async move { Ok(Body::decode(&self.call(C::KIND, body, timeout).await?)?) }
     }
 
-    /// [`Peer::send`], with types.
+    /// Queues a typed request with [`Peer::send`], without waiting for the response.
     pub(crate) async fn queue<C: Call>(&self, request: &C, timeout: Duration) -> Result<Queued<C>, AskError> {
         Ok(Queued(self.send(C::KIND, request.encode(), timeout).await?, PhantomData))
     }
@@ -104,7 +105,7 @@ impl Peer {
 pub(crate) struct Queued<C>(Pending, PhantomData<C>);
 
 impl<C: Call> Queued<C> {
-    /// [`Pending::response_with_rtt`], with types.
+    /// Waits for the response and decodes it. Also returns the round-trip time.
     pub(crate) async fn response_with_rtt(self) -> Result<(C::Response, Duration), AskError> {
         let (response, round_trip) = self.0.response_with_rtt().await?;
         Ok((Body::decode(&response)?, round_trip))

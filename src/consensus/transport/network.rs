@@ -25,7 +25,7 @@ use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Ti
 use crate::consensus::disk::disk_space::scale;
 use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
-use crate::consensus::disk::snapshot::FILE_REFUSAL;
+use crate::consensus::disk::snapshot::FILE_ERROR_TEXT;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::busy_leader::LateReplies;
 use crate::consensus::timing::log_clock::LogClock;
@@ -46,12 +46,13 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// download.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// The pause after a follower has refused a snapshot: this much, and a multiple of what its export took.
+/// The minimum pause after a follower has rejected a snapshot. A multiple of the export's duration is added to it.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(2);
 const SNAPSHOT_PAUSE_FACTOR: u32 = 4;
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(2 * 60);
 
-/// After this time a follower that has no room gets a new snapshot all the same, in case its size was estimated too high.
+/// How long the leader waits for a follower to have room. It then exports a new snapshot anyway, in case it has
+/// overestimated the size.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// An append whose proposals have this size takes longer to send than it takes to ask whether the follower needs it.
@@ -125,7 +126,8 @@ impl Connection {
         self.peer().ask(request, timeout).await.map_err(|error| self.error(&error, action, timeout))
     }
 
-    /// A call about leadership, whose response has the other node's time.
+    /// Makes a vote or leadership transfer call on the control connection, and records the other node's clock from the
+    /// response.
     async fn call_timed<T>(
         &self,
         request: &impl Call<Response = Timed<T>>,
@@ -142,6 +144,7 @@ impl Connection {
             AskError::Call(error) => error,
             AskError::Undecodable(error) => return NetworkError::new(error).into(),
         };
+
         match error {
             // After this error openraft waits before it retries.
             CallError::NotSent(_) | CallError::Refused(_) => Unreachable::new(error).into(),
@@ -153,17 +156,18 @@ impl Connection {
         }
     }
 
-    /// An append, without its entries if they are large and the follower has them.
+    /// Removes the entries from an append if they are large and the follower already has them.
     ///
     /// A new leader finds the end of a follower's log by resending entries (up to about twenty appends), and nothing
     /// commits until then. An empty append works as well, by the Log Matching Property (Raft, section 5.3).
-    async fn missing(&self, whole: Append) -> Append {
+    async fn omit_known_entries(&self, whole: Append) -> Append {
         let Append { session, ref request } = whole;
         let last = request.entries.last().map(|entry| entry.log_id);
         let is_from_earlier_term = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
         if !is_from_earlier_term || proposal_bytes(request) < PROBE_BYTES_MIN {
             return whole;
         }
+
         let request = AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..*request };
         let empty = Append { session, request };
         // Sent outside the session (the current run of pipelined appends), which a conflict would end.
@@ -182,11 +186,15 @@ impl Connection {
         if let Err(AskError::Call(error)) = self.peer().ask(&Ping, APPEND_TIMEOUT).await {
             return Err(Unreachable::new(&error).into());
         }
-        let (network, begun) = (&self.network, Instant::now());
+
+        let network = &self.network;
+        let begun = Instant::now();
         let transfer = network.exports.begin_transfer();
-        // A damaged store is being repaired: openraft tries again.
+        // The export fails while a damaged store is being repaired. openraft then retries.
         let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
-        let (export_time, kept_bytes) = (begun.elapsed(), self.kept_bytes());
+        let export_time = begun.elapsed();
+        let kept_bytes = self.kept_bytes();
+
         let term_starts = network.replica.read_state(|state| state.term_starts.clone());
         let request = InstallSnapshot { vote, offer, source: network.own_address.clone(), term_starts };
         let reply = match self.call(&request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
@@ -196,6 +204,7 @@ impl Connection {
             Err(RPCError::Network(error)) => return Err(error.into()),
             Err(RPCError::RemoteError(error)) => match error.source {},
         };
+
         match reply {
             Ok(vote) => {
                 transfer.complete();
@@ -210,15 +219,20 @@ impl Connection {
         }
     }
 
-    /// Waits until a follower has room for a snapshot, before another one is exported for it. It is offered one that doesn't
-    /// exist, with the size of the refused one by what the store has gained or lost since: a follower checks its room first.
+    /// Waits until a follower has room for a snapshot, to avoid exporting another one in vain. The leader probes by
+    /// offering a snapshot that doesn't exist, which works because a follower checks its free space first. The offered
+    /// size is that of the rejected snapshot, scaled by how much the store has grown or shrunk since.
     async fn wait_for_room(&self, mut refused: InstallSnapshot, kept_before: u64) {
-        let (bytes, begun) = (refused.offer.bytes, Instant::now());
+        let bytes = refused.offer.bytes;
+        let begun = Instant::now();
         refused.offer.digest = [0; 32];
-        // One that is still exported costs nothing, and its transfer can resume.
+
+        // There is no need to wait while a snapshot is still exported: offering it costs nothing, and its transfer can
+        // resume.
         while self.network.exports.current().is_none() && begun.elapsed() < ROOM_WAIT_MAX {
             refused.offer.bytes = scale(bytes, self.kept_bytes().max(1), kept_before).max(1);
-            if !matches!(self.peer().ask(&refused, APPEND_TIMEOUT).await, Ok(Err(reason)) if reason == FILE_REFUSAL) {
+            if !matches!(self.peer().ask(&refused, APPEND_TIMEOUT).await, Ok(Err(reason)) if reason == FILE_ERROR_TEXT)
+            {
                 return;
             }
             debug!(peer = self.target.get(), "a follower has no room for a snapshot");
@@ -226,7 +240,7 @@ impl Connection {
         }
     }
 
-    /// The living rows of the store.
+    /// The approximate size of the store's live rows.
     fn kept_bytes(&self) -> u64 {
         let store = self.network.replica.store();
         store.segments_bytes().saturating_sub(store.dead_bytes().mixed)
@@ -263,30 +277,34 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let session = self.network.peers.next_session();
-        let (this, peer) = (&*self, self.peer());
-        let replies = this
-            .network
-            .piggyback
-            .filter(input, |request| request.entries.is_empty())
-            // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
-            .then(move |request| {
-                let peer = peer.clone();
-                async move { peer.queue(&this.missing(Append { session, request }).await, APPEND_TIMEOUT).await }
-            })
-            .map(move |sent| async move {
-                let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                let response = sent.map_err(error)?.response_with_rtt();
-                let is_heartbeat = this.channel == Channel::Control;
-                let response = if is_heartbeat {
-                    let observed = this.network.late_replies.observe(response).await;
-                    observed.ok_or_else(|| Unreachable::from_string("the node is stopping"))?
-                } else {
-                    response.await
-                };
-                let (reply, _) = response.map_err(error)?;
-                Ok(reply.map_err(Into::into))
-            })
-            .buffered(APPENDS_IN_FLIGHT);
+        let this = &*self;
+        let peer = self.peer();
+
+        let replies =
+            this.network
+                .piggyback
+                .filter(input, |request| request.entries.is_empty())
+                // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
+                .then(move |request| {
+                    let peer = peer.clone();
+                    async move {
+                        peer.queue(&this.omit_known_entries(Append { session, request }).await, APPEND_TIMEOUT).await
+                    }
+                })
+                .map(move |sent| async move {
+                    let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
+                    let response = sent.map_err(error)?.response_with_rtt();
+                    let is_heartbeat = this.channel == Channel::Control;
+                    let response = if is_heartbeat {
+                        let observed = this.network.late_replies.observe(response).await;
+                        observed.ok_or_else(|| Unreachable::from_string("the node is stopping"))?
+                    } else {
+                        response.await
+                    };
+                    let (reply, _) = response.map_err(error)?;
+                    Ok(reply.map_err(Into::into))
+                })
+                .buffered(APPENDS_IN_FLIGHT);
         async move { Ok(replies.boxed()) }.boxed()
     }
 

@@ -10,7 +10,8 @@ use super::wire::Identify;
 use crate::domain::NodeId;
 use crate::rpc::{CallError, Channel, Endpoint, Peer, Target, Unanswered};
 
-/// Far more than a cluster needs. Beyond this the cache is cleared, which drops connections to stale addresses.
+/// The number of cached connections above which the cache is cleared, to drop connections to stale addresses. It is far
+/// more than a cluster needs.
 const CONNECTIONS_MAX: usize = 256;
 
 /// The address, the node expected there, and the channel.
@@ -46,12 +47,13 @@ impl Peers {
         &self.local
     }
 
-    /// The connection to a peer address, where `node` is expected, if known; or to where that node has moved. The first call
-    /// opens it.
+    /// Returns the shared connection to `address`, where `node` is expected if it is given. If that node has announced
+    /// a new address, the new address is used instead. The connection is opened on first use.
     #[must_use]
     pub fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
         let moved = node.and_then(|node| self.lock().moved.get(&node).cloned());
         let address = moved.as_deref().unwrap_or(address);
+
         let mut connections = self.connections.lock().expect("nothing panics under this lock");
         if connections.len() > CONNECTIONS_MAX {
             connections.clear();
@@ -90,7 +92,7 @@ impl Peers {
         self.lock().moved.insert(node, address.to_owned());
     }
 
-    /// Relies on the membership alone, since there is a leader that keeps it up to date.
+    /// Forgets the announced addresses. They aren't needed while a leader keeps the membership up to date.
     pub(in crate::consensus) fn forget_moved(&self) {
         self.lock().moved.clear();
     }

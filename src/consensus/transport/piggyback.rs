@@ -17,7 +17,7 @@ const HOLD_MAX: Duration = Duration::from_millis(1);
 /// Nothing is held back for this long after a forwarded write. If a commit takes longer, the delay is negligible.
 const PAUSE: Duration = Duration::from_millis(100);
 
-const LOCK: &str = "nothing panics under this lock";
+const NOT_POISONED: &str = "nothing panics under this lock";
 
 /// Shared by the connections to all followers.
 #[derive(Clone, Debug, Default)]
@@ -26,16 +26,18 @@ pub(in crate::consensus) struct Piggyback {
 }
 
 impl Piggyback {
-    /// Call it when a follower forwards a write: it answers its client only once it has learnt of the commit.
+    /// Stops holding back commit notifications for a while. Call this when a follower forwards a write, because the
+    /// follower answers its client only once it has learnt of the commit.
     pub(in crate::consensus) fn pause(&self) {
-        *self.paused_until.lock().expect(LOCK) = Some(Instant::now() + PAUSE);
+        *self.paused_until.lock().expect(NOT_POISONED) = Some(Instant::now() + PAUSE);
     }
 
     fn is_paused(&self) -> bool {
-        self.paused_until.lock().expect(LOCK).is_some_and(|until| Instant::now() < until)
+        self.paused_until.lock().expect(NOT_POISONED).is_some_and(|until| Instant::now() < until)
     }
 
-    /// The consecutive appends to one follower, without the empty ones that the next one replaces.
+    /// Filters the stream of appends to one follower. Under load, it drops an empty append if the next append follows
+    /// within [`HOLD_MAX`].
     pub(in crate::consensus) fn filter<T>(
         &self,
         appends: impl Stream<Item = T> + Unpin,
@@ -45,6 +47,7 @@ impl Piggyback {
             let began = Instant::now();
             let mut append = appends.next().await?;
             let is_busy = load == Load::Busy || load == Load::JustCommitted && began.elapsed() < HOLD_MAX;
+
             if is_empty(&append)
                 && load == Load::Busy
                 && !self.is_paused()
@@ -52,6 +55,7 @@ impl Piggyback {
             {
                 append = next;
             }
+
             let load = match (is_empty(&append), is_busy) {
                 (true, _) => Load::JustCommitted,
                 (false, true) => Load::Busy,
@@ -62,11 +66,11 @@ impl Piggyback {
     }
 }
 
-/// What the last appends predict.
+/// The load as estimated from the last appends, which predicts whether another entry will follow soon.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Load {
     Light,
-    /// The last append was empty. The time until the next entry decides.
+    /// The last append was empty. The time until the next entry decides whether the load is `Light` or `Busy`.
     JustCommitted,
     /// An entry followed the last commit within [`HOLD_MAX`].
     Busy,

@@ -28,8 +28,8 @@ use crate::rpc::{Channel, Replier, Request};
 const SESSION_QUEUE: usize = 64;
 
 impl Consensus {
-    /// Handles one of Raft's requests. `None` if the kind isn't Raft's, the body can't be decoded, or this node
-    /// has failed, has diverged or can't store.
+    /// Handles one of Raft's requests. Returns `None` if the type code isn't Raft's, the body can't be decoded, or this
+    /// node has failed, has diverged or can't write to its disk.
     pub(crate) async fn handle_request(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
         if self.has_diverged() {
             return None;
@@ -42,13 +42,15 @@ impl Consensus {
                 if !self.admits_append(&request).await {
                     return None;
                 }
+
                 let heartbeat = request.entries.is_empty().then_some(request.vote);
                 let reply = tokio::select! {
                     biased;
                     reply = append(raft, request) => reply?,
                     Some(reply) = self.answer_while_busy(heartbeat) => reply,
                 };
-                // The leader must not count on a node that can flush nothing, although it gets no more than heartbeats.
+
+                // A node that can't flush doesn't acknowledge even heartbeats, so that the leader doesn't count on it.
                 if self.is_log_blocked() {
                     return None;
                 }
@@ -81,29 +83,33 @@ impl Consensus {
         AppendPipeline { consensus: self.clone(), session: None }
     }
 
-    /// openraft answers no heartbeat while it installs a snapshot, so the leader would take this node for gone.
-    /// This reply confirms the `leader`, and no entry. `None` if this node can't store.
+    /// Answers a heartbeat from `leader` if openraft doesn't. openraft answers none while it installs a snapshot, so
+    /// the leader would consider this node down. The reply confirms the leader but acknowledges no entry. Returns
+    /// `None` if this node's vote is not for that leader, or its disk is full or stalled.
     async fn answer_while_busy(&self, leader: Option<Vote>) -> Option<AppendReply> {
         let leader = leader?;
-        // Time for openraft's own reply, which may be a refusal.
+        // Give openraft time for its own reply, which may be a rejection.
         sleep(self.inner.timing.heartbeat / 6).await;
-        // Not `with_raft_state`, which logs an error if it is cancelled.
+
+        // `with_raft_state` is avoided, because it logs an error if it is cancelled.
         let (sender, vote) = oneshot::channel();
         self.inner.raft.external_request(|state| sender.send(*state.vote_ref()).unwrap_or_default()).await.ok()?;
-        (vote.await.ok()? == leader && self.can_store()).then_some(Ok(None))
+        let is_current_leader = vote.await.ok()? == leader;
+        if is_current_leader && self.can_store() { Some(Ok(None)) } else { None }
     }
 
     /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
     fn record_append(&self, reply: &AppendReply) {
         if reply.is_ok() {
-            *self.inner.last_append.lock().expect(LOCK) = RaftInstant::now();
+            *self.inner.last_append.lock().expect(NOT_POISONED) = RaftInstant::now();
         }
     }
 
     async fn install_snapshot(&self, request: InstallSnapshot) -> Result<Vote, String> {
         let InstallSnapshot { vote, offer, source, .. } = request;
-        // After its timeout the leader asks again while the first attempt still runs.
+        // The leader may time out and ask again while the first attempt is still running.
         let _guard = self.inner.installing.lock().await;
+
         let replica = &self.inner.replica;
         let snapshot = if replica.read_state(|state| state.applied) >= offer.meta.last_log_id {
             // The response to a successful attempt was lost. openraft won't read this snapshot.
@@ -111,7 +117,8 @@ impl Consensus {
         } else {
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
             let has_refused = self.refused_snapshot().is_some();
-            let (dir, space) = (&self.inner.incoming_dir, replica.disk_space());
+            let dir = &self.inner.incoming_dir;
+            let space = replica.disk_space();
             let received = Box::pin(snapshot::receive(&source, &offer, dir, || Ok(replica.store()), space)).await;
             SnapshotData::Received(Box::new(received.map_err(|error| {
                 // After a refusal, the leader offers a snapshot that doesn't exist, to learn whether there is room.
@@ -121,13 +128,15 @@ impl Consensus {
                 error.to_string()
             })?))
         };
+
         let snapshot = Snapshot { meta: offer.meta, snapshot };
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         installed.map(|response| response.vote).map_err(|error| error.to_string())
     }
 }
 
-/// `None` after a fatal error: this node is stopping.
+/// Passes one append to openraft, and waits for the reply. Returns `None` after a fatal error, when this node is
+/// stopping.
 async fn append(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Option<AppendReply> {
     let replies = raft.stream_append(futures_util::stream::iter([request]));
     pin_mut!(replies);
@@ -164,21 +173,23 @@ impl AppendPipeline {
             self.session = Some(Session::start(&self.consensus, number));
         }
         let session = self.session.as_ref()?;
-        session.repliers.lock().expect(LOCK).push_back(request.replier);
+
+        session.repliers.lock().expect(NOT_POISONED).push_back(request.replier);
         if session.requests.send(append).await.is_err() {
             // The session has ended: its pending appends get no response.
-            session.repliers.lock().expect(LOCK).clear();
+            session.repliers.lock().expect(NOT_POISONED).clear();
         }
         Some(())
     }
 }
 
-const LOCK: &str = "nothing panics under these locks";
+const NOT_POISONED: &str = "nothing panics under these locks";
 
 impl Session {
     fn start(consensus: &Consensus, number: u64) -> Self {
         let (requests, receiver) = mpsc::channel(SESSION_QUEUE);
         let repliers = Arc::new(Mutex::new(VecDeque::<Replier>::new()));
+
         let waiting = repliers.clone();
         let replies = consensus.inner.raft.stream_append(ReceiverStream::new(receiver));
         let consensus = consensus.clone();
@@ -187,10 +198,10 @@ impl Session {
             while let Some(Ok(reply)) = replies.next().await {
                 let reply = reply.map_err(Into::into);
                 consensus.record_append(&reply);
-                let Some(replier) = waiting.lock().expect(LOCK).pop_front() else { return };
+                let Some(replier) = waiting.lock().expect(NOT_POISONED).pop_front() else { return };
                 let _ = replier.respond(Append::respond(&reply));
             }
-            waiting.lock().expect(LOCK).clear();
+            waiting.lock().expect(NOT_POISONED).clear();
         });
         Self { number, requests, repliers }
     }
@@ -242,7 +253,7 @@ mod tests {
             let request = AppendEntriesRequest { vote: vote(term), prev_log_id, entries, leader_commit };
             handle(&consensus, Append { session: 1, request }).await.is_ok()
         };
-        let last_append = || *consensus.inner.last_append.lock().expect(LOCK);
+        let last_append = || *consensus.inner.last_append.lock().expect(NOT_POISONED);
         let before = last_append();
         assert!(!append(0).await, "from a former leader");
         assert_eq!(last_append(), before);

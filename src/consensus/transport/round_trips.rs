@@ -14,7 +14,8 @@ use crate::domain::NodeId;
 /// Round-trip samples kept per node. The shortest is the network latency; the others waited for a busy node.
 const SAMPLES: usize = 5;
 
-/// A node that always takes longer is overloaded rather than far away. The others don't slow down for it.
+/// The cap on a round-trip sample. A node that always takes longer is overloaded rather than far away, and must not
+/// slow the other nodes down further.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The last round trips to the other nodes.
@@ -49,16 +50,19 @@ impl Consensus {
     /// Records how long another node took to respond to a small request.
     pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
         let membership = self.members();
-        let (voters, timing) = (membership.voter_ids().count(), self.inner.timing);
-        // Includes learners that will soon be promoted.
+        let voters = membership.voter_ids().count();
+        let timing = self.inner.timing;
+        // Learners that will soon be promoted count as voters.
         let votes = |node: NodeId| {
             membership.voter_ids().any(|voter| voter == node)
                 || voters < VOTERS_MAX
                     && membership.get_node(&node).is_some_and(|member| member.kind == NodeKind::Voter)
         };
+
         let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
         round_trips.record(node, round_trip);
         let Some((farthest, peer)) = round_trips.farthest(votes) else { return };
+
         let before = runtime::network_scale();
         let now = timeout_scale_for(before, farthest, timing.heartbeat);
         if now != before {

@@ -76,14 +76,15 @@ pub(in crate::consensus) struct StoreDescription {
     pub(in crate::consensus) applied: LogId,
     /// The voters as of that entry. There are two sets while they change.
     pub(in crate::consensus) voters: Vec<BTreeSet<NodeId>>,
-    /// The disk space of its live rows, including those that the next checkpoint adds.
+    /// The disk space of the node's live rows, including the rows that the next checkpoint adds.
     pub(in crate::consensus) bytes: u64,
 }
 
 /// Entries for a follower, or a heartbeat.
 #[derive(Debug)]
 pub(crate) struct Append {
-    /// A run of pipelined appends. After a conflict the follower drops the rest of it.
+    /// The id of the run of pipelined appends to which this append belongs. After a conflict, the follower drops the
+    /// rest of that run.
     pub(in crate::consensus) session: u64,
     pub(in crate::consensus) request: AppendEntriesRequest<TypeConfig>,
 }
@@ -103,16 +104,20 @@ impl Body for Append {
         let AppendEntriesRequest { vote, prev_log_id, leader_commit, .. } = *request;
         let head = encode(&AppendHeader { session, vote, prev_log_id, leader_commit });
         let entries: Vec<Bytes> = request.entries.iter().map(crate::consensus::codec::encode_entry).collect();
+
         let len = entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
         let mut out = BytesMut::with_capacity(4 + head.len() + len);
         put_framed(&mut out, &head);
-        entries.iter().for_each(|entry| put_framed(&mut out, entry));
+        for entry in &entries {
+            put_framed(&mut out, entry);
+        }
         out.freeze()
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
         let mut bytes = bytes.clone();
         let AppendHeader { session, vote, prev_log_id, leader_commit } = decode(&get_framed(&mut bytes)?)?;
+
         let mut index = prev_log_id.map_or(0, |prev| prev.index + 1);
         let mut entries = Vec::new();
         while bytes.has_remaining() {
@@ -147,7 +152,8 @@ pub(in crate::consensus) struct RequestVote(pub(in crate::consensus) Candidacy);
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct RequestPreVote(pub(in crate::consensus) Candidacy);
 
-/// A [`VoteRequest`] between nodes. It says whether a leader has asked for this election, and not which one.
+/// The wire format of a [`VoteRequest`]. It says whether the election is a leadership transfer, but not from which
+/// leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct Candidacy {
     pub(in crate::consensus) vote: Vote,
@@ -162,8 +168,9 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
 }
 
 impl Candidacy {
-    /// The request to a voter with the vote `own`. A successor stands in the term after its leader's, and a term has one
-    /// leader. So a transfer overrides that leader's lease, and no other.
+    /// Rebuilds the request for a voter whose current vote is `own`. A successor campaigns in the term after its
+    /// leader's, and a term has only one leader. A transfer therefore overrides the lease of that leader, and of no
+    /// other.
     pub(super) fn addressed_to(self, own: Vote) -> VoteRequest<TypeConfig> {
         let Self { vote, last_log_id, is_transfer } = self;
         let follows_own = own.committed && vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
@@ -178,7 +185,7 @@ pub(in crate::consensus) struct TransferLeader(pub(in crate::consensus) Transfer
 #[derive(Debug)]
 pub(in crate::consensus) struct Timed<T> {
     pub(super) response: T,
-    /// Older versions neither send nor read it.
+    /// The sender's wall-clock time. Older versions neither send nor read this field.
     pub(super) time: Option<Timestamp>,
 }
 
@@ -216,7 +223,7 @@ impl Call for Ping {
 /// The response to an empty node that wants to join.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum JoinReply {
-    /// The identity, which the node saves before anything else.
+    /// The new node's identity, which it must save before it does anything else.
     Accepted { cluster: [u8; 16], node: NodeId },
     /// This node is not the leader. Contains the leader's peer address, if known.
     NotLeader { leader: Option<String> },
@@ -231,7 +238,7 @@ pub(crate) struct Announce {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AnnounceReply {
-    /// The membership has these addresses.
+    /// The request needs no further change to the membership.
     Done,
     /// This node is not the leader. Contains the leader's peer address, if known.
     NotLeader {
@@ -243,7 +250,7 @@ pub(crate) enum AnnounceReply {
 /// Why the cluster rejects a node, which must then stop.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expelled {
-    /// An operator has removed it, or another node has replaced it. Its id is never reused.
+    /// An operator has removed the node, or another node has replaced it. Its id is never reused.
     #[error(
         "this node was removed from its cluster. All writes it acknowledged are on the remaining nodes; to add it \
          again, start it with an empty data directory, so that it joins under a new id"
@@ -271,7 +278,7 @@ pub(crate) struct SnapshotOffer {
 pub(in crate::consensus) struct InstallSnapshot {
     pub(in crate::consensus) vote: Vote,
     pub(in crate::consensus) offer: SnapshotOffer,
-    /// The peer address of the node that has it.
+    /// The peer address of the node from which to fetch the snapshot.
     pub(in crate::consensus) source: String,
     /// The first entries of recent terms, which let the follower [compare](crate::consensus::divergence) its history with entries
     /// that the leader has purged. Releases before 0.6.0 neither send nor read them.
@@ -282,7 +289,7 @@ pub(in crate::consensus) struct InstallSnapshot {
 /// A node that has lost its store asks for a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct OpenSnapshot {
-    /// The last entry purged from its log, which the snapshot must include.
+    /// The last entry that the requesting node has purged from its log. The snapshot must include this entry.
     pub(in crate::consensus) purged: Option<LogId>,
 }
 

@@ -106,7 +106,7 @@ impl Node {
         let lost = consensus.replica().read(|machine| name_lost_topics(machine.lost_topics()));
         let lost = lost.map(|cause| Finding::topics_lost(node, cause));
         let damaged = consensus.replica().damage().map(|damage| {
-            let cause = format!("{}{}", with_causes(&damage), name_topics(&consensus.hurt_topics()));
+            let cause = format!("{}{}", with_causes(&damage), name_topics(&consensus.damaged_topics()));
             Finding::store_damaged(node, cause, self.is_alone())
         });
 
@@ -145,7 +145,7 @@ impl Node {
             return Vec::new();
         }
 
-        let losses = consensus.hurt_topics();
+        let losses = consensus.damaged_topics();
         topics
             .filter(|topic| matches!(losses.get(topic), Some(TopicLoss::Messages { last, .. }) if *last > after))
             .collect()
