@@ -1,6 +1,7 @@
 //! Keeps an index of the Mercure hub's history, and searches it.
 //!
-//! It is not replicated, and costs a publish nothing: it catches up with the hub's topics when a client resumes.
+//! The index is not replicated, and adds no cost to publishes: it catches up with the hub's topics when a client
+//! resumes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,13 +23,13 @@ pub(in crate::node) struct HubIndex {
     /// Everything up to this position has been added.
     position: Position,
     updates: UpdateIndex,
-    /// The positions in each of [`TopicName::hub_topics`], which evict on their own.
+    /// The indexed positions in each of [`TopicName::hub_topics`]. The topics evict messages independently.
     positions: [VecDeque<Position>; 2],
 }
 
 impl Node {
-    /// The next updates after `after`, and up to `upto`, that pass a filter, and how far the search has come. Empty only if
-    /// there are none.
+    /// Returns the next updates after `after` and up to `upto` that pass a filter, and the position that the search has
+    /// reached. The list is empty only if there are no such updates.
     pub(in crate::node) async fn next_updates(
         &self,
         filter: &StreamFilter,
@@ -43,25 +44,31 @@ impl Node {
             let work = lookups + updates.len() * filter.cost();
             let included = updates.into_iter().filter(|(_, update)| filter.includes(update));
             let positions: Vec<_> = included.map(|(position, _)| position).collect();
+
             let index = self.inner.mercure_index.lock().await;
             found
                 .extend(positions.into_iter().map(|position| MessageRef { topic: index.topic_of(position), position }));
             drop(index);
+
             after = searched;
             self.pace(payer, work).await;
         }
         Ok((found, after))
     }
 
-    /// The update that a client means by an id that a publisher has chosen. Publishers may choose the same ids, so it is the
-    /// oldest one by a publisher from whom the client gets an update with this id. Only if there is none, it is the oldest of all.
+    /// Resolves an update id that a publisher has chosen.
+    ///
+    /// Such ids needn't be unique. The search looks for a publisher with an update that has this id and passes the
+    /// client's filter, and returns that publisher's oldest update with the id. Without such a publisher, it falls back
+    /// to the oldest of all updates with the id.
     pub(super) async fn find_update(
         &self,
         id: &str,
         filter: &StreamFilter,
         payer: Payer,
     ) -> Result<Option<Position>, ReadError> {
-        let (mut after, mut oldest) = (Position::ZERO, BTreeMap::new());
+        let mut after = Position::ZERO;
+        let mut oldest = BTreeMap::new();
         loop {
             let updates = self.hub_index().await?.updates.with_id(id, after);
             let Some((last, _)) = updates.last() else { break };
@@ -74,13 +81,16 @@ impl Node {
             }
             self.pace(payer, updates.len() * filter.cost()).await;
         }
+
         let Some((publisher, position)) = oldest.into_iter().min_by_key(|(_, position)| *position) else {
             return Ok(None);
         };
         if self.inner.consensus.replica().read(|machine| machine.gap(&TopicName::hub(), Position::ZERO)).is_none() {
             return Ok(Some(position));
         }
-        // The client may mean an evicted update. Then this one must not make it skip the updates of another publisher.
+
+        // The client may mean an evicted update with the same id, so the fallback must not skip another publisher's
+        // updates.
         let mut after = Position::ZERO;
         loop {
             let (skipped, _) = self.next_updates(filter, after, position, payer).await?;
@@ -94,16 +104,19 @@ impl Node {
         }
     }
 
-    /// The index, with everything that this node has applied.
+    /// Locks the index, and updates it with everything that this node has applied.
     async fn hub_index(&self) -> Result<MutexGuard<'_, HubIndex>, ReadError> {
         let mut guard = self.inner.mercure_index.lock().await;
-        let (index, replica) = (&mut *guard, self.inner.consensus.replica());
+        let index = &mut *guard;
+        let replica = self.inner.consensus.replica();
         let newest = replica.read(Machine::position);
+
         for (topic, positions) in TopicName::hub_topics().into_iter().zip(&mut index.positions) {
             let read = |after, limit| {
                 let range = HistoryRange { after, before: Some(newest.next()), reverse: false };
                 replica.read(|machine| machine.history(&topic, range, limit)).unwrap_or_default()
             };
+
             let oldest = read(Position::ZERO, PageLimit { messages: 1, ..PAGE })
                 .slots
                 .first()
@@ -113,19 +126,21 @@ impl Node {
                 index.updates.remove(evicted);
                 consume_budget().await;
             }
-            // A client that has gone may have left this unfinished.
+
+            // An earlier call may have been cancelled after it had indexed some of the new updates.
             let mut after = index.position.max(positions.back().copied().unwrap_or_default());
             while after < newest {
                 let page = read(after, PAGE);
-                let end = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
+                let end = if page.more { page.slots.last().map_or(newest, MessageSource::position) } else { newest };
                 let loaded = match history::load(replica, page.slots).await {
-                    // Streams learn of the lost ones from `Node::lost_after`.
+                    // Skip the damaged updates. Streams learn of them from `Node::lost_after`.
                     Err(error) if error.is_damage() && self.is_alone() => {
                         history::load_up_to_damage(replica, read(after, PAGE).slots).await?
                     }
                     loaded => loaded?.map(|messages| (messages, None)),
                 };
                 let Some((messages, last_lost)) = loaded else { continue };
+
                 after = last_lost.unwrap_or(end);
                 for message in messages {
                     if let Some(envelope) = Envelope::of(&message) {
@@ -138,6 +153,7 @@ impl Node {
                 }
             }
         }
+
         index.position = newest;
         Ok(guard)
     }

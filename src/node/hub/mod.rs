@@ -22,7 +22,7 @@ use crate::state::{FormatVersion, Machine};
 /// How often the leader compares the hub's topic with its settings.
 const SETTINGS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Subscriptions that are read at a time, while no entry can be applied.
+/// How many subscriptions are read in one step. No entry can be applied during a step.
 const LISTED_AT_ONCE: usize = 2_000;
 
 /// Where a stream resumes.
@@ -53,20 +53,25 @@ impl Node {
         let find = || async {
             // An id that the hub assigned holds the id of the cluster's history (epoch) and a position.
             if let Some(position) = event_id::parse(id, self.epoch()) {
-                return Some(Some(position).filter(|position| *position <= self.cursor().position));
+                let is_applied = position <= self.cursor().position;
+                return Some(is_applied.then_some(position));
             }
             let log = |error: &ReadError| error!(error = error as &dyn Error, "can't read the history of the hub");
             self.find_update(id, filter, payer).await.inspect_err(log).ok()
         };
+
         let mut position = find().await?;
         if position.is_none() && id != event_id::EARLIEST {
             // The id may come from a node that is ahead of this one.
             self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.ok()?;
             position = find().await?;
-            if let Some(ahead) = event_id::parse(id, self.epoch()).filter(|_| position.is_none()) {
+            if position.is_none()
+                && let Some(ahead) = event_id::parse(id, self.epoch())
+            {
                 self.inner.rollback_warning.report(ahead);
             }
         }
+
         let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
         let is_whole = |machine: &Machine| filter.hub_topics().all(|topic| machine.gap(&topic, position).is_none());
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
@@ -90,8 +95,8 @@ impl Node {
         let _ = timeout(LEADER_TIMEOUT, listed).await;
     }
 
-    /// The active subscriptions of the whole cluster that may be at a path, and the cursor after which their changes follow.
-    /// The list may include some of these changes.
+    /// Returns the cluster's active subscriptions that may match `path`, and the cursor from which to follow their
+    /// changes. The list may already reflect some of these changes.
     pub(crate) async fn hub_subscriptions(
         &self,
         path: &SubscriptionsPath,
@@ -101,7 +106,9 @@ impl Node {
         self.read_barrier(deadline).await?;
         let last_positions = TopicName::hub_topics().map(|name| Some(self.topic_info(&name)?.last_position));
         let position = last_positions.into_iter().flatten().max().unwrap_or(Position::ZERO);
-        let (mut subscriptions, mut after) = (Vec::new(), None);
+
+        let mut subscriptions = Vec::new();
+        let mut after = None;
         loop {
             let members = self.inner.consensus.replica().read(|machine| match path.selector_and_subscriber() {
                 // The member id of a subscription begins with its subscriber.
@@ -111,6 +118,7 @@ impl Node {
                     .collect::<Vec<_>>(),
                 None => machine.roster(&TopicName::hub(), after.as_ref(), LISTED_AT_ONCE).unwrap_or_default().members,
             });
+
             after = members.get(LISTED_AT_ONCE - 1).map(|last| last.user.clone());
             subscriptions.extend(members.into_iter().filter_map(|member| member.data));
             if after.is_none() {
@@ -128,17 +136,21 @@ impl Node {
             if !self.inner.consensus.is_leader() {
                 continue;
             }
-            // First, so that the first subscription is recorded there.
+
+            // The topic for subscriptions is configured first, so that even the first subscription is recorded in it.
             if self.formats().may_use_unasked(FormatVersion::V9).await {
-                let (name, own) = (TopicName::hub_subscriptions(), settings.retention.into());
-                // A node of which nothing is known must not keep subscriptions from being listed.
-                if let Err(WriteError::NoLeader | WriteError::Unknown { .. }) =
-                    self.configure(name, own, settings.presence).await
-                {
+                let name = TopicName::hub_subscriptions();
+                let configured = self.configure(name, settings.retention.into(), settings.presence).await;
+
+                // Other errors, such as a node whose data format is unknown, must not keep subscriptions from being
+                // listed.
+                if let Err(WriteError::NoLeader | WriteError::Unknown { .. }) = configured {
                     continue;
                 }
             }
-            // Without subscriptions, the first update creates it. If this fails, the next tick tries again.
+
+            // Unless subscriptions are listed, the first update creates the hub's topic. After a failure, the next tick
+            // tries again.
             let _ = self.configure(TopicName::hub(), settings, settings.presence).await;
         }
     }
@@ -150,9 +162,13 @@ impl Node {
         should_create: bool,
     ) -> Result<(), WriteError> {
         let Retention { max_messages, max_bytes, max_age_seconds } = settings.retention;
-        let [max_messages, max_bytes, max_age_seconds] = [max_messages, max_bytes, max_age_seconds].map(Some);
-        let retention = RetentionChange { max_messages, max_bytes, max_age_seconds };
+        let retention = RetentionChange {
+            max_messages: Some(max_messages),
+            max_bytes: Some(max_bytes),
+            max_age_seconds: Some(max_age_seconds),
+        };
         let change = SettingsChange { retention, presence: Some(settings.presence), ..SettingsChange::default() };
+
         let command = match self.topic_info(&name) {
             None if should_create => Command::CreateTopic { name, settings: change, default: settings },
             Some(topic) if change.applied_to(&topic.settings) != topic.settings => {
