@@ -23,7 +23,7 @@ use crate::task::Supervisor;
 pub(in crate::node) struct PresenceExpiry {
     observer: Arc<Observer>,
     writer: Arc<Writer>,
-    /// `None` until this node serves.
+    /// The controller of grace periods, or `None` until this node serves streams.
     grace: Mutex<Option<Grace>>,
 }
 
@@ -37,6 +37,7 @@ impl PresenceExpiry {
         let Writer { consensus, settings, .. } = &*self.writer;
         self.observer.wait_for(|cluster| cluster.local.has_started_serving).await;
         let back_by = self.back_after_start().await;
+
         let mut removal: Option<JoinHandle<()>> = None;
         let mut with_members = Vec::new();
         loop {
@@ -44,6 +45,7 @@ impl PresenceExpiry {
             if !cluster.local.is_loading {
                 with_members = consensus.replica().read(|machine| machine.nodes_with_presence().collect());
             }
+
             let (kept_until, expired_by) = {
                 let mut grace = self.grace.lock();
                 let long = long_return_time(settings.keep_alive);
@@ -54,6 +56,7 @@ impl PresenceExpiry {
                 presence.keep_absent_until(until);
             }
             presence.expire(expired_by);
+
             // The removal has a task of its own, so that this loop misses no outage meanwhile.
             if let Some(node) = with_members.iter().find(|node| self.is_overdue(**node))
                 && cluster.is_leader()
@@ -64,29 +67,32 @@ impl PresenceExpiry {
         }
     }
 
-    /// By when the clients that were away at this node's start can be back. Only a leader that ran meanwhile can tell that
-    /// it was no power cut, and no outage of the whole cluster.
+    /// The time by which clients that were disconnected at this node's startup can have reconnected. It assumes a power
+    /// cut or an outage of the whole cluster, unless a leader that kept running reports otherwise.
     pub(super) async fn back_after_start(&self) -> Instant {
         if self.writer.consensus.replica().read(Machine::member_count) == 0 {
             return Instant::now();
         }
-        // A node may serve before its first poll is answered.
+
+        // This node may start serving before the leader has answered its first status poll.
         let answered =
             self.observer.wait_for(|cluster| cluster.leader().is_none_or(|leader| leader.state != NodeState::Suspect));
         let _ = timeout(DOWN_AFTER, answered).await;
+
         let cluster = self.observer.state();
         let told = cluster.leader().and_then(|leader| leader.report.as_ref()?.return_times.get(&cluster.node.get()));
         cluster.now + told.copied().unwrap_or_else(|| long_return_time(self.writer.settings.keep_alive))
     }
 
-    /// What the other nodes need for [`Self::back_after_start`], by their ids.
+    /// The reconnect times that the other nodes need for [`Self::back_after_start`], by node id.
     pub(in crate::node) fn return_times_after_restart(&self) -> BTreeMap<u64, Duration> {
         self.grace.lock().iter().flat_map(Grace::after_restart).map(|(id, time)| (id.get(), time)).collect()
     }
 
-    /// No write is retried, since the node may be back by then. If one fails, the next tick checks again.
+    /// Removes the members of a lost node. A failed write isn't retried, since the node may be back by then: the next
+    /// tick checks again.
     async fn remove_members_of(self: Arc<Self>, node: NodeId) {
-        // One entry for a million would stop every node for seconds.
+        // Members are removed in batches, because one entry for a million members would stall every node for seconds.
         let mut earlier = 0;
         while let Some(left) = self.batch_of_many_members(node) {
             let command = Command::UpdatePresence { node, joined: Vec::new(), left };
@@ -95,6 +101,7 @@ impl PresenceExpiry {
             }
             earlier += BATCH_MAX;
         }
+
         let cleared = self.writer.write(&Command::ClearPresence { node }, Instant::now() + WRITE_TIMEOUT).await;
         if let Ok(Reply::PresenceCleared { members }) = cleared {
             // Unlike `members`, the earlier batches include those who are back on other nodes.
@@ -103,12 +110,13 @@ impl PresenceExpiry {
         }
     }
 
-    /// A batch of the members that are listed for a node, if there are more than that.
+    /// One batch of the members that are listed for a node, or `None` if they all fit into a single batch.
     fn batch_of_many_members(&self, node: NodeId) -> Option<Vec<Membership>> {
         self.writer.consensus.replica().read(|machine| {
             let mut listed = machine.presence_entries(node).map(|(topic, user)| (topic.clone(), user.clone()));
             let batch = listed.by_ref().take(BATCH_MAX).collect();
-            listed.next().map(|_| batch)
+            let has_more = listed.next().is_some();
+            has_more.then_some(batch)
         })
     }
 

@@ -74,12 +74,13 @@ struct LocalMembers {
     members: BTreeMap<Membership, LocalMember>,
     /// Members without a stream, by when their grace period ends.
     expiring: BTreeSet<(Instant, Membership)>,
-    /// The memberships to report, if the state doesn't agree.
+    /// The memberships that have to be reported if they differ from the replicated state.
     changed: BTreeSet<Membership>,
     /// See [`LocalPresence::expire`].
     expired_by: Option<Instant>,
-    /// The calls of [`LocalPresence::keep_absent_until`], and the latest of their times.
+    /// How often [`LocalPresence::keep_absent_until`] was called.
     outages: u32,
+    /// The latest time that was passed to [`LocalPresence::keep_absent_until`].
     kept_until: Option<Instant>,
 }
 
@@ -89,10 +90,10 @@ struct LocalMember {
     streams: Vec<Profile>,
     /// The newest profile, or that of the last stream to close.
     shown: Profile,
-    /// Until then, `shown` counts as that of an open stream, since the node has ended its stream and expects the next.
+    /// Until this time, `shown` counts as the profile of an open stream, because its client is expected to reconnect.
     shown_until: Option<Instant>,
     expires: Option<Instant>,
-    /// [`LocalMembers::outages`] when `expires` was set.
+    /// The value of [`LocalMembers::outages`] when `expires` was set.
     outages: u32,
 }
 
@@ -104,7 +105,7 @@ pub(super) struct PresenceGuard {
     profile: Profile,
     topics: Vec<TopicName>,
     grace: Duration,
-    /// The grace period begins no sooner.
+    /// The earliest time at which the grace period begins.
     back_by: Instant,
 }
 
@@ -122,6 +123,7 @@ impl LocalPresence {
     ) -> PresenceGuard {
         let PresenceUser { user, data } = presence_user;
         let profile = Profile { issued_at: issued_at.unwrap_or_default(), data };
+
         let mut members = self.lock();
         for topic in &topics {
             members.add_stream((topic.clone(), user.clone()), profile.clone());
@@ -130,12 +132,13 @@ impl LocalPresence {
         PresenceGuard { presence: self.clone(), user, profile, topics, grace, back_by: Instant::now() }
     }
 
-    /// Lets the members leave whose grace period has ended by this time, with the next reports. `None`: nobody.
+    /// Lets the next reports remove the members whose grace period has ended by `expired_by`. With `None`, nobody
+    /// expires.
     pub(super) fn expire(&self, expired_by: Option<Instant>) {
         self.lock().expired_by = expired_by;
     }
 
-    /// Lets none of the members that have no stream now expire before this time.
+    /// Keeps all members that currently have no stream from expiring before `until`.
     pub(super) fn keep_absent_until(&self, until: Instant) {
         let mut members = self.lock();
         members.outages += 1;
@@ -148,12 +151,13 @@ impl LocalPresence {
 }
 
 impl PresenceGuard {
-    /// For a stream that the node ends at this time: as after a fault, the grace period begins when its client can be back.
+    /// Delays the grace period of a stream that the node will close at `end`, until its client has had time to
+    /// reconnect.
     pub(super) fn await_return_from(&mut self, end: Instant) {
         self.back_by = end + RETURN_SHORT;
     }
 
-    /// Begins the grace period no sooner than this.
+    /// Keeps the grace period from beginning before `time`.
     pub(super) fn await_return_by(&mut self, time: Instant) {
         self.back_by = self.back_by.max(time);
     }
@@ -170,17 +174,18 @@ impl Drop for PresenceGuard {
 }
 
 impl LocalMember {
-    /// `None` if the member has no stream, and none is expected.
+    /// The member's newest profile, or `None` if they have no stream and none is expected.
     fn newest(&self) -> Option<&Profile> {
         let expected = self.shown_until.is_some_and(|until| Instant::now() < until).then_some(&self.shown);
         profile::newest(expected.into_iter().chain(&self.streams))
     }
 
-    /// Returns whether that has changed the member's data.
+    /// Makes the newest profile the shown one. Returns whether the member's data has changed.
     fn show_newest(&mut self) -> bool {
         let Some(newest) = self.newest().filter(|newest| **newest != self.shown).cloned() else { return false };
         let has_changed = newest.data != self.shown.data;
-        (self.shown, self.shown_until) = (newest, None);
+        self.shown = newest;
+        self.shown_until = None;
         has_changed
     }
 }
@@ -192,6 +197,7 @@ impl LocalMembers {
         member.streams.reserve_exact(usize::from(member.streams.is_empty()));
         member.streams.push(profile);
         member.show_newest();
+
         if let Some(expires) = member.expires.take() {
             self.expiring.remove(&(expires, membership.clone()));
         }
@@ -206,10 +212,13 @@ impl LocalMembers {
         if *profile == member.shown {
             member.shown_until = Some(back_by);
         }
+
         if !member.streams.is_empty() {
-            self.changed.extend(member.show_newest().then_some(membership));
+            if member.show_newest() {
+                self.changed.insert(membership);
+            }
         } else if membership.0.is_hub() {
-            // Nothing is worth waiting for: a client of the hub that reconnects is a new subscriber.
+            // The hub needs no grace period, because a client that reconnects is a new subscriber.
             self.members.remove(&membership);
             self.changed.insert(membership);
         } else {
@@ -217,7 +226,8 @@ impl LocalMembers {
         }
     }
 
-    /// Of the next batch of members, those with streams; and where to go on, if there may be more.
+    /// Scans one batch of members after `after`. Returns the members that have streams, and where to continue if there
+    /// may be more.
     fn with_streams_after(
         &self,
         after: Option<Membership>,
@@ -229,10 +239,11 @@ impl LocalMembers {
         (with_streams.map(|(membership, member)| (membership.clone(), member.shown.data.clone())).collect(), last)
     }
 
-    /// Adds the unknown ones among the members that the replicated state lists for this node.
+    /// Begins the grace period of the members that the replicated state lists for this node, but that are unknown
+    /// locally.
     fn add_absent(&mut self, listed: Vec<Membership>, expires: Instant) {
         for membership in listed {
-            // One that has changed has expired, and is yet to be reported.
+            // An unknown membership in `changed` has already expired, and its leave is yet to be reported.
             if !self.members.contains_key(&membership) && !self.changed.contains(&membership) {
                 self.members.insert(membership.clone(), LocalMember::default());
                 self.begin_grace(membership, expires);
@@ -242,16 +253,25 @@ impl LocalMembers {
 
     fn begin_grace(&mut self, membership: Membership, expires: Instant) {
         let Some(member) = self.members.get_mut(&membership) else { return };
-        (member.expires, member.outages) = (Some(expires), self.outages);
+        member.expires = Some(expires);
+        member.outages = self.outages;
         self.expiring.insert((expires, membership));
     }
 
-    /// Removes the next member whose grace period is over, or gives them what an outage has added. `false` if there is none.
+    /// Removes the next member whose grace period is over, or extends the period if there was an outage. Returns
+    /// `false` if no member is due.
     fn expire_next(&mut self) -> bool {
         let is_due = self.expiring.first().is_some_and(|(expires, _)| Some(*expires) <= self.expired_by);
-        let Some((expires, membership)) = is_due.then(|| self.expiring.pop_first()).flatten() else { return false };
+        if !is_due {
+            return false;
+        }
+        let Some((expires, membership)) = self.expiring.pop_first() else { return false };
+
         let had_outage = self.members.get(&membership).is_some_and(|member| member.outages != self.outages);
-        if let Some(kept_until) = self.kept_until.filter(|until| had_outage && *until > expires) {
+        if had_outage
+            && let Some(kept_until) = self.kept_until
+            && kept_until > expires
+        {
             self.begin_grace(membership, kept_until);
         } else {
             self.members.remove(&membership);
@@ -260,7 +280,7 @@ impl LocalMembers {
         true
     }
 
-    /// For a topic whose members the state has dropped, or had no place for.
+    /// Marks a topic's connected members for reporting, because the state has dropped them or couldn't record them.
     fn report_again(&mut self, topic: TopicName) {
         let first = (topic, UserId::parse(" ").expect("the least of all ids"));
         let members = self.members.range(&first..).take_while(|((topic, _), _)| *topic == first.0);
@@ -268,16 +288,18 @@ impl LocalMembers {
             .extend(members.filter(|(_, member)| !member.streams.is_empty()).map(|(membership, _)| membership.clone()));
     }
 
-    /// For members who have left another node, whose data the state may still have.
+    /// Marks connected members for reporting after they have left another node, since the state may still have that
+    /// node's data for them.
     fn report_data_again(&mut self, memberships: Vec<Membership>) {
         let has_stream =
             |membership: &Membership| self.members.get(membership).is_some_and(|member| !member.streams.is_empty());
         self.changed.extend(memberships.into_iter().filter(has_stream));
     }
 
-    /// The next batch to report, and whether there may be more. Members expire only as far as it has room.
+    /// Returns the next batch to report, and whether there may be more. Members expire only while the batch has room.
     fn take_changes(&mut self) -> (Vec<Change>, bool) {
         let has_more = (self.changed.len()..BATCH_MAX).all(|_| self.expire_next());
+
         let mut changes = Vec::new();
         while changes.len() < BATCH_MAX
             && let Some(membership) = self.changed.pop_first()

@@ -1,4 +1,5 @@
-//! Which data others see of a member who has several tokens: that of the newest token, whichever node has it.
+//! Chooses the data that others see of a member with several tokens. The newest token wins, on whichever node it is
+//! used.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::domain::{MemberData, NodeId, Timestamp};
 use crate::node::Node;
 use crate::rpc::Channel;
 
-/// A node that hangs delays a report by this long. Without its answer, the last report wins.
+/// How long a report waits for another node's profiles. Without an answer, the most recent report wins.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The data that a token gives its member.
@@ -23,7 +24,7 @@ pub(crate) struct Profile {
     pub(super) data: Option<MemberData>,
 }
 
-/// Asks a node for the profiles of those of these members who are connected to it.
+/// Asks a node for the profiles of these members, if they are connected to it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AskProfiles(Vec<Membership>);
 
@@ -34,7 +35,7 @@ impl Node {
     }
 }
 
-/// Before changes are reported: replaces the data of the members for whom another node has a newer token.
+/// Replaces a member's data in `changes` if another node has a newer token for that member.
 pub(super) async fn prefer_newest_tokens(consensus: &Consensus, presence: &LocalPresence, changes: &mut [Change]) {
     let mut questions = conflicts(consensus, changes);
     let calls = consensus.members_with_roles().into_iter().filter_map(|(node, member, _)| {
@@ -42,12 +43,14 @@ pub(super) async fn prefer_newest_tokens(consensus: &Consensus, presence: &Local
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         Some(async move { (peer.ask(&question, ANSWER_TIMEOUT).await.unwrap_or_default(), question) })
     });
+
     let mut elsewhere: BTreeMap<Membership, Vec<Profile>> = BTreeMap::new();
     for (profiles, AskProfiles(memberships)) in join_all(calls.collect::<Vec<_>>()).await {
         for (membership, profile) in memberships.into_iter().zip(profiles) {
             elsewhere.entry(membership).or_default().extend(profile);
         }
     }
+
     for (membership, data) in changes {
         let Some(mut profiles) = elsewhere.remove(membership) else { continue };
         profiles.extend(presence.lock().members.get(membership).map(|member| member.shown.clone()));
@@ -57,14 +60,16 @@ pub(super) async fn prefer_newest_tokens(consensus: &Consensus, presence: &Local
     }
 }
 
-/// The members whose listed data these changes would replace, by the other nodes that they are connected to.
+/// The members whose listed data these changes would replace, grouped by the other nodes that they are connected to.
 fn conflicts(consensus: &Consensus, changes: &[Change]) -> BTreeMap<NodeId, AskProfiles> {
     let mut conflicts: BTreeMap<NodeId, AskProfiles> = BTreeMap::new();
     consensus.replica().read(|machine| {
         for (membership @ (topic, user), data) in changes {
             let Some((data, (listed, nodes))) = data.as_ref().zip(machine.member(topic, user)) else { continue };
             if data.as_ref() != listed {
-                nodes.iter().for_each(|node| conflicts.entry(*node).or_default().0.push(membership.clone()));
+                for node in nodes {
+                    conflicts.entry(*node).or_default().0.push(membership.clone());
+                }
             }
         }
     });
@@ -72,7 +77,7 @@ fn conflicts(consensus: &Consensus, changes: &[Change]) -> BTreeMap<NodeId, AskP
     conflicts
 }
 
-/// The last token wins, unless its `iat` shows that it is older.
+/// Picks the newest profile. A later profile wins, unless its token's `iat` shows that it is older.
 pub(super) fn newest<'a>(profiles: impl IntoIterator<Item = &'a Profile>) -> Option<&'a Profile> {
     profiles.into_iter().reduce(|newest, later| {
         let is_older = later.issued_at != Timestamp::default() && later.issued_at < newest.issued_at;

@@ -1,6 +1,7 @@
 //! Keeps the replicated state up to date with the members on this node.
 //!
-//! A node may have a million members. So all of this goes in batches, between which streams open and entries are applied.
+//! A node may have a million members, so they are processed in batches. Streams can open and entries can be applied
+//! between batches.
 
 use std::mem;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// fit in now, and the state may have been replaced by a snapshot.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The same for each member, if that is longer: comparing one takes about a hundredth of this.
+/// With many members, the interval grows to this much per member. Comparing one member takes about a hundredth of it.
 const COMPARE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(250);
 
 /// The task that writes this node's members to the log.
@@ -44,10 +45,14 @@ impl PresenceReporter {
     /// Starts once the node is `serving`. Never completes.
     pub(in crate::node) async fn run(self, serving: CancellationToken) {
         serving.cancelled().await;
-        let (replica, presence) = (self.consensus.replica(), &self.presence);
+        let replica = self.consensus.replica();
+        let presence = &self.presence;
         let mut ticks = ticker(REPORT_INTERVAL);
+        // The reset counter that was last seen, and when the next full comparison is due.
         let mut compared: Option<(u64, Instant)> = None;
-        let (mut partial_leaves, mut outages) = (0, 0);
+        let mut partial_leaves = 0;
+        let mut outages = 0;
+
         loop {
             ticks.tick().await;
             let now = Instant::now();
@@ -58,12 +63,15 @@ impl PresenceReporter {
             });
             let with_data = partly_left.is_none();
             presence.lock().report_data_again(partly_left.unwrap_or_default());
+
             // The leader may have begun to remove this node's members, which the state doesn't signal.
             let had_outage = mem::replace(&mut outages, presence.lock().outages) != outages;
             match compared.zip(topics) {
                 Some(((_, due), topics)) if now < due && !with_data && !had_outage => {
                     compared = Some((resets, due));
-                    topics.into_iter().for_each(|topic| presence.lock().report_again(topic));
+                    for topic in topics {
+                        presence.lock().report_again(topic);
+                    }
                 }
                 Some(_) | None => {
                     let back_by = if compared.is_none() { self.expiry.back_after_start().await } else { now };
@@ -73,6 +81,7 @@ impl PresenceReporter {
                     self.find_absent_members(back_by, &mut ticks).await;
                 }
             }
+
             self.report_changes().await;
         }
     }
@@ -89,13 +98,13 @@ impl PresenceReporter {
         }
     }
 
-    /// Returns whether the changes are in the state.
+    /// Reports the changes, or keeps them for the next attempt. Returns whether the write succeeded.
     async fn report_or_keep(&self, mut changes: Vec<Change>) -> bool {
         prefer_newest_tokens(&self.consensus, &self.presence, &mut changes).await;
         match self.report(&changes).await {
             Ok(0) => self.reports.send_replace(()),
             Ok(skipped) => warn!(passed_over = skipped, "presence limit reached, users not recorded"),
-            // Reported again at the next tick, which does no harm if it was written.
+            // The next tick reports the changes again, which is harmless even if this write took effect.
             Err(_) => {
                 self.presence.lock().changed.extend(changes.into_iter().map(|(membership, _)| membership));
                 return false;
@@ -104,10 +113,11 @@ impl PresenceReporter {
         true
     }
 
-    /// Marks the members with streams that the state doesn't list for this node. Their data usually isn't compared: for a user
-    /// with streams on several nodes, it may be that of another node.
+    /// Marks the connected members that the state doesn't list for this node. Their data is compared only if
+    /// `with_data` is set, because the state may have another node's data for a user with streams on several nodes.
     async fn find_unlisted_members(&self, with_data: bool, ticks: &mut Interval) {
-        let (consensus, mut after) = (&self.consensus, None);
+        let consensus = &self.consensus;
+        let mut after = None;
         loop {
             let (mut page, last) = self.presence.lock().with_streams_after(after);
             consensus.replica().read(|machine| {
@@ -117,6 +127,7 @@ impl PresenceReporter {
                 });
             });
             self.presence.lock().changed.extend(page.into_iter().map(|(membership, _)| membership));
+
             after = last;
             if after.is_none() {
                 return;
@@ -125,14 +136,16 @@ impl PresenceReporter {
         }
     }
 
-    /// Begins the grace period of the members that the state lists for this node, and that it doesn't know.
+    /// Begins the grace period of the members that the state lists for this node, but that are unknown locally.
     async fn find_absent_members(&self, back_by: Instant, ticks: &mut Interval) {
-        let (consensus, mut row) = (&self.consensus, 0);
+        let consensus = &self.consensus;
+        let mut row = 0;
         loop {
             let (rows, listed): (Vec<u64>, Vec<Membership>) = consensus.replica().read(|machine| {
                 let page = machine.presence_entries_from(consensus.node(), row).take(BATCH_MAX);
                 page.map(|(next, topic, user)| (next, (topic.clone(), user.clone()))).unzip()
             });
+
             let Some(next) = rows.last() else { return };
             row = *next;
             let expires = back_by.max(Instant::now()) + self.settings.presence_grace;
@@ -141,7 +154,8 @@ impl PresenceReporter {
         }
     }
 
-    /// A long comparison doesn't delay the reports.
+    /// Yields between two steps of a comparison, or reports changes if that is due, so that a long comparison doesn't
+    /// delay reports.
     async fn between_steps(&self, ticks: &mut Interval) {
         tokio::select! {
             biased;

@@ -17,7 +17,7 @@ use crate::state::{Machine, MemberLimit, PresenceEntry};
 #[derive(Default)]
 struct Report {
     joined: Vec<PresenceEntry>,
-    /// In topics that don't exist.
+    /// The joins of topics that don't exist.
     joined_missing: Vec<PresenceEntry>,
     left: Vec<Membership>,
     admission: Admission,
@@ -26,9 +26,9 @@ struct Report {
 /// Checks joins against the limits before they are written. Those that don't fit are tried again after each comparison.
 #[derive(Default)]
 struct Admission {
-    /// The new memberships of each user.
+    /// The number of new memberships that were admitted for each user.
     admitted: BTreeMap<UserId, usize>,
-    /// By limit: the first that it has refused, and how many.
+    /// For each limit, the first join that it rejected and the number of rejected joins.
     refused: BTreeMap<MemberLimit, (TopicName, UserId, u64)>,
 }
 
@@ -56,12 +56,14 @@ impl Admission {
 impl PresenceReporter {
     /// Writes the changes missing from the replicated state. Returns the number of users skipped because of a limit.
     pub(super) async fn report(&self, changes: &[Change]) -> Result<u64, WriteError> {
-        let (node, replica) = (self.consensus.node(), self.consensus.replica());
+        let node = self.consensus.node();
+        let replica = self.consensus.replica();
         let Report { joined, joined_missing, left, admission } =
             replica.read(|machine| self.not_in_state(machine, changes));
         admission.log_refusals();
+
         let mut skipped = 0;
-        // Before the leaves, so that a user who switches topics stays online.
+        // These joins are written before the leaves, so that a user who switches topics stays online.
         if !joined_missing.is_empty() {
             skipped += self.write_if_upgraded(&Command::JoinMissing { node, joined: joined_missing }).await?;
         }
@@ -93,7 +95,8 @@ impl PresenceReporter {
         report
     }
 
-    /// Drops a report whose format may not begin yet. The next comparison with the state finds its members again.
+    /// Writes a report, or drops it if the cluster can't use its data format yet. The next comparison with the state
+    /// finds the dropped members again.
     async fn write_if_upgraded(&self, command: &Command) -> Result<u64, WriteError> {
         static WARNED: Once = Once::new();
         if self.writer.formats.may_use_unasked(command.format()).await {
@@ -102,6 +105,7 @@ impl PresenceReporter {
                 written => return written,
             }
         }
+
         WARNED.call_once(|| {
             warn!(
                 "topics that don't exist have no members before data format {}: see `repl cluster upgrade-format`",
