@@ -13,7 +13,7 @@ use crate::node::Node;
 /// Owner and expiry of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamAuth {
-    /// Identifies the credential. The stream also ends when that is revoked.
+    /// The identity of the credential. The stream also ends when the credential is revoked.
     pub bearer: TokenIdentity,
     pub expires_at: Timestamp,
 }
@@ -27,7 +27,7 @@ pub(super) struct ActiveAuth {
     revocations: RevocationWatch,
 }
 
-/// How long the last check of a credential holds.
+/// Tells whether the last check of a credential is still valid.
 #[derive(Debug)]
 pub(super) struct AuthCheck {
     expires: Instant,
@@ -52,6 +52,7 @@ impl ActiveAuth {
         if !self.revocations.signal.is_set() {
             return None;
         }
+
         self.revocations.signal.clear();
         self.is_revoked_now(node).then_some(AuthReason::Revoked)
     }

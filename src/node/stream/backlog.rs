@@ -25,8 +25,9 @@ const REPLAY_LIMIT: &[u8] =
 /// What a stream holds until it is live. None of it grows with the number of topics or messages.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    /// The next messages to send, and where their topics and others continue after them.
+    /// The topics and positions of the next messages to send.
     pub(super) backlog: VecDeque<MessageRef>,
+    /// Where each topic continues after the backlog.
     pub(super) window: Window,
     pub(super) surveyed: SurveyContext,
     /// The work of the last survey.
@@ -35,9 +36,9 @@ pub(super) struct Replay {
     pub(super) announced: BTreeMap<TopicName, Gap>,
     /// Deleted topics that one step of a survey has found, and that are reported before anything else.
     pub(super) deleted: Vec<TopicName>,
-    /// `Some` if it reads history because it was too slow.
+    /// Counts the stream as slow if it reads history because it has fallen behind.
     pub(super) slow: Option<SlowGuard>,
-    /// Of the history that it has sent.
+    /// The size of the history that the stream has sent.
     pub(super) bytes: u64,
 }
 
@@ -46,12 +47,13 @@ impl Stream {
         self.replay.get_or_insert_default()
     }
 
-    /// Sends the next page, or leaves the window after its last one.
+    /// Sends the next page of history, or leaves the window if it has no more messages.
     pub(super) async fn history(&mut self) -> Result<(), ReadError> {
         let Phase::History { upto, gap_reason } = self.phase else { return Ok(()) };
         if self.announce_deletions() {
             return Ok(());
         }
+
         let node = self.node.clone();
         if self.replay().backlog.is_empty() {
             // A stream of the Mercure hub gets only the updates that pass its filter.
@@ -64,6 +66,7 @@ impl Stream {
             self.leave_window(upto, gap_reason);
             return Ok(());
         };
+
         let replica = node.inner.consensus.replica();
         let (sources, gaps) = replica.read(|machine| self.replay().plan_page(machine));
         let mut last = sources.last().map_or(end, MessageSource::position);
@@ -74,7 +77,8 @@ impl Stream {
             page
         } else {
             let loaded = match history::load(replica, sources).await {
-                // With other nodes, the stream ends: the client resumes on one of them, or here after the repair.
+                // A single node skips the damage. In a cluster, the stream ends instead, and the client resumes on
+                // another node, or here after the repair.
                 Err(error) if error.is_damage() && self.node.is_alone() => {
                     return Box::pin(self.pass_damage(gap_reason)).await;
                 }
@@ -86,11 +90,13 @@ impl Stream {
             }
             self.encode_page(&messages)
         };
+
         let Replay { backlog, window, .. } = self.replay();
         let covered = backlog.partition_point(|message| message.position <= last);
         let mut topics = backlog.range(..covered).map(|message| &message.topic);
         let page = page.with_topic(topics.next().filter(|first| topics.all(|topic| topic == *first)).cloned());
         backlog.drain(..covered);
+
         let next = positions.first().copied().or_else(|| window.first()).unwrap_or(upto.next());
         self.announce_gaps(gap_reason, gaps, false, next);
         if !positions.is_empty() {
@@ -100,14 +106,19 @@ impl Stream {
         Ok(())
     }
 
-    /// Sends the next page up to its first lost messages, or else a gap for those.
+    /// Sends the next page up to its first damaged message. If the page begins with damaged messages, reports them as a
+    /// gap instead.
     async fn pass_damage(&mut self, gap_reason: GapReason) -> Result<(), ReadError> {
         let node = self.node.clone();
         let replica = node.inner.consensus.replica();
         let (sources, gaps) = replica.read(|machine| self.replay().plan_page(machine));
         let Some(first) = sources.first().map(MessageSource::position) else { return Ok(()) };
         let loaded = history::load_up_to_damage(replica, sources).await?;
-        let Some((messages, last_lost)) = loaded.filter(|_| !self.is_revoked()) else { return Ok(()) };
+        let Some((messages, last_lost)) = loaded else { return Ok(()) };
+        if self.is_revoked() {
+            return Ok(());
+        }
+
         self.announce_gaps(gap_reason, gaps, false, first);
         if let Some(last) = messages.last().map(|message| message.position) {
             self.replay().pass(last);
@@ -129,7 +140,8 @@ impl Stream {
     }
 
     fn encode_page(&self, messages: &[Arc<Message>]) -> Chunk {
-        let (mut frames, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
+        let mut frames = String::new();
+        let mut ends = Vec::with_capacity(messages.len());
         for message in messages {
             frame::message_as(message, self.node.epoch(), self.format, &mut frames);
             ends.push((message.position, frames.len()));
@@ -144,6 +156,7 @@ impl Stream {
         if self.reached_replay_limit() {
             self.queue(REPLAY_LIMIT.into());
         }
+
         // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
         // of this thread's time slice, which takes milliseconds.
         std::thread::yield_now();
@@ -151,11 +164,13 @@ impl Stream {
 }
 
 impl Replay {
-    /// Where the messages of the next page are, and the gaps of the topics that have lost located ones before its end.
+    /// Returns the sources of the next page's messages, and a gap for each topic that has lost a backlog message within
+    /// that page.
     fn plan_page(&self, machine: &Machine) -> (Vec<MessageSource>, Vec<(TopicName, Gap)>) {
         let Page { slots: sources, more } = machine.read_refs(&self.backlog, PAGE);
-        let end = sources.last().filter(|_| more).map(MessageSource::position);
+        let end = if more { sources.last().map(MessageSource::position) } else { None };
         let covered = self.backlog.iter().take_while(|message| end.is_none_or(|end| message.position <= end));
+
         let mut gaps = BTreeMap::new();
         for MessageRef { topic, position } in covered {
             if sources.binary_search_by_key(position, MessageSource::position).is_err() {

@@ -45,7 +45,7 @@ struct Ring {
 #[derive(Clone, Copy, Debug, Default)]
 struct Entry {
     position: Position,
-    /// An offset that never wraps.
+    /// Where the frame starts, as an offset that never wraps.
     start: usize,
     len: usize,
 }
@@ -60,7 +60,7 @@ impl FrameCache {
         for frame in &frames {
             page.push(frame);
         }
-        (!page.is_empty()).then(|| (page.freeze(), frames.len()))
+        if page.is_empty() { None } else { Some((page.freeze(), frames.len())) }
     }
 
     /// Inserts contiguous frames, given the message position and the end offset of each. Returns them as a page.
@@ -72,6 +72,7 @@ impl FrameCache {
         {
             return ring.share(*position, page);
         }
+
         let mut start = 0;
         for (position, end) in ends {
             ring.insert(*position, frames.get(start..*end).unwrap_or_default());
@@ -86,11 +87,12 @@ impl FrameCache {
 }
 
 impl Ring {
-    /// The page that other streams have for this message, or else this one.
+    /// Returns the cached page for this position, or else caches and returns `page`.
     fn share(&mut self, position: Position, page: Chunk) -> Chunk {
         if let Some((_, known)) = self.shared.iter().rfind(|(known, _)| *known == position) {
             return known.clone();
         }
+
         self.shared_bytes += page.as_ref().len();
         self.shared.push_back((position, page.clone()));
         while self.shared_bytes > SHARED_BYTES_MAX
@@ -103,8 +105,11 @@ impl Ring {
 
     fn find(&self, position: Position) -> Option<&[u8]> {
         let entry = self.entries.get(index(position)).filter(|entry| entry.position == position && entry.len > 0)?;
-        let is_intact = entry.start + BYTES >= self.end;
-        self.bytes.get(entry.start % BYTES..)?.get(..entry.len).filter(|_| is_intact)
+        let is_overwritten = entry.start + BYTES < self.end;
+        if is_overwritten {
+            return None;
+        }
+        self.bytes.get(entry.start % BYTES..)?.get(..entry.len)
     }
 
     fn insert(&mut self, position: Position, frame: &[u8]) {
@@ -116,6 +121,8 @@ impl Ring {
             self.bytes = vec![0; BYTES];
             self.entries = vec![Entry::default(); FRAMES];
         }
+
+        // A frame never wraps around. If it doesn't fit before the end of the buffer, it goes to the beginning.
         let left = BYTES - self.end % BYTES;
         let start = if frame.len() <= left { self.end } else { self.end + left };
         let space = self.bytes.get_mut(start % BYTES..).and_then(|rest| rest.get_mut(..frame.len()));
@@ -127,7 +134,7 @@ impl Ring {
     }
 }
 
-/// Consecutive positions have different entries.
+/// The index of a position in [`Ring::entries`].
 fn index(position: Position) -> usize {
     usize::try_from(position.get() % FRAMES as u64).unwrap_or_default()
 }

@@ -17,7 +17,7 @@ use crate::state::{Gap, Machine, Missed};
 /// The most gaps that a stream remembers. Beyond that, it may report one twice.
 const ANNOUNCED_MAX: usize = 512;
 
-/// Deletions that are reported at a time: no more bytes than a page of history.
+/// How many deletions are reported at a time. Their events are no larger than a page of history.
 const DELETIONS_MAX: usize = 128;
 
 impl Stream {
@@ -30,24 +30,30 @@ impl Stream {
         has_unnamed_gap: bool,
         next: Position,
     ) {
-        let (mut evicted, mut recreated, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         let position = self.position;
         let announced = &mut self.replay().announced;
         announced.retain(|_, gap| gap.missed.is_some_and(|missed| position < missed.up_to()));
         if announced.len() > ANNOUNCED_MAX {
             announced.clear();
         }
+
+        let mut evicted = Vec::new();
+        let mut recreated = Vec::new();
+        let mut deleted = Vec::new();
         for (topic, gap) in gaps {
             let reported = announced.insert(topic.clone(), gap).unwrap_or_default();
-            match gap.missed.filter(|_| gap.missed != reported.missed) {
-                Some(Missed::Evicted { .. }) => evicted.push(topic.clone()),
-                Some(Missed::Deleted { .. }) => recreated.push(topic.clone()),
-                None => {}
+            if gap.missed != reported.missed {
+                match gap.missed {
+                    Some(Missed::Evicted { .. }) => evicted.push(topic.clone()),
+                    Some(Missed::Deleted { .. }) => recreated.push(topic.clone()),
+                    None => {}
+                }
             }
             if gap.deleted && !reported.deleted {
                 deleted.push(topic);
             }
         }
+
         let requested = self.cursor();
         if !evicted.is_empty() {
             self.announce_gap(requested, gap_reason, &evicted, next);
@@ -55,16 +61,17 @@ impl Stream {
         if !recreated.is_empty() {
             self.announce_gap(requested, GapReason::Recreated, &recreated, next);
         }
-        // On its own, since clients take a gap that names topics for one of those alone.
+        // This gap needs its own event, because clients assume that a gap which names topics affects only those topics.
         if has_unnamed_gap {
             self.announce_gap(requested, GapReason::Recreated, &[], next);
         }
+
         for topic in deleted {
             self.push_control(&Control::Topic { topic: &topic, deleted: true });
         }
     }
 
-    /// Reports the next of the deletions that had no room beside the gaps. Returns whether there were any.
+    /// Reports the next batch of the deletions that didn't fit into the survey's gaps. Returns whether there were any.
     pub(super) fn announce_deletions(&mut self) -> bool {
         let deleted = &mut self.replay().deleted;
         let next: Vec<_> = deleted.drain(..deleted.len().min(DELETIONS_MAX)).collect();
@@ -74,12 +81,16 @@ impl Stream {
         !next.is_empty()
     }
 
-    /// `next` is the position of the next available message.
+    /// Reports a gap to the client, and records it in the user's history. `next` is the position of the next available
+    /// message.
     pub(super) fn announce_gap(&mut self, requested: Cursor, reason: GapReason, topics: &[TopicName], next: Position) {
         let first_available = Cursor { epoch: self.node.epoch(), position: next };
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
+
         self.remember_gap(requested.position, reason, topics, next);
-        self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
+        if let Some(with_gap) = &mut self.resumed_with_gap {
+            *with_gap = true;
+        }
         if let (GapReason::Epoch, Some(watch)) = (reason, &mut self.watch) {
             // The client's versions belong to another history, as its cursor does.
             watch.known = KnownVersions::Nothing;
@@ -87,6 +98,7 @@ impl Stream {
         if self.hub().is_some_and(Hub::ends_at_gap) {
             self.ending.end(EndReason::Cut);
         }
+
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
     }
 
@@ -94,6 +106,7 @@ impl Stream {
         if let Some(poll) = self.poll_mut() {
             poll.observe(control);
         }
+
         let mut encoded = String::new();
         match &self.kind {
             Kind::Raw(_) => raw::encode_control(control, &mut encoded),
@@ -123,7 +136,8 @@ impl Stream {
         self.reset_timer();
     }
 
-    /// Ends a stream whose authorization has ended. Its client asks for a token at once, so it is told when a new one is valid.
+    /// Ends a stream whose authorization has ended. The client will request a new token at once, so the event is
+    /// delayed until a new token would be valid.
     pub(super) async fn close_unauthorized(&mut self, reason: AuthReason) {
         self.push_control(&Control::Auth { reason });
         self.ending.end(match reason {
@@ -141,14 +155,17 @@ impl Stream {
         let is_eligible = match migration.streams {
             Streams::All => true,
             Streams::Isolated(evacuation) => return self.announce_evacuation(&migration, evacuation),
-            // Nobody has asked for an automatic rebalancing, so it must cost no client its stream.
+            // No operator has asked for an automatic rebalancing, so it moves only streams that can be reopened.
             Streams::Surplus { opened_by, .. } => !self.is_pinned() && (opened_by.is_none() || self.can_be_reopened()),
         };
         if !is_eligible || !self.migration.follow(&migration) {
             return false;
         }
+
         // A draining node rejects the next poll anyway. An event would end all polls at the same moment.
-        if let Some(poll) = self.poll_mut().filter(|_| migration.streams == Streams::All) {
+        if migration.streams == Streams::All
+            && let Some(poll) = self.poll_mut()
+        {
             poll.end_within(migration.window);
             return false;
         }

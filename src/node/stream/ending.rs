@@ -6,15 +6,15 @@ use super::{Phase, Stream};
 use crate::broker::{Chunk, Cut};
 use crate::diagnosis::EndReason;
 
-/// How near a stream is to its end. It only moves down this list.
+/// How close a stream is to its end. A stream never returns to an earlier variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Open,
-    /// Its client was asked to reconnect. It goes on until the deadline, if there is one.
+    /// The client was asked to reconnect. The stream continues until the deadline, if there is one.
     Moving {
         deadline: Option<Instant>,
     },
-    /// It sends what it has queued, and queues nothing more.
+    /// The stream sends what it has queued, and queues nothing more.
     Ended(EndReason),
 }
 
@@ -43,7 +43,8 @@ impl Ending {
 }
 
 impl Stream {
-    /// Ends the stream without the events that it has queued. Each call returns the next chunk that it needs for a clean end.
+    /// Ends the stream, and discards its queued events. Each call returns the next chunk that is needed for a clean
+    /// end.
     pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
         let last = self.conclude_raw(cut);
         self.pending.clear();

@@ -8,10 +8,11 @@ use tokio::time::Instant;
 
 use super::Stream;
 
-/// Longer ticks would make groups that delay messages: with the default limits, a tick has about 70 heartbeats.
+/// The longest tick. Longer ticks would cause bursts of heartbeats that delay messages. With the default limits, a tick
+/// has about 70 heartbeats.
 const TICK_MAX: Duration = Duration::from_millis(100);
 
-/// Keeps a short `--keep-alive` accurate.
+/// The minimum number of ticks per heartbeat interval, which keeps a short `--keep-alive` accurate.
 const TICKS_PER_INTERVAL_MIN: u32 = 100;
 
 impl Stream {

@@ -11,36 +11,37 @@ use crate::node::presence::PresenceGuard;
 use crate::node::{Node, PresenceUser, ReadError};
 use crate::state::{Survey, Wanted};
 
-/// See [`StreamRequest`] for the shared fields.
+/// The parameters of a stream of the hub. See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
 pub(crate) struct HubStreamRequest {
     pub(crate) filter: StreamFilter,
     pub(crate) start: Start,
     /// Whether the response says that no update after the client's id is missing.
     pub(crate) is_complete: bool,
-    /// Listed as active subscriptions while the stream is open.
+    /// The subscriptions that are listed as active while the stream is open.
     pub(crate) subscriptions: Vec<PresenceUser>,
     /// Some Mercure clients pass every event to the application, so the broker's own (`repl.*`) are opt-in.
     pub(crate) control_events: bool,
     pub(crate) subscriber: Subscriber,
 }
 
-/// What only a stream of the hub needs.
+/// The state that is specific to a stream of the hub.
 #[derive(Debug)]
 pub(super) struct Hub {
     pub(super) filter: Arc<StreamFilter>,
     pub(super) control_events: bool,
-    /// Whether the client has an id, and takes what follows it for complete.
+    /// Whether the client has an event id, and assumes that no update after it is missing.
     pub(super) is_complete: bool,
-    /// The updates up to here that pass the filter have been located.
+    /// All updates up to this position that pass the filter have been located.
     searched: Position,
-    /// Whether it has reported updates that damage has destroyed. The index lacks them.
+    /// Whether the stream has reported the updates that were lost to disk damage, which the index lacks.
     has_reported_damage: bool,
     _subscriptions: Box<[PresenceGuard]>,
 }
 
 impl Hub {
-    /// Without control events, only the headers of a response can tell of a gap. So the client has to reconnect.
+    /// Whether a gap must end the stream. Without control events, only the headers of the next response can report the
+    /// gap.
     pub(super) fn ends_at_gap(&self) -> bool {
         self.is_complete && !self.control_events
     }
@@ -79,11 +80,14 @@ impl Stream {
         if after >= upto {
             return Ok(());
         }
+
         let (updates, searched) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
         hub.searched = searched;
-        let damaged = self.node.lost_after(hub.filter.hub_topics().filter(|_| !hub.has_reported_damage), after);
+        let damaged =
+            if hub.has_reported_damage { Vec::new() } else { self.node.lost_after(hub.filter.hub_topics(), after) };
         hub.has_reported_damage |= !damaged.is_empty();
-        // Read after the search, to include updates that were evicted during it.
+
+        // Gaps are read after the search, so that they include updates that were evicted during it.
         let (gaps, next) = self.node.inner.consensus.replica().read(|machine| {
             let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, after)?));
             let kept = updates.iter().find(|update| machine.loss(&update.topic, update.position).is_none());
@@ -92,6 +96,7 @@ impl Stream {
             let next = kept.map(|update| update.position).or_else(first);
             (self.selection.topics.iter().filter_map(gap).collect(), next.unwrap_or(upto.next()))
         });
+
         self.replay().backlog = updates;
         self.announce_gaps(gap_reason, gaps, false, next);
         if !damaged.is_empty() {

@@ -1,7 +1,8 @@
 //! Sends the [parts](Part) of a large event to a raw stream as one event.
 //!
-//! The stream passes over the parts. At the last one it reads back to the first, and then sends them page by page. So it never
-//! holds the event in memory, and begins it only if the topic has all of it, wherever the stream started.
+//! The stream first skips the parts. When it reaches the last part, it reads backwards to the first, and then sends the
+//! parts page by page. It therefore never holds the whole event in memory. Wherever the stream started, it begins the
+//! event only if the topic retains all parts.
 
 use std::fmt::Write;
 
@@ -12,10 +13,10 @@ use crate::broker::{Chunk, Cut, frame};
 use crate::domain::{Cursor, Part, Position};
 use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
 
-/// Messages in a page: about as many bytes as a page of history, if they are parts.
+/// The number of messages per page. This many parts are about as large as a page of history.
 const PAGE_MESSAGES: usize = 8;
 
-/// What reading a page costs, roughly.
+/// The approximate cost of reading a page, which is charged to the client.
 const PAGE_MICROS: usize = 200;
 
 #[derive(Clone, Copy, Debug)]
@@ -33,24 +34,26 @@ enum Step {
         /// Where the next page begins.
         after: Position,
         parts_sent: usize,
-        /// A line feed in the next part completes that line end.
+        /// Whether the previous part ended with CR. An LF at the start of the next part then belongs to the same line
+        /// break.
         is_after_cr: bool,
     },
     Done,
 }
 
 impl Stream {
-    /// Whether it has stopped within an event. Its connection must break, or readers would take that for the end of the topic.
+    /// Whether the stream is in the middle of an event. If it ends now, its connection must be aborted, or readers
+    /// would assume that the topic has ended.
     pub(crate) fn is_within_event(&self) -> bool {
         self.raw().and_then(|raw| raw.join).is_some_and(|join| matches!(join.step, Step::Within { .. }))
     }
 
-    /// Whether an event up to its position is not sent completely.
+    /// Whether an event at or before the stream's position has not been sent completely.
     pub(super) fn is_joining(&self) -> bool {
         self.raw().and_then(|raw| raw.join).is_some_and(|join| !matches!(join.step, Step::Done))
     }
 
-    /// The event that it goes on with.
+    /// The event that the stream is reassembling, unless the stream has concluded.
     pub(super) fn join(&self) -> Option<Join> {
         self.raw().filter(|raw| !raw.is_concluded)?.join
     }
@@ -61,7 +64,8 @@ impl Stream {
         }
     }
 
-    /// What follows the last part of an event waits until that event is sent.
+    /// Splits a chunk after the last part of an event, and begins to reassemble that event. The rest of the chunk is
+    /// queued until the event is sent.
     pub(super) fn up_to_join(&mut self, chunk: Chunk) -> Chunk {
         let Some((last, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
         let (before, rest) = chunk.as_ref().split_at(end);
@@ -84,7 +88,7 @@ impl Stream {
                 if !matches!(self.phase, Phase::Live) {
                     self.replay().bytes += text.len() as u64;
                 }
-                (!text.is_empty()).then(|| text.as_bytes().into())
+                if text.is_empty() { None } else { Some(text.as_bytes().into()) }
             }
             Err(cut) => self.conclude(&cut),
         }
@@ -98,6 +102,7 @@ impl Stream {
             Step::Done if self.reached_replay_limit() => return Err(Cut::ReplayLimit),
             Step::Done => return Ok((None, String::new())),
         };
+
         let page = self.read_parts(Some(after), last.next(), false).await?;
         let mut out = String::new();
         for message in &page.messages {
@@ -106,12 +111,14 @@ impl Stream {
             if part.number != parts_sent {
                 return Err(Cut::Gap);
             }
+
             let text = frame::unquoted(message.value.as_str());
-            let text = text.strip_prefix('\n').filter(|_| is_after_cr).unwrap_or(&text);
+            let text: &str = if is_after_cr { text.strip_prefix('\n').unwrap_or(&text) } else { &text };
             is_after_cr = text.ends_with('\r');
             out += &text.replace("\r\n", "\n").replace(['\r', '\n'], "\ndata: ");
+
             if message.position == last {
-                // After the data: a reader that is cut off before must not resume behind the event.
+                // The id follows the data, so that a reader that is cut off earlier doesn't resume after the event.
                 let _ = write!(out, "\nid: {}\n\n", Cursor { epoch: self.node.epoch(), position: last });
                 return Ok((Some(Step::Done), out));
             }
@@ -121,7 +128,10 @@ impl Stream {
 
     /// Reads back to the first part. Other messages may lie between the parts.
     async fn begin_event(&self, last: Position) -> Result<(Step, String), Cut> {
-        let (mut before, mut head, mut later) = (last.next(), String::new(), None::<Part>);
+        let mut before = last.next();
+        let mut head = String::new();
+        let mut later: Option<Part> = None;
+
         loop {
             let page = self.read_parts(None, before, true).await?;
             for message in &page.messages {

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::{StreamPhase, StreamView};
+use super::{StreamMetadata, StreamPhase, StreamView};
 use crate::domain::{NodeId, Timestamp, TopicName, UserId};
 use crate::node::Node;
 
-/// Topics and patterns that are listed for each stream.
+/// The maximum number of topics and patterns that are listed for each stream.
 const SELECTED_SHOWN_MAX: usize = 10;
 
 /// Which streams to list. They are ordered by node, and then by number.
@@ -21,7 +21,7 @@ pub(crate) struct ListStreams {
     pub(crate) limit: usize,
     pub(crate) node: Option<NodeId>,
     pub(crate) user: Option<UserId>,
-    /// Selected by name or by pattern.
+    /// List only the streams that select this topic by name or by pattern.
     pub(crate) topic: Option<TopicName>,
     pub(crate) slow_only: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) struct StreamSummary {
     pub(crate) user: Option<UserId>,
     pub(crate) topics: Vec<String>,
     pub(crate) patterns: Vec<String>,
-    /// How many further topics and patterns it has.
+    /// How many of the stream's topics and patterns are not listed.
     pub(crate) more: usize,
     pub(crate) watched: usize,
     pub(crate) since: Timestamp,
@@ -48,7 +48,8 @@ pub(crate) struct StreamSummary {
 impl Node {
     /// The first streams that match, and the nodes that didn't answer.
     pub(crate) async fn cluster_streams(&self, list: &ListStreams) -> (Vec<(NodeId, StreamSummary)>, Vec<NodeId>) {
-        let (mut streams, mut unanswered) = (Vec::new(), Vec::new());
+        let mut streams = Vec::new();
+        let mut unanswered = Vec::new();
         for (node, answer) in self.ask_all(list, self.local_streams(list)).await {
             match answer {
                 Some(found) => streams.extend(found.into_iter().map(|stream| (node, stream))),
@@ -62,15 +63,19 @@ impl Node {
 
     /// This node's part of [`Self::cluster_streams`].
     pub(crate) async fn local_streams(&self, list: &ListStreams) -> Vec<StreamSummary> {
-        let (own, (after_node, after_stream)) = (self.inner.consensus.node(), list.after);
+        let own = self.inner.consensus.node();
+        let (after_node, after_stream) = list.after;
         if own < after_node || list.node.is_some_and(|node| node != own) {
             return Vec::new();
         }
+
         let is_wanted = |view: &StreamView| {
             let has_topic = list.topic.as_ref().is_none_or(|topic| view.profile.selection.contains(topic));
             has_topic && (!list.slow_only || view.is_slow())
         };
-        let (mut found, mut after) = (Vec::new(), if own == after_node { after_stream } else { 0 });
+
+        let mut found = Vec::new();
+        let mut after = if own == after_node { after_stream } else { 0 };
         while found.len() < list.limit {
             let page = match &list.user {
                 Some(user) => self.inner.streams.of_user(user, after),
@@ -78,7 +83,9 @@ impl Node {
             };
             let Some((last, _)) = page.last() else { break };
             after = *last;
-            let (now, position) = (Instant::now(), self.inner.broker.position());
+
+            let now = Instant::now();
+            let position = self.inner.broker.position();
             let views = page.iter().map(|(id, record)| record.view(*id, position, now));
             found.extend(views.filter(is_wanted).take(list.limit - found.len()).map(StreamSummary::from));
             yield_now().await;
@@ -96,7 +103,8 @@ impl From<StreamView> for StreamSummary {
         let patterns = selection.patterns.iter().take(SELECTED_SHOWN_MAX - topics.len());
         let patterns: Vec<_> = patterns.map(ToString::to_string).collect();
         let more = selection.topics.len() + selection.patterns.len() - topics.len() - patterns.len();
-        let (address, user, watched) = (metadata.address, metadata.user, metadata.watched);
+
+        let StreamMetadata { address, user, watched, .. } = metadata;
         Self { id, address, user, topics, patterns, more, watched, since, phase, is_slow, bytes, behind, blocked }
     }
 }

@@ -98,7 +98,7 @@ pub struct Stream {
     ending: Ending,
     /// See [`Self::end_with_topic`].
     ends_with_topic: bool,
-    /// `None` while it is live.
+    /// The progress of reading history, or `None` while the stream is live.
     replay: Option<Box<Replay>>,
     payer: Payer,
     /// Whether `repl.ready` was sent, which happens once.
@@ -107,10 +107,10 @@ pub struct Stream {
     resumed_with_gap: Option<bool>,
     history_bytes_max: u64,
     gap_topics_max: u8,
-    /// To be sent before anything else.
+    /// The queued events, which are sent before anything else.
     pending: Queue,
     last_sent: Instant,
-    /// For the next keep-alive, and the end of the stream.
+    /// Fires at the next heartbeat, recheck or deadline.
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
     registration: Registration,
@@ -121,7 +121,7 @@ pub struct Stream {
     recheck: Option<Box<Recheck>>,
 }
 
-/// Who reads a stream, with what only such a stream needs.
+/// The kind of a stream, with the state that is specific to that kind.
 #[derive(Debug)]
 enum Kind {
     Plain,
@@ -132,7 +132,7 @@ enum Kind {
 
 #[derive(Debug)]
 enum Phase {
-    /// Until this node has applied the message that the client has seen.
+    /// Waits until this node has applied the last message that the client has seen.
     Waiting {
         since: Instant,
     },
@@ -183,6 +183,7 @@ impl Node {
             subscriber,
         } = request;
         let Subscriber { auth, key, allowed, address, payer, missing_check } = subscriber;
+
         let from = subscription.start_position();
         let selection = Arc::new(selection);
         let subject = || UserId::parse(auth.as_ref()?.bearer.subject.as_ref()?).ok();
@@ -193,6 +194,7 @@ impl Node {
             watched: presence_targets.topics.len() + presence_targets.users.len(),
         };
         let registration = self.inner.streams.register(metadata, allowed, from);
+
         let issued_at = auth.as_ref().and_then(|auth| auth.bearer.issued_at);
         let presence = presence_user.map(|user| Box::new(self.join_topics(user, issued_at, &selection)));
         let recheck_interval = [recheck_interval, self.inner.settings.presence_recheck].into_iter().flatten().min();
@@ -201,6 +203,7 @@ impl Node {
         } else {
             missing_check.map(Recheck::of_guest)
         };
+
         let known = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
         let last_sent = Instant::now();
         let mut stream = Stream {
@@ -229,6 +232,7 @@ impl Node {
             watch: (!presence_targets.is_empty()).then(|| Box::new(Watch { targets: presence_targets, known })),
             recheck: recheck.map(Box::new),
         };
+
         if stream.is_pinned() {
             stream.migration.pin(&self.inner.migrations);
         }
@@ -268,17 +272,19 @@ impl Node {
 }
 
 impl Stream {
-    /// Lets other tasks run after work of so many microseconds for this stream, and waits if its client has had its share.
+    /// Charges `micros` of work to this stream's client. Yields to other tasks, and waits if the client has exceeded
+    /// its budget.
     pub(crate) fn pace(&self, micros: usize) -> impl Future<Output = ()> + Send {
         self.node.pace(self.payer, micros)
     }
 
-    /// Whether it has sent all that there is, and gets the next messages from the broker, which needs no topic to keep them.
+    /// Whether the stream has sent all messages so far. It then gets new messages from the broker, even if their topics
+    /// don't retain them.
     pub(crate) fn is_caught_up(&mut self) -> bool {
         matches!(self.phase, Phase::Live) && self.pending.is_empty() && self.subscription.resume_position().is_some()
     }
 
-    /// Makes it send `repl.ready` again if it falls behind and catches up.
+    /// Makes the stream send `repl.ready` again if it falls behind and catches up.
     pub(crate) fn repeat_ready(&mut self) {
         self.is_ready = false;
     }
@@ -290,6 +296,7 @@ impl Stream {
         if !self.pending.is_within_event() {
             return Some(first);
         }
+
         let mut whole = ChunkBuffer::default();
         whole.push(first.as_ref());
         while let Some(chunk) = self.pending.pop() {
@@ -310,6 +317,7 @@ impl Stream {
                 let chunk = if self.is_raw() { self.up_to_join_or_cut(chunk) } else { chunk };
                 return Some(self.record_sent(chunk));
             }
+
             if self.ending.has_ended() {
                 self.registration.record_polled(self.stream_phase());
                 return None;
@@ -323,6 +331,7 @@ impl Stream {
             if self.ending.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
                 return self.conclude(&Cut::Stopping);
             }
+
             // Every event has a cursor, and a survey may have yet to find out where the stream starts.
             let has_cursor = !matches!(self.phase, Phase::Survey(_)) || self.registration.record.start().is_some();
             if has_cursor && let Some(reason) = self.auth.as_ref().and_then(|auth| auth.end_reason(&self.node)) {
@@ -332,6 +341,7 @@ impl Stream {
             if has_cursor && (self.ending.deadline().is_none() && self.announce_move() || self.announce_recheck()) {
                 continue;
             }
+
             self.registration.record_polled(self.stream_phase());
             let step = match self.phase {
                 // Boxed, since a stream is live most of the time, and then needs no memory for these futures.
@@ -383,11 +393,12 @@ impl Stream {
                 record: Arc::clone(record),
             }))
         };
+
         tokio::select! {
             // A busy stream doesn't poll the other branches.
             biased;
             delivery = self.subscription.next_or_send(sink, &mut self.position, &mut self.last_sent) => match delivery {
-                // The frames (encoded events) may come after the revocation.
+                // These messages may have been published after the revocation, so they are dropped.
                 Delivery::Frames { .. } if self.is_revoked() => {}
                 Delivery::Frames { chunk, position } => {
                     self.position = self.position.max(position);
@@ -429,6 +440,7 @@ impl Stream {
             // The sender lives as long as the node.
             let _ = progress.wait_for(|progress| progress.position >= seen).await;
         };
+
         tokio::select! {
             () = caught_up => self.catch_up(GapReason::Retention),
             () = sleep_until(since + ASK_LEADER_AFTER) => {
@@ -450,13 +462,16 @@ impl Stream {
         Ok(())
     }
 
-    /// Call it once the client has everything up to [`Self::position`], where the subscription begins. A stream that
-    /// starts with the next message skips history: in a topic that stores nothing, messages that are applied but have
-    /// not reached the broker yet would look like a gap.
+    /// Switches to live delivery. The client must have everything up to [`Self::position`], where the subscription
+    /// begins.
+    ///
+    /// A stream that starts with the next message skips history: in a topic that stores nothing, messages that are
+    /// applied but have not reached the broker yet would look like a gap.
     fn go_live(&mut self) {
         self.phase = Phase::Live;
         self.replay = None;
         self.announce_presence();
+
         if !self.is_ready {
             self.is_ready = true;
             if let Some(with_gap) = self.resumed_with_gap.take() {
@@ -467,6 +482,7 @@ impl Stream {
             }
             self.push_control(&Control::Ready { cursor: self.cursor() });
         }
+
         if self.ends_with_topic {
             self.end_if_topic_ended();
         }
@@ -485,7 +501,7 @@ impl Stream {
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }
 
-    /// Where a client resumes that has all that was sent.
+    /// The cursor from which a client resumes if it has received everything that was sent.
     pub(crate) fn cursor(&self) -> Cursor {
         Cursor { epoch: self.node.epoch(), position: self.position }
     }

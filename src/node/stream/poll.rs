@@ -33,7 +33,7 @@ const NEXT_POLL_WITHIN: Duration = Duration::from_secs(3);
 pub(crate) struct PollRequest {
     /// How long the poll stays open if it has nothing to deliver.
     pub(crate) wait: Duration,
-    /// What the previous poll has ended with.
+    /// The token with which the previous poll ended.
     pub(crate) token: Option<PollToken>,
 }
 
@@ -49,14 +49,15 @@ pub(crate) struct PollToken {
     deletions: u64,
 }
 
-/// What a stream needs only if it is a poll.
+/// The state that is specific to a poll.
 #[derive(Debug)]
 pub(super) struct Poll {
     opened: Instant,
     deadline: Instant,
     previous: Option<PollToken>,
     pub(super) series: u64,
-    /// Only wakes the poll, which reads the changes from the state in order to know their version.
+    /// This subscription only wakes the poll. The poll reads the changes from the state, so that it knows their
+    /// version.
     presence_changes: Option<Subscription>,
     /// The number of deletions in the cluster when the poll opened.
     deletions: u64,
@@ -72,13 +73,18 @@ impl Poll {
             Selection { topics: request.presence_targets.internal_topics().collect(), ..Selection::default() };
         let deletions = node.inner.consensus.replica().read(Machine::deletion_count);
         let is_behind = || request.start != Start::Cursor(node.cursor());
+
+        let presence_changes = if watched.topics.is_empty() {
+            None
+        } else {
+            Some(node.inner.broker.subscribe_as(watched, request.format))
+        };
         Self {
             opened,
             deadline: opened + wait,
             previous: token,
             series: token.map_or_else(|| fastrand::u64(POLL_SERIES), |token| token.series),
-            presence_changes: (!watched.topics.is_empty())
-                .then(|| node.inner.broker.subscribe_as(watched, request.format)),
+            presence_changes,
             deletions,
             may_have_new_deletion: token.map_or_else(is_behind, |token| token.deletions != deletions),
             has_reported_deletion: false,
@@ -89,7 +95,7 @@ impl Poll {
         self.previous.is_none()
     }
 
-    /// Call it when the poll has something that the client is waiting for.
+    /// Shortens the poll to [`COLLECT_FOR`], because it has something to deliver.
     pub(super) fn end_soon(&mut self) {
         self.deadline = self.deadline.min(self.opened + COLLECT_FOR);
     }
@@ -99,7 +105,7 @@ impl Poll {
         self.deadline = self.deadline.min(Instant::now() + window.mul_f64(fastrand::f64()));
     }
 
-    /// Call it for each control event. Those that every poll repeats don't end it.
+    /// Notes a control event, and ends the poll soon unless every poll would repeat that event.
     pub(super) fn observe(&mut self, control: &Control<'_>) {
         match control {
             Control::Ready { .. } | Control::End { .. } | Control::Cursor { .. } => return,
@@ -162,15 +168,18 @@ impl Stream {
     /// Ends a poll with `repl.poll`, if that is due. Returns whether it did.
     pub(super) fn end_poll_if_due(&mut self) -> bool {
         let Some(poll) = self.poll().filter(|poll| self.is_due(poll)) else { return false };
+
         let presence_version = self.watch.as_ref().and_then(|watch| watch.known.of(None)).unwrap_or_default();
         let token = if self.is_ready { Some(poll.next_token(presence_version)) } else { poll.previous };
         if matches!(self.phase, Phase::Live) {
             self.position = self.position.max(self.subscription.resume_position().unwrap_or_default());
         }
+
         let mut event = String::new();
         let next = token.map(|token| token.to_string()).unwrap_or_default();
         frame::event("repl.poll", &json!({ "next": next }), self.cursor(), &mut event);
         self.queue(event.as_bytes().into());
+
         self.ending.end(EndReason::Closed);
         if let Some(presence) = &mut self.presence {
             presence.await_return_by(Instant::now() + NEXT_POLL_WITHIN);
@@ -218,6 +227,6 @@ impl FromStr for PollToken {
         let mut numbers = text.splitn(3, '.');
         let mut next = || numbers.next().and_then(|number| number.parse().ok()).ok_or(());
         let token = Self { series: next()?, presence_version: next()?, deletions: next()? };
-        POLL_SERIES.contains(&token.series).then_some(token).ok_or(())
+        if POLL_SERIES.contains(&token.series) { Ok(token) } else { Err(()) }
     }
 }

@@ -11,13 +11,13 @@ pub(super) struct Queue(VecDeque<Item>);
 #[derive(Debug)]
 enum Item {
     Chunk(Chunk),
-    /// Completes the event that the previous item has begun. It is never empty.
+    /// A non-empty member list, which completes the event that the previous item has begun.
     List(SharedList),
 }
 
 impl Queue {
     pub(super) fn new() -> Self {
-        // The queue rarely holds more, and would otherwise allocate room for four.
+        // The queue rarely holds more than one item, and would otherwise allocate room for four.
         Self(VecDeque::with_capacity(1))
     }
 
@@ -39,7 +39,7 @@ impl Queue {
         self.0.extend([Item::Chunk(head), Item::List(list)]);
     }
 
-    /// Takes the next piece of a shared list, or else everything up to the next list as one chunk.
+    /// Takes the next chunk of a shared list, or else everything up to the next list as one chunk.
     pub(super) fn pop(&mut self) -> Option<Chunk> {
         let first = match self.0.pop_front()? {
             Item::Chunk(chunk) => chunk,
@@ -54,6 +54,7 @@ impl Queue {
         if !matches!(self.0.front(), Some(Item::Chunk(_))) {
             return Some(first);
         }
+
         let mut joined = ChunkBuffer::default();
         joined.push(first.as_ref());
         while let Some(Item::Chunk(chunk)) = self.0.front() {

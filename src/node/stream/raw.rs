@@ -14,14 +14,14 @@ use crate::domain::TopicName;
 /// The readers of raw streams know nothing of `--keep-alive`, and may give up soon: httpx after 5 s of silence.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-/// What only a raw stream needs.
+/// The state that is specific to a raw stream.
 #[derive(Debug, Default)]
 pub(super) struct Raw {
-    /// When it gives up if its topic has not been created.
+    /// When the stream gives up waiting for its topic to be created.
     topic_due: Option<Instant>,
-    /// The event that it sends in parts, before anything that is queued.
+    /// The event that is being reassembled from its parts. It is sent before anything that is queued.
     pub(super) join: Option<Join>,
-    /// Whether it has sent its last chunk.
+    /// Whether the stream has sent its last chunk.
     pub(super) is_concluded: bool,
 }
 
@@ -43,7 +43,8 @@ impl Stream {
     pub(super) fn conclude_raw(&mut self, cut: &Cut) -> Option<Chunk> {
         let Kind::Raw(raw) = &mut self.kind else { return None };
         let was_concluded = std::mem::replace(&mut raw.is_concluded, true);
-        // Before that, its position doesn't say what it has sent.
+
+        // In earlier phases, the stream's position doesn't indicate what it has sent.
         let has_begun = matches!(self.phase, Phase::History { .. } | Phase::Live);
         let has_sent_all = has_begun && self.pending.is_empty() && !self.is_joining();
         if was_concluded || self.is_within_event() || has_sent_all && self.has_topic_ended() {
@@ -52,8 +53,8 @@ impl Stream {
         Some(chunk(cut))
     }
 
-    /// For a topic that its first publish will create. The writer may die before that, so a raw stream waits only as long as the
-    /// topic would wait for a further message.
+    /// Limits how long a raw stream waits for a topic that its first publish will create. The writer may die before
+    /// publishing, so the stream waits only as long as the topic would wait for its next message.
     pub(crate) fn await_creation(&mut self, topic: &TopicName) {
         let Kind::Raw(raw) = &mut self.kind else { return };
         let seconds = self.node.ending(topic).after_seconds;
@@ -80,6 +81,7 @@ impl Stream {
         let chunk = self.up_to_join(chunk);
         let events = chunk.sse_bytes();
         let (Kind::Raw(raw), Some(end)) = (&mut self.kind, Cut::end_in(&events)) else { return chunk };
+
         raw.is_concluded = true;
         self.pending.clear();
         self.ending.end(EndReason::Cut);
@@ -96,13 +98,13 @@ fn chunk(cut: &Cut) -> Chunk {
     event.as_bytes().into()
 }
 
-/// What a raw stream has in place of a control event.
+/// Encodes a raw stream's substitute for a control event: a cut or a comment.
 pub(super) fn encode_control(control: &Control<'_>, out: &mut String) {
     match control {
         Control::Gap { .. } => Cut::Gap.encode(out),
         Control::Topic { .. } => Cut::Deleted.encode(out),
         Control::Auth { reason } => Cut::Auth(*reason).encode(out),
-        // After a move it goes on for as long as it may: its topic may end in time.
+        // After a move, the stream continues until its deadline, because its topic may end before then.
         Control::Move { .. }
         | Control::Ready { .. }
         | Control::End { .. }

@@ -1,7 +1,7 @@
 //! Rechecking presence: a member's stream ends now and then, and only a client that is still there opens the next one.
 //!
-//! A proxy acknowledges what the node sends, also for a client that has vanished, until its own kernel gives up: after a quarter
-//! of an hour on Linux. No stream ends whose client can't come back.
+//! A proxy keeps acknowledging the node's data after a client has vanished, until the proxy's kernel gives up, which
+//! takes a quarter of an hour on Linux. A recheck never ends a stream whose client couldn't reconnect.
 //!
 //! A guest whose cookies couldn't be checked is rechecked too, so that their next request identifies them.
 
@@ -13,10 +13,12 @@ use super::{Ending, Stream};
 use crate::broker::frame::{self, Control};
 use crate::domain::TopicName;
 
-/// The last fifth of the interval, but no more than this, is for clients to open the next stream before this one ends.
+/// The longest window in which a client can open its next stream before the current one ends. The window is otherwise
+/// the last fifth of the interval.
 const WINDOW_MAX: Duration = Duration::from_secs(10);
 
-/// The pause of the clients that wait for the end. It can be short, since they don't all return at once.
+/// The reconnect delay for clients that wait until the stream ends. It can be short, since they don't all reconnect at
+/// once.
 const RETRY: Duration = Duration::from_millis(250);
 
 /// Why a subscriber is served as a guest, although they may be signed in.
@@ -40,7 +42,7 @@ impl MissingCheck {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recheck {
     interval: Duration,
-    /// When its window begins.
+    /// When the client is asked to reconnect.
     pub(super) due: Instant,
     /// `None` for the stream of an identified user.
     missing_check: Option<MissingCheck>,
@@ -67,9 +69,10 @@ impl Stream {
         let Some(recheck) = self.recheck.as_deref_mut().filter(|recheck| recheck.due <= Instant::now()) else {
             return false;
         };
+
         let window = window(recheck.interval);
         let missing_check = recheck.missing_check;
-        // Its topics may have presence by then.
+        // Schedule the next recheck even if this one isn't needed, since the stream's topics may have presence by then.
         recheck.due = Recheck::after(recheck.interval).due;
 
         let is_asked = self.ending.deadline().is_none() && self.needs_recheck(missing_check);
@@ -79,13 +82,15 @@ impl Stream {
             self.queue(retry.as_bytes().into());
             let within_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
             self.push_control(&Control::Move { nodes: &[], within_ms });
-            // At random, so that streams which were opened together drift apart.
+
+            // The end is random, so that streams which were opened together drift apart.
             let end = Instant::now() + window.mul_f64(0.5 + 0.5 * fastrand::f64());
             self.ending = Ending::Moving { deadline: Some(end) };
             if let Some(presence) = &mut self.presence {
                 presence.await_return_from(end);
             }
         }
+
         self.reset_timer();
         is_asked
     }
@@ -104,7 +109,8 @@ impl Stream {
         self.is_resumable() && !self.node.inner.overload.is_overloaded()
     }
 
-    /// The reader of a raw stream may not know how to resume. The route for one topic answers 404 once that has expired.
+    /// Whether the client could resume this stream. The reader of a raw stream may not know how, and the single-topic
+    /// route answers 404 once its topic has expired.
     fn is_resumable(&self) -> bool {
         let is_found = |topic: &TopicName| self.node.knows_topic(topic) || self.node.creates_topic(topic);
         !self.is_raw()

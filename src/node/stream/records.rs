@@ -7,7 +7,7 @@ use crate::domain::{Position, TopicName, UserId};
 use crate::state::Missed;
 
 impl Stream {
-    /// Its number on this node.
+    /// The stream's number on this node.
     pub(crate) fn id(&self) -> u64 {
         self.registration.id
     }
@@ -16,7 +16,7 @@ impl Stream {
         self.registration.record.metadata.user.as_ref()
     }
 
-    /// What it reads.
+    /// The topics, patterns or Mercure selectors that the stream reads.
     pub(crate) fn names(&self) -> Names {
         match self.hub() {
             Some(hub) => hub.filter.subscribed().map(|selector| Name::Selector(selector.into())).collect(),
@@ -24,11 +24,13 @@ impl Stream {
         }
     }
 
-    /// Call it once the stream is certain to be served. `asked`: what its client has asked for, if that may be more than it reads.
+    /// Records the stream's start in its user's history, once it is certain to be served. `asked` is what the client
+    /// requested, if that may be more than the stream reads.
     pub(crate) fn remember_start(&mut self, asked: Option<Names>) {
         if self.continue_series() {
             return;
         }
+
         self.remember(|| {
             let (asked, narrowed) = match (asked, self.names()) {
                 (Some(asked), reads) if asked != reads => (asked, Some(reads)),
@@ -38,12 +40,13 @@ impl Stream {
         });
     }
 
-    /// Its connection has timed out, perhaps without a write having to wait.
+    /// Ends the stream as stalled because its connection has timed out, which can happen without a blocked write.
     pub(crate) fn mark_stalled(&mut self) {
         self.ending.end(EndReason::Stalled);
     }
 
-    /// Call it before the stream is dropped, so that it is always either open or remembered.
+    /// Records the stream's end in its user's history. Call this before dropping the stream, so that a diagnosis always
+    /// finds it either open or recorded.
     pub(crate) fn remember_end(&mut self) -> EndReason {
         let record = &self.registration.record;
         if self.is_joining() {
@@ -54,16 +57,18 @@ impl Stream {
         reason
     }
 
-    /// `next` is the position of the next available message of any topic.
+    /// Records a gap in the user's history. `next` is the position of the next available message of any topic.
     pub(super) fn remember_gap(&self, after: Position, reason: GapReason, topics: &[TopicName], next: Position) {
         // Later messages come from the broker, even if their topics no longer keep them.
         let live_after = if let Phase::History { upto, .. } = self.phase { upto } else { self.position };
         self.registration.record_holes(live_after);
+
         let last_lost = |topic| {
             let missed = self.replay.as_ref().and_then(|replay| replay.announced.get(topic)?.missed);
             let missed = missed.map(Missed::up_to);
             missed.unwrap_or_default().max(Position::new(next.get().saturating_sub(1))).min(live_after)
         };
+
         self.remember(|| Event::Gap {
             stream: self.number_in_history(),
             loss: match reason {
@@ -88,6 +93,7 @@ impl Stream {
         if !poll.is_first() {
             return true;
         }
+
         let record = &self.registration.record;
         let find = |user| self.node.inner.user_history.lock().series_before(user, &record.coverage(poll.series));
         let Some(series) = record.metadata.user.as_ref().and_then(find) else { return false };

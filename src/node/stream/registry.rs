@@ -23,7 +23,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Maximum records read per lock acquisition, since opening and closing streams wait for that lock.
 const LOOKUPS_PER_LOCK_MAX: usize = 1_000;
 
-/// In place of the position at which a stream starts, while that is looked up.
+/// The sentinel for a stream whose start position is not known yet.
 const NOT_STARTED: u64 = u64::MAX;
 
 /// All open streams, numbered as they were opened, and some counters.
@@ -46,7 +46,7 @@ struct Entries {
 #[derive(Debug)]
 pub(in crate::node) struct TrackedStream {
     pub(in crate::node) metadata: StreamMetadata,
-    /// What its token allows, if that is known.
+    /// What the stream's token allows, if that is known.
     pub(in crate::node) allowed: Option<Allowed>,
     since: Timestamp,
     opened: Instant,
@@ -58,7 +58,7 @@ pub(in crate::node) struct TrackedStream {
     pending_since_ms: AtomicU64,
     /// What `position` was before the pending write.
     pending_after: AtomicU64,
-    /// This field and the next two are those of its [`Coverage`].
+    /// This field and the next two correspond to the fields of [`Coverage`].
     after: AtomicU64,
     holes_until: AtomicU64,
     skips: AtomicBool,
@@ -69,11 +69,11 @@ pub(in crate::node) struct TrackedStream {
 pub struct StreamMetadata {
     /// The address of the client. `None` if it has no connection.
     pub address: Option<SocketAddr>,
-    /// `None` for an anonymous client.
+    /// The stream's user, or `None` for an anonymous client.
     pub user: Option<UserId>,
-    /// Its topic names and patterns.
+    /// The stream's topic names and patterns.
     pub selection: Arc<Selection>,
-    /// The number of topics and users whose presence it reports.
+    /// The number of topics and users whose presence the stream reports.
     pub watched: usize,
 }
 
@@ -93,10 +93,10 @@ pub enum StreamPhase {
 /// A snapshot of an open stream.
 #[derive(Clone, Debug)]
 pub struct StreamView {
-    /// Its number on this node. Later streams have higher ones.
+    /// The stream's number on this node. Later streams have higher numbers.
     pub id: u64,
     pub profile: StreamMetadata,
-    /// When it was opened.
+    /// When the stream was opened.
     pub since: Timestamp,
     pub phase: StreamPhase,
     /// Bytes of events sent to the client.
@@ -119,7 +119,7 @@ pub struct StreamStats {
 }
 
 impl StreamView {
-    /// Whether its client fails to keep up.
+    /// Whether the stream's client fails to keep up.
     #[must_use]
     pub fn is_slow(&self) -> bool {
         self.phase == StreamPhase::CatchingUp || self.blocked >= SLOW_AFTER
@@ -130,7 +130,9 @@ impl Node {
     /// The open streams of this node with a number above `after`, in order.
     #[must_use]
     pub fn streams(&self, mut after: u64, limit: usize, slow_only: bool) -> Vec<StreamView> {
-        let (now, position) = (Instant::now(), self.inner.broker.position());
+        let now = Instant::now();
+        let position = self.inner.broker.position();
+
         let mut found = Vec::new();
         while found.len() < limit {
             let page = self.inner.streams.after(after);
@@ -166,6 +168,7 @@ impl StreamRegistry {
             holes_until: AtomicU64::default(),
             skips: AtomicBool::default(),
         });
+
         let mut entries = self.lock();
         entries.newest += 1;
         let id = entries.newest;
@@ -191,14 +194,17 @@ impl StreamRegistry {
     }
 
     pub(in crate::node) fn stats(&self) -> StreamStats {
-        let [resumed_without_gap, resumed_with_gap, slow] =
-            [&self.resumed_without_gap, &self.resumed_with_gap, &self.slow].map(|count| count.load(Ordering::Relaxed));
-        StreamStats { resumed_whole: resumed_without_gap, resumed_with_gap, slow }
+        StreamStats {
+            resumed_whole: self.resumed_without_gap.load(Ordering::Relaxed),
+            resumed_with_gap: self.resumed_with_gap.load(Ordering::Relaxed),
+            slow: self.slow.load(Ordering::Relaxed),
+        }
     }
 
     /// As [`Self::after`], without looking at the streams of other users.
     pub(in crate::node) fn of_user(&self, user: &UserId, after: u64) -> Vec<(u64, Arc<TrackedStream>)> {
-        let (hash, entries) = (lookup_hash(user), self.lock());
+        let hash = lookup_hash(user);
+        let entries = self.lock();
         let keys = entries.by_user.range((Bound::Excluded((hash, after)), Bound::Included((hash, u64::MAX))));
         let records = keys.filter_map(|(_, id)| Some((*id, Arc::clone(entries.records.get(id)?))));
         records.filter(|(_, record)| record.metadata.user.as_ref() == Some(user)).take(LOOKUPS_PER_LOCK_MAX).collect()
@@ -220,19 +226,22 @@ impl TrackedStream {
     /// Counts `bytes` of events, up to `position`.
     pub(super) fn count_sent(&self, bytes: usize, position: Position) {
         self.position.store(position.get(), Ordering::Release);
-        // A stream has one writer at a time.
+        // A stream has one writer at a time, so no atomic addition is needed.
         self.bytes.store(self.bytes.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
     }
 
-    /// The position after which it has begun to send.
+    /// The position after which the stream started, if it is known yet.
     pub(super) fn start(&self) -> Option<Position> {
-        Some(self.after.load(Ordering::Acquire)).filter(|after| *after != NOT_STARTED).map(Position::new)
+        let after = self.after.load(Ordering::Acquire);
+        if after == NOT_STARTED { None } else { Some(Position::new(after)) }
     }
 
-    /// Reads the fields in the opposite order of their writes, so that it never includes what isn't written.
+    /// The positions that the stream has sent. The fields are read in the opposite order of their writes, so that the
+    /// result never includes an unsent message.
     pub(in crate::node) fn coverage(&self, id: u64) -> Coverage {
         let read = |position: &AtomicU64| Position::new(position.load(Ordering::Acquire));
-        let (after, writing) = (self.start(), read(&self.position));
+        let after = self.start();
+        let writing = read(&self.position);
         Coverage {
             stream: id,
             opened: self.since,

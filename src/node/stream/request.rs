@@ -1,4 +1,4 @@
-//! What a stream is opened with.
+//! The parameters for opening a stream.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,9 +25,9 @@ pub(crate) struct StreamRequest {
     pub(crate) presence_targets: PresenceTargets,
     /// The presence that the client already has. A poll's token takes precedence.
     pub(crate) known_versions: KnownVersions,
-    /// What a proxy asks for in place of a longer `--presence-recheck`, or of none.
+    /// The recheck interval that a proxy requests. It applies if `--presence-recheck` is longer or unset.
     pub(crate) recheck_interval: Option<Duration>,
-    /// Set for long polling.
+    /// The poll's parameters, if the stream is a long poll.
     pub(crate) poll: Option<PollRequest>,
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
     pub(crate) history_bytes_max: u64,
@@ -37,7 +37,7 @@ pub(crate) struct StreamRequest {
 }
 
 impl StreamRequest {
-    /// For the messages alone, however many there are, and for the node's own use.
+    /// A request for messages only, without presence, a history limit or a credential.
     pub(crate) fn new(selection: Selection, format: Encoding, start: Start) -> Self {
         Self {
             selection,
@@ -56,7 +56,7 @@ impl StreamRequest {
     }
 }
 
-/// Whose stream it is.
+/// The client that reads a stream.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subscriber {
     /// The credential that authorizes the stream, and its expiry. `None` if it may be read forever.
@@ -66,7 +66,7 @@ pub(crate) struct Subscriber {
     /// What the user's token allows them to read. `None` for a ticket, which doesn't show that.
     pub(crate) allowed: Option<Allowed>,
     pub(crate) address: Option<SocketAddr>,
-    /// Is charged for the stream's searches.
+    /// The client that is charged for the stream's searches.
     pub(crate) payer: Payer,
     /// Set for a guest who may be signed in.
     pub(crate) missing_check: Option<MissingCheck>,
@@ -75,12 +75,12 @@ pub(crate) struct Subscriber {
 /// Where a stream starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With the next message.
+    /// Start with the next message.
     Now,
-    /// With the oldest message that is stored.
+    /// Start with the oldest stored message.
     Earliest,
-    /// After this cursor.
+    /// Start after this cursor.
     Cursor(Cursor),
-    /// With the first message at this time or later.
+    /// Start with the first message published at this time or later.
     Since(Timestamp),
 }

@@ -36,6 +36,7 @@ impl SharedList {
             let roster = if pieces.get().is_none() { Some(machine.roster(topic, None, usize::MAX)?) } else { None };
             Some((pieces, machine.last_encoded_list(topic), roster))
         })?;
+
         // Encoding takes milliseconds, so it must not hold the lock of the state.
         if let Some(roster) = roster {
             pieces.get_or_init(|| encode(topic, &roster, &earlier));

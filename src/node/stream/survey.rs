@@ -1,4 +1,4 @@
-//! The survey phase of a stream: finds the topics that have history for it, and reports the gaps before that.
+//! The survey phase of a stream: finds the topics that have history to send, and reports the gaps before that history.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ pub(super) struct Surveying {
     gap_reason: GapReason,
     /// The client's cursor, if it belongs to another history.
     foreign: Option<Cursor>,
-    /// For a large window: first its place in the queue, and then its share of the budget.
+    /// The pending request for a share of the window budget, which a large window needs.
     turn: Option<oneshot::Receiver<Share>>,
     share: Option<Share>,
 }
 
 impl Stream {
-    /// `from`: where the subscription begins.
+    /// Enters the stream's first phase. `from` is the position at which its subscription to the broker begins.
     pub(super) fn start(&mut self, start: Start, tail: Option<u64>, from: Position) {
         let (wanted, foreign) = match (start, tail) {
             (Start::Now, None) => {
@@ -52,25 +52,28 @@ impl Stream {
                 (Wanted::After(position), None)
             }
         };
+
         self.begin_survey(Surveying { foreign, ..self.surveying(wanted, from, GapReason::Retention) });
     }
 
-    /// Subscribes anew, and reads what comes before that from history.
+    /// Subscribes to the broker again, and reads the messages before the new subscription from history.
     pub(super) fn catch_up(&mut self, gap_reason: GapReason) {
         let upto = self.subscription.resubscribe();
         self.begin_survey(self.surveying(Wanted::After(self.position), upto, gap_reason));
     }
 
-    /// After the last message of a window: goes on with what that has left out, or else goes live.
+    /// Finishes a window. Surveys the messages that the window left out, or goes live if there are none.
     pub(super) fn leave_window(&mut self, upto: Position, gap_reason: GapReason) {
         let replay = self.replay();
-        let (surveyed, work) = (replay.surveyed, std::mem::take(&mut replay.work));
+        let surveyed = replay.surveyed;
+        let work = std::mem::take(&mut replay.work);
         let Some((after, topics)) = std::mem::take(&mut replay.window).into_next() else {
             self.position = self.position.max(upto);
             return self.go_live();
         };
+
         self.position = after;
-        let turn = (topics > OWN_TOPICS).then(|| self.node.request_share(self.payer, topics, work));
+        let turn = if topics > OWN_TOPICS { Some(self.node.request_share(self.payer, topics, work)) } else { None };
         self.begin_survey(Surveying { turn, ..self.surveying(Wanted::Rest(after, surveyed), upto, gap_reason) });
     }
 
@@ -83,23 +86,28 @@ impl Stream {
         self.phase = Phase::Survey(Box::new(surveying));
     }
 
-    /// Takes one step.
+    /// Takes one step of the survey.
     pub(super) async fn survey(&mut self) {
         if self.announce_deletions() {
             return;
         }
-        // Enough to fill an event, even without those that were reported before.
+
+        // Keep enough gaps to fill an event even after those that were already reported are removed.
         let gaps_max = usize::from(self.gap_topics_max) + self.replay().announced.len();
         let Phase::Survey(surveying) = &mut self.phase else { return };
         if let Some(turn) = &mut surveying.turn {
             tokio::select! {
-                share = turn => (surveying.turn, surveying.share) = (None, share.ok()),
+                share = turn => {
+                    surveying.turn = None;
+                    surveying.share = share.ok();
+                }
                 () = self.timer.as_mut() => self.keep_alive(),
                 () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
                 () = revocation(self.auth.as_deref()) => {}
             }
             return;
         }
+
         let Surveying { upto, gap_reason, foreign, .. } = **surveying;
         let topics_max = surveying.share.as_ref().map_or(OWN_TOPICS, |share| share.topics);
         match self.node.inner.consensus.replica().read(|machine| surveying.survey.step(machine)) {
@@ -107,16 +115,19 @@ impl Stream {
                 // A survey with a share was paid for in advance.
                 let payer = if surveying.share.is_some() { Payer::default() } else { self.payer };
                 let found = &mut surveying.survey.found;
-                // Not each time, since it takes as long as the window is large.
+                // Truncating takes time proportional to the window's size, so it waits until the excess is a quarter.
                 if found.unread.next.len() > topics_max + topics_max / 4 {
                     found.unread.keep_first(topics_max);
                 }
-                let (after, deleted) = (found.after, found.keep_gaps(gaps_max));
+
+                let after = found.after;
+                let deleted = found.keep_gaps(gaps_max);
                 if !deleted.is_empty() {
                     // Only a survey that knows where the stream starts finds gaps.
                     self.start_after(after, upto);
                     self.replay().deleted = deleted;
                 }
+
                 self.replay().work += work;
                 self.node.pace(payer, work).await;
                 self.keep_alive();
@@ -125,7 +136,10 @@ impl Stream {
                 found.unread.keep_first(topics_max);
                 let window = Window::new(&self.node, std::mem::take(&mut found.unread), surveying.share.take());
                 let replay = self.replay();
-                (replay.window, replay.surveyed, replay.deleted) = (window, found.surveyed, found.keep_gaps(gaps_max));
+                replay.window = window;
+                replay.surveyed = found.surveyed;
+                replay.deleted = found.keep_gaps(gaps_max);
+
                 self.phase = Phase::History { upto, gap_reason };
                 self.start_after(found.after, upto);
                 self.announce_found(found, upto, gap_reason, foreign);
@@ -143,13 +157,17 @@ impl Stream {
 
     fn announce_found(&mut self, found: Found, upto: Position, gap_reason: GapReason, foreign: Option<Cursor>) {
         let Found { first, gaps, has_unnamed_gap, truncated, .. } = found;
-        let (gaps, truncated) = (gaps.into_vec(), truncated.into_vec());
+        let gaps = gaps.into_vec();
+        let truncated = truncated.into_vec();
         let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
+
         if let Some(cursor) = foreign {
             self.announce_gap(cursor, GapReason::Epoch, &[], next);
         } else if self.is_revoked() {
-            // Whoever resumes here must learn what was left unsaid.
-            self.position = if truncated.is_empty() { self.position } else { Position::ZERO };
+            // A revoked stream reports no gaps. Rewind its cursor, so that the client learns of them when it resumes.
+            if !truncated.is_empty() {
+                self.position = Position::ZERO;
+            }
         } else if truncated.is_empty() {
             self.announce_gaps(gap_reason, gaps, has_unnamed_gap, next);
         } else {

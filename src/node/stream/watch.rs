@@ -35,7 +35,7 @@ pub(crate) enum KnownVersions {
     All(u64),
 }
 
-/// What brings a client up to `version`.
+/// The changes and snapshots that bring a client up to `version`.
 struct Update {
     version: u64,
     changes: Vec<Event>,
@@ -55,7 +55,8 @@ impl KnownVersions {
 }
 
 impl Watch {
-    /// `now` is the cluster time. The state's own time stands still while nothing is written.
+    /// Computes what the client is missing. `now` is the current cluster time, which is needed because the state's own
+    /// time stands still while nothing is written.
     fn update(&self, machine: &Machine, now: Timestamp) -> Update {
         let usable = |topic: Option<&TopicName>| {
             self.known.of(topic).filter(|known| machine.remembers_presence_since(topic, *known))
@@ -103,12 +104,13 @@ impl Stream {
             }
             None => self.announce_snapshots(&watch.targets),
         }
+
         // Other streams get their changes from the broker, and don't keep track of the versions.
         watch.known = if self.is_poll() { KnownVersions::All(update.version) } else { KnownVersions::Nothing };
         self.watch = Some(watch);
     }
 
-    /// `None` if the changes exceed [`CHANGES_BYTES_MAX`].
+    /// Encodes the changes as events. Returns `None` if they exceed [`CHANGES_BYTES_MAX`].
     fn encode_changes(&self, changes: &[Event]) -> Option<String> {
         changes.iter().filter_map(control_of).try_fold(String::new(), |mut encoded, control| {
             frame::control(&control, self.cursor(), &mut encoded);

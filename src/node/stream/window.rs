@@ -1,8 +1,9 @@
 //! The topics that a stream holds in memory while it catches up, and the node's budget for them.
 //!
-//! To send history in order, a stream needs the next message of each topic. Its *window* has only those that come first. When it
-//! has sent them, it surveys the topics again. A survey takes as long for a small window as for a large one, so windows grow with
-//! what the client has read: three hold a million topics. A stream waits its turn for more than [`OWN_TOPICS`].
+//! To send history in order, a stream needs the next message of each topic. Its *window* holds only the topics whose
+//! messages come first. After sending those messages, the stream surveys the topics again. A survey takes as long for a
+//! small window as for a large one, so windows grow with what the client has read: the third window can hold a million
+//! topics. For more than [`OWN_TOPICS`] topics, a stream must queue for a share of the budget.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -16,23 +17,26 @@ use crate::domain::Position;
 use crate::node::{Node, Payer};
 use crate::state::{MessageRef, Search, Unread};
 
-/// What any stream may hold: 64 KiB, like a page.
+/// How many topics a window may hold without a share of the budget. They take 64 KiB, like a page of history.
 pub(super) const OWN_TOPICS: usize = 4 * 1024;
 
-/// What the larger windows of one user may hold together, and those of a node: 16 and 64 MiB.
+/// How many topics the large windows of one user may hold together. They take 16 MiB.
 const USER_TOPICS: usize = 1024 * 1024;
+
+/// How many topics all large windows of a node may hold together. They take 64 MiB.
 const NODE_TOPICS: usize = 4 * USER_TOPICS;
 
-/// The topics of a window for each message that was read from the one before.
+/// A window may hold this many topics for each message that was read from the previous window.
 const GROWTH: usize = 16;
 
 /// How long a stream keeps its share while others wait. That is several times as long as a survey of a million topics.
 const TURN: Duration = Duration::from_secs(5);
 
-/// After its turn, how often it looks for streams that wait.
+/// How often a window whose time slice is over checks whether other streams are waiting.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Another task cuts it short when its turn is over, since the stream may be stuck in a write.
+/// The topics whose messages a stream sends next. A separate task shrinks the window after its time slice, since the
+/// stream may be stuck in a write.
 #[derive(Debug, Default)]
 pub(super) struct Window(Arc<Mutex<Contents>>);
 
@@ -40,11 +44,11 @@ pub(super) struct Window(Arc<Mutex<Contents>>);
 struct Contents {
     unread: Unread,
     share: Option<Share>,
-    /// How many messages were taken from it.
+    /// How many messages were taken from the window.
     located: usize,
 }
 
-/// The right to hold so many topics.
+/// A share of the budget, which permits a window to hold `topics` topics.
 #[derive(Debug)]
 pub(super) struct Share {
     pub(super) topics: usize,
@@ -60,7 +64,7 @@ pub(in crate::node) struct WindowBudget {
 #[derive(Debug)]
 struct Pool {
     topics: Arc<Semaphore>,
-    /// Each stream that waits has a clone.
+    /// Each waiting stream holds a clone, so the reference count shows whether any stream is waiting.
     waiting: Arc<()>,
 }
 
@@ -87,14 +91,17 @@ impl Window {
         self.0.lock().unread.first()
     }
 
-    /// If it has left messages out: the position after which the next window begins, and the topics that it may hold.
+    /// Returns the position after which the next window begins and how many topics it may hold, or `None` if this
+    /// window left out no messages.
     pub(super) fn into_next(self) -> Option<(Position, usize)> {
         let contents = self.0.lock();
-        contents.unread.left_out().map(|rest| (rest.after, rest.topics.min(GROWTH * contents.located).min(USER_TOPICS)))
+        let rest = contents.unread.left_out()?;
+        let topics = rest.topics.min(GROWTH * contents.located).min(USER_TOPICS);
+        Some((rest.after, topics))
     }
 }
 
-/// Gives the share of a window back if others wait for it, once it has had its turn.
+/// Shrinks a window and releases its share once its time slice is over and other streams are waiting.
 async fn end_turn(window: Weak<Mutex<Contents>>) {
     sleep(TURN).await;
     while let Some(window) = window.upgrade() {
@@ -113,13 +120,15 @@ impl Node {
     /// Queues for a share, until the result is dropped. The client first pays for the work of its survey, so that it doesn't hold
     /// the share while it is [paced](Self::pace).
     pub(super) fn request_share(&self, payer: Payer, topics: usize, work: usize) -> oneshot::Receiver<Share> {
-        let ((mut sender, receiver), node) = (oneshot::channel(), self.clone());
+        let (mut sender, receiver) = oneshot::channel();
+        let node = self.clone();
         let share = async move {
             for _ in 0..work.div_ceil(Search::STEP_NAMES) {
                 node.pace(payer, Search::STEP_NAMES).await;
             }
             node.inner.windows.share(payer, topics).await
         };
+
         self.inner.tasks.spawn("window request", async move {
             tokio::select! {
                 share = share => drop(sender.send(share)),
@@ -131,9 +140,11 @@ impl Node {
 }
 
 impl WindowBudget {
-    /// Waits among the user's streams first, so that only few of them are in the node's queue.
+    /// Acquires a share from the user's pool and then from the node's, so that only a few of one user's streams are in
+    /// the node's queue.
     async fn share(&self, payer: Payer, topics: usize) -> Share {
-        let (count, mut permits) = (u32::try_from(topics).expect("no more than a user's"), Vec::new());
+        let count = u32::try_from(topics).expect("no more than a user's");
+        let mut permits = Vec::new();
         for pool in [payer.0.map(|user| self.pool_of(user)), Some(Arc::clone(&self.node))].into_iter().flatten() {
             let _waiting = Arc::clone(&pool.waiting);
             let permit = Arc::clone(&pool.topics).acquire_many_owned(count).await.expect("it is never closed");
