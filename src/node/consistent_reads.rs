@@ -11,7 +11,7 @@ impl Node {
     ///
     /// Unlike [`Self::read_barrier`] it never fails, so that reads stay available: after [`LEADER_TIMEOUT`] it waits only
     /// while this node hears from a leader. A permanent learner doesn't wait, since it may be far from the leader.
-    /// Neither does a node that can't store, or that [has no leader](Self::is_leaderless).
+    /// Neither does a node that can't write to its disk, or that [has no leader](Self::is_leaderless).
     pub(crate) async fn catch_up_for_read(&self, deadline: Instant) {
         let consensus = &self.inner.consensus;
         if self.is_permanent_learner(consensus.node()) || !consensus.can_store() || self.is_leaderless() {

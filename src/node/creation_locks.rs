@@ -1,4 +1,4 @@
-//! Lets the writes that would create the same topic take turns.
+//! Serializes the writes that would create the same topic.
 //!
 //! A write is charged to its user's limits before it is proposed, by what this node knows at that time. Without these locks,
 //! each of several concurrent writes to a missing topic would be charged for creating it.

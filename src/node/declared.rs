@@ -1,6 +1,7 @@
 //! Sets the policies that the nodes' settings declare, when [`PolicyRollout`] says so.
 //!
-//! In the state they are policies like any other. One that is no longer declared stays, and the API may change it again.
+//! The replicated state doesn't distinguish declared policies from others. A policy that is no longer declared stays in
+//! force, and the API may change it again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +23,10 @@ use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
 use crate::health::Finding;
 use crate::state::log::Command;
 
-/// How often the policies are compared with the declared ones while the start of the node waits for them.
+/// How often the policies are compared with the declared ones while the node's startup waits for them.
 const INTERVAL_AT_START: Duration = Duration::from_millis(25);
 
-/// The longest that a start waits for them.
+/// The longest time that startup waits for the declared policies.
 const START_DELAY_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -42,7 +43,8 @@ impl Declarations {
         for (pattern, policy) in settings.policies.clone() {
             hash.update(Command::SetPolicy { pattern, policy }.encode().as_bytes());
         }
-        let digest = hash.finalize().first_chunk().copied().filter(|_| !settings.policies.is_empty());
+
+        let digest = if settings.policies.is_empty() { None } else { hash.finalize().first_chunk().copied() };
         Self { consensus, settings, rollout: PolicyRollout::new(digest).into() }
     }
 
@@ -60,7 +62,7 @@ impl Declarations {
             let unset = self.next_unset_policy();
             let cluster = observer.state();
             let may_set = self.rollout.lock().step(&cluster, unset.is_none());
-            if let Some((pattern, policy)) = unset.filter(|_| may_set) {
+            if may_set && let Some((pattern, policy)) = unset {
                 match Box::pin(self.set(&writer, pattern, policy)).await {
                     Ok(()) => continue,
                     Err(error @ (WriteError::Refused(_) | WriteError::NotUpgraded { .. })) => {
@@ -69,6 +71,7 @@ impl Declarations {
                     Err(WriteError::NoLeader | WriteError::Unknown { .. } | WriteError::Stopping) => {}
                 }
             }
+
             if cluster.local.has_started_serving {
                 observer.next_state().await;
             } else {
@@ -77,7 +80,8 @@ impl Declarations {
         }
     }
 
-    /// Waits until the declared policies are set, or known not to be: a topic that is created without them stays as it is.
+    /// Waits until the declared policies are set or their rollout is blocked, for at most [`START_DELAY_MAX`]. A topic
+    /// that is created before then wouldn't get its policy's settings.
     pub(super) async fn wait_until_settled(&self) {
         let settled = async {
             while self.next_unset_policy().is_some() && !self.rollout.lock().is_blocked() {
@@ -87,7 +91,8 @@ impl Declarations {
         let _ = timeout(START_DELAY_MAX, settled).await;
     }
 
-    /// Policies with a presence log come last, since another one may be for that log.
+    /// The next declared policy that the state lacks. Policies with a presence log come last, since another policy may
+    /// apply to the log's topic.
     fn next_unset_policy(&self) -> Option<(&Pattern, &TopicPolicy)> {
         let declared = self.settings.policies.iter();
         let unset = declared.filter(|(pattern, policy)| !self.has_policy(pattern, policy));
@@ -100,17 +105,21 @@ impl Declarations {
 
     async fn set(&self, writer: &Writer, pattern: &Pattern, policy: &TopicPolicy) -> Result<(), WriteError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
-        // A new leader may have yet to apply it, and an old one to learn that it was replaced.
+
+        // A new leader may not have applied the policy yet, and a former leader may not know that it was replaced.
         writer.read_barrier(deadline).await?;
         if self.has_policy(pattern, policy) || !self.consensus.is_leader() {
             return Ok(());
         }
+
         if let Some(Some(log)) = &policy.settings.presence_log
             && !self.consensus.replica().read(|machine| machine.has_topic(log))
         {
-            let (settings, default) = (SettingsChange::default(), self.settings.new_topics.settings(log));
+            let settings = SettingsChange::default();
+            let default = self.settings.new_topics.settings(log);
             writer.write(&Command::CreateTopic { name: log.clone(), settings, default }, deadline).await?;
         }
+
         writer.write(&Command::SetPolicy { pattern: pattern.clone(), policy: policy.clone() }, deadline).await?;
         info!(pattern = pattern.as_str(), "set a declared policy");
         policy_drift::report(&self.consensus, pattern, policy).await;
@@ -124,7 +133,8 @@ impl Node {
         self.inner.settings.policies.get(pattern)
     }
 
-    /// Holds back a write that may create a topic, while the start of this node [waits](Declarations::wait_until_settled).
+    /// Delays a write that may create a topic while this node's startup [waits for the declared
+    /// policies](Declarations::wait_until_settled).
     pub(super) async fn hold_for_policies(&self, deadline: Instant) -> Result<(), WriteError> {
         if self.inner.settings.policies.is_empty()
             || self.has_started_serving()
@@ -132,6 +142,7 @@ impl Node {
         {
             return Ok(());
         }
+
         let serves =
             Box::pin(timeout_at(deadline, self.wait_until_serving())).await.map_err(|_| WriteError::NoLeader)?;
         if serves { Ok(()) } else { Err(WriteError::Stopping) }

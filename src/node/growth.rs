@@ -49,7 +49,9 @@ impl RecentGrowth {
     fn current(&mut self) -> &mut Growth {
         while self.halved.elapsed() >= HALF_LIFE {
             self.halved += HALF_LIFE;
-            self.growth.rankings().into_iter().for_each(|ranking| ranking.reduce(|_, sum| sum / 2));
+            for ranking in self.growth.rankings() {
+                ranking.reduce(|_, sum| sum / 2);
+            }
         }
         &mut self.growth
     }
@@ -60,13 +62,16 @@ impl GrowthTracker {
         Self { consensus, recent: Mutex::new(RecentGrowth { growth: Growth::default(), halved: Instant::now() }) }
     }
 
-    /// Duplicates add nothing, and neither do the messages of a topic that keeps none.
+    /// Estimates what a publish would add. Duplicates add no bytes, and neither do messages for a topic that retains
+    /// nothing.
     pub(crate) fn addition(&self, parts: &[TopicMessages<'_>]) -> Addition {
         let mut addition = Addition::default();
         self.consensus.replica().read(|machine| {
             for &(topic, messages) in parts {
                 let retention = machine.topic_info(topic).map(|topic| topic.settings.retention);
-                addition.created.extend(retention.is_none().then(|| topic.clone()));
+                if retention.is_none() {
+                    addition.created.insert(topic.clone());
+                }
                 if retention.is_none_or(|retention| !retention.keeps_nothing()) {
                     let new = messages.iter().filter(|message| !machine.has_keys(topic, slice::from_ref(message)));
                     addition.stored_bytes.push((topic.clone(), new.map(NewMessage::size_bytes).sum()));
@@ -76,7 +81,7 @@ impl GrowthTracker {
         addition
     }
 
-    /// `user` is `None` for a backend.
+    /// Adds a write to the counts. `user` is `None` for a backend.
     pub(crate) fn record(&self, user: Option<&str>, addition: &Addition) {
         let mut recent = self.recent.lock();
         let growth = recent.current();
@@ -84,6 +89,7 @@ impl GrowthTracker {
             growth.bytes_by_user.add(user, addition.bytes() as u64);
             growth.topics_by_user.add(user, addition.topics() as u64);
         }
+
         for (topic, bytes) in &addition.stored_bytes {
             growth.bytes_by_topic.add(topic.as_str(), *bytes as u64);
         }
@@ -92,25 +98,30 @@ impl GrowthTracker {
         }
     }
 
-    /// Gives a cause to those of this node's findings that are about growth. Returns its own counts, if any node needs them.
+    /// Fills in the cause of this node's findings about growth. Returns this node's own counts if any node has such a
+    /// finding.
     pub(super) fn explain(&self, cluster: &ClusterState, findings: &mut [Finding]) -> Option<Growth> {
         let reports = cluster.others().filter_map(|member| member.report.as_deref());
         let reported = reports.clone().flat_map(|report| &report.findings);
         if !findings.iter().chain(reported).any(|finding| finding.code.is_about_growth()) {
             return None;
         }
+
         let mut own = self.recent.lock().current().clone();
         self.summarize(&mut own);
         let mut all = own.clone();
-        reports.filter_map(|report| report.growth.clone()).for_each(|growth| all.merge(growth));
+        for growth in reports.filter_map(|report| report.growth.clone()) {
+            all.merge(growth);
+        }
         self.summarize(&mut all);
+
         for finding in findings.iter_mut().filter(|finding| finding.code.is_about_growth()) {
             finding.cause = all.cause(finding.code);
         }
         Some(own)
     }
 
-    /// Keeps the largest counts. A busy topic has not grown by more than it holds.
+    /// Caps each topic's growth at its current size, and keeps only the largest counts.
     fn summarize(&self, growth: &mut Growth) {
         let held = |name: &str| {
             let name = TopicName::parse(name).ok()?;

@@ -18,22 +18,22 @@ const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Which messages of a topic to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Only those after this position.
+    /// Return only messages after this position.
     pub after: Option<Position>,
-    /// Only those before this position.
+    /// Return only messages before this position.
     pub before: Option<Position>,
     /// Maximum number of messages to return; fewer are returned if they are large.
     pub limit: usize,
-    /// Newest first.
+    /// Whether to return the newest messages first.
     pub reverse: bool,
 }
 
 /// A page of a topic's messages.
 #[derive(Clone, Debug)]
 pub struct HistoryPage {
-    /// In the requested order.
+    /// The messages, in the requested order.
     pub messages: Vec<Arc<Message>>,
-    /// Where the next page starts: the position of the last message that this one covers. `None` on the last page.
+    /// Where the next page starts: the position of this page's last message. `None` on the last page.
     pub next: Option<Position>,
 }
 
@@ -71,11 +71,13 @@ impl Node {
         let HistoryQuery { after, before, limit, reverse } = query;
         let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
         let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
+
         loop {
             let page = replica.read(|machine| machine.history(topic, range, limit));
             let page = page.ok_or(HistoryError::TopicNotFound)?;
+
             // Each slot is a message in memory, or its location in the store.
-            let next = page.slots.last().filter(|_| page.more).map(MessageSource::position);
+            let next = if page.more { page.slots.last().map(MessageSource::position) } else { None };
             if let Some(messages) = load(replica, page.slots).await? {
                 return Ok(HistoryPage { messages, next });
             }
@@ -83,8 +85,8 @@ impl Node {
     }
 }
 
-/// Loads all messages of a page from their `sources`, in the same order. `None` if a checkpoint has deleted one that was
-/// evicted in the meantime: plan the page again, since the rest would have a hole.
+/// Loads all messages of a page from their `sources`, in the same order. Returns `None` if a message was evicted and
+/// deleted from the store in the meantime. The caller must then plan the page again, since it would have a hole.
 pub(super) async fn load(
     replica: &Replica,
     sources: Vec<MessageSource>,
@@ -92,18 +94,21 @@ pub(super) async fn load(
     if sources.iter().all(|source| matches!(source, MessageSource::Memory(_))) {
         return Ok(Some(sources.into_iter().filter_map(in_memory).collect()));
     }
+
     let replica = replica.clone();
     task::spawn_blocking(move || read(&replica, sources)).await.expect("reading never panics")
 }
 
-/// As [`load`], but only up to the first damaged message. With them comes the position of the last damaged one in a row from there.
+/// Like [`load`], but returns only the messages before the first damaged one. Also returns the position at which that
+/// run of damaged messages ends.
 pub(super) async fn load_up_to_damage(
     replica: &Replica,
     sources: Vec<MessageSource>,
 ) -> Result<Option<(Vec<Arc<Message>>, Option<Position>)>, ReadError> {
     let replica = replica.clone();
     let read_singly = move || {
-        let (mut messages, mut last_lost) = (Vec::new(), None);
+        let mut messages = Vec::new();
+        let mut last_lost = None;
         for source in sources {
             let position = source.position();
             match read(&replica, vec![source]) {
@@ -142,6 +147,7 @@ fn read(replica: &Replica, sources: Vec<MessageSource>) -> Result<Option<Vec<Arc
                     let found = rows::decode_messages(&name, &key, &value)?;
                     *row = found.into_iter().map(|message| (message.position, message)).collect();
                 }
+
                 match row.remove(&position) {
                     Some(message) => messages.push(Arc::new(message)),
                     None if replica.read(|machine| machine.loss(&name, position)).is_some() => return Ok(None),

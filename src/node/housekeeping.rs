@@ -16,7 +16,7 @@ use crate::state::{FormatVersion, Machine};
 /// How often the leader looks for expired messages and idempotency keys.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The interval while more is due, and checkpoints keep up.
+/// The interval between ticks while expiry work remains and checkpoints keep up.
 const TICK_PAUSE: Duration = Duration::from_millis(10);
 
 const LIMITS_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,13 +27,16 @@ pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<Capacity
     let mut ticks = ticker(TICK_INTERVAL);
     loop {
         ticks.tick().await;
-        // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
+        // Every node reads the clock, even if nothing expires, because that is how jumps of the system clock are
+        // detected.
         let now = consensus.clock().now();
         let is_due = || consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
         if !consensus.is_leader() || !is_due() || !capacity.admit_change(Instant::now() + TICK_INTERVAL).await {
             continue;
         }
-        // One entry expires only so many. If it fails, the next tick tries again.
+
+        // One entry does a limited amount of expiry work, so more may be due. If the write fails, the next tick tries
+        // again.
         if consensus.replicate(vec![Command::Tick.encode()]).await.is_ok()
             && is_due()
             && consensus.replica().read(Machine::changed_rows) < CheckpointOptions::default().rows
@@ -58,13 +61,15 @@ pub(super) async fn enforce_limits(writer: Arc<Writer>) {
     }
 }
 
-/// On the leader, writes its limits if the state has others, or needs their format. If that fails, the next call tries again.
+/// On the leader, replicates the configured limits if they differ from the state's, or if a limit is reached and fair
+/// eviction needs a newer format. If the write fails, the next call tries again.
 pub(super) async fn apply_limits(writer: &Writer) {
     static WARNED: Once = Once::new();
     let Writer { consensus, formats, settings, .. } = writer;
     if !consensus.is_leader() {
         return;
     }
+
     let limits = settings.limits;
     let format = FormatVersion::LIMITS;
     let (differ, is_full) =
@@ -78,6 +83,7 @@ pub(super) async fn apply_limits(writer: &Writer) {
                 );
             });
     }
+
     let is_readable = || formats.current() >= format || formats.is_read_by_all(format);
     if (differ || is_full) && is_readable() && (differ || formats.may_use_unasked(format).await) {
         let _ = Box::pin(writer.write(&Command::SetLimits(limits), Instant::now() + LEADER_TIMEOUT)).await;

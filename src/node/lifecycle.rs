@@ -144,12 +144,14 @@ async fn watch_leadership(
     let mut former = None;
     while consensus.leadership_changed(&known).await && !consensus.leadership().stopped {
         let now = consensus.leadership();
-        let (node, term) = (consensus.node().get(), now.term);
+        let node = consensus.node().get();
+        let term = now.term;
         match now.leader {
             Some(leader) if leader == consensus.node() => info!(node, term, "became leader"),
             Some(leader) => info!(node, term, leader = leader.get(), "following"),
             None => debug!(node, term, "no leader"),
         }
+
         if let Some(leader) = now.leader
             && let Some((from, term)) = former.replace((leader, term))
             && from != leader
@@ -163,6 +165,7 @@ async fn watch_leadership(
         }
         known = now;
     }
+
     if !stop.is_cancelled() {
         let fault = consensus.fault();
         let error = fault.as_ref().map(|fault| fault as &dyn std::error::Error);
@@ -175,9 +178,11 @@ async fn watch_leadership(
 fn why_replaced(consensus: &Consensus, leader: NodeId, term: u64) -> Option<&'static str> {
     let is_voter =
         consensus.members_with_roles().iter().any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
-    match () {
-        () if consensus.was_transferred(term) => Some("handed it over"),
-        () if leader == consensus.node() => Some("lost contact with the majority"),
-        () => is_voter.then_some("stopped responding"),
+    if consensus.was_transferred(term) {
+        Some("handed it over")
+    } else if leader == consensus.node() {
+        Some("lost contact with the majority")
+    } else {
+        is_voter.then_some("stopped responding")
     }
 }

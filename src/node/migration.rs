@@ -5,8 +5,9 @@
 //! in the first third. Streams that are still open in the second half are closed one by one, and their clients reconnect
 //! elsewhere as after any other disconnect.
 //!
-//! About [`STREAMS_AT_ONCE`] are on the move at a time. The rest follow in *groups* as those close, which a client does once
-//! it has its next stream. So they go no faster than the target nodes take them.
+//! About [`STREAMS_AT_ONCE`] streams move at a time. The rest are notified in *groups* as the moving streams close. A
+//! client closes its stream once it has opened the next one, so streams move no faster than the target nodes accept
+//! them.
 
 use std::mem;
 use std::pin::Pin;
@@ -28,7 +29,7 @@ const STREAMS_AT_ONCE: u32 = 10_000;
 /// New streams join the groups in turn. There is one for each value of a byte.
 const GROUPS: u16 = 256;
 
-/// How often a migration checks whether the next group can be told.
+/// How often a migration checks whether the next group can be notified.
 const PACE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Where streams go, and by when.
@@ -41,7 +42,7 @@ pub(super) struct StreamMigration {
     begun: Instant,
     /// How many streams were told to move.
     asked: AtomicU64,
-    /// Those of them that are still open. All rebalancings share this count.
+    /// The streams that were told to move and are still open. All rebalancings share one tracker.
     moving: TaskTracker,
 }
 
@@ -49,7 +50,8 @@ pub(super) struct StreamMigration {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Streams {
     All,
-    /// So many streams that are not pinned. An automatic rebalancing takes only those that were open in a generation.
+    /// Up to `count` streams that are not pinned. An automatic rebalancing takes only streams that were opened in
+    /// generation `opened_by` or earlier.
     Surplus {
         count: u64,
         opened_by: Option<Generation>,
@@ -64,7 +66,7 @@ impl Streams {
     }
 }
 
-/// The time between two migrations, by the number of those before it.
+/// Identifies the period between two migrations by the number of migrations before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
 pub(super) struct Generation(u32);
 
@@ -84,7 +86,7 @@ impl StreamMigration {
         self.asked.load(Ordering::Relaxed)
     }
 
-    /// When to close a stream that is told now, if it is still open.
+    /// A random time in the second half of the window, at which to close a stream that is notified now.
     pub(super) fn end(&self) -> Instant {
         Instant::now() + self.window.mul_f64(0.5 + 0.5 * fastrand::f64())
     }
@@ -100,7 +102,7 @@ pub(super) struct StreamMigrations {
     latest: Mutex<Option<Arc<StreamMigration>>>,
     /// The number of migrations so far. Lets streams check for a new one without the lock.
     count: AtomicU32,
-    /// Each wakes the streams of one group.
+    /// One notifier per group, which wakes the group's streams.
     groups: Vec<Arc<Notify>>,
     next_group: AtomicU8,
     /// The groups below this number have yet to be told of the latest migration.
@@ -114,16 +116,15 @@ pub(super) struct StreamMigrations {
 
 impl Default for StreamMigrations {
     fn default() -> Self {
-        let (latest, count, next_group, untold, streams, pinned, rebalancing) = Default::default();
         Self {
-            latest,
-            count,
+            latest: Mutex::default(),
+            count: AtomicU32::default(),
             groups: (0..GROUPS).map(|_| Arc::default()).collect(),
-            next_group,
-            untold,
-            streams,
-            pinned,
-            rebalancing,
+            next_group: AtomicU8::default(),
+            untold: watch::Sender::default(),
+            streams: TaskTracker::new(),
+            pinned: TaskTracker::new(),
+            rebalancing: TaskTracker::new(),
         }
     }
 }
@@ -133,7 +134,7 @@ impl StreamMigrations {
         Generation(self.count.load(Ordering::Acquire))
     }
 
-    /// How many more streams can be asked to move, to give away a surplus.
+    /// How many more streams can be asked to move if this node has `surplus` streams too many.
     pub(super) fn movable(&self, surplus: u64) -> u64 {
         let unpinned = self.streams.len().saturating_sub(self.pinned.len()) as u64;
         surplus.min(unpinned).saturating_sub(self.rebalancing.len() as u64)
@@ -153,20 +154,27 @@ impl StreamMigrations {
                 TaskTracker::new()
             },
         });
+
+        // Notify as many groups at once as fit into `STREAMS_AT_ONCE`. The others are left to `pace`.
         let open = self.streams.len() as u64;
         let told = |untold: u16| (open * u64::from(GROUPS - untold) / u64::from(GROUPS)).min(streams.count_max());
         let fits = |untold: &u16| told(*untold) <= u64::from(STREAMS_AT_ONCE);
         let untold = (0..GROUPS).find(fits).unwrap_or(GROUPS);
+
         let mut latest = self.latest.lock().expect(LOCK);
         *latest = Some(Arc::clone(&migration));
         self.untold.send_replace(untold);
         self.count.fetch_add(1, Ordering::Release);
         drop(latest);
-        self.groups.iter().skip(untold.into()).for_each(|group| group.notify_waiters());
+
+        for group in self.groups.iter().skip(untold.into()) {
+            group.notify_waiters();
+        }
         migration
     }
 
-    /// Waits until all streams are closed, or were told and have had this window. No new ones may be opened.
+    /// Waits until all streams are closed, or until `window` has passed since the last group was notified. No new
+    /// streams may be opened.
     pub(super) async fn wait_for_streams(&self, window: Duration) {
         self.streams.close();
         tokio::select! {
@@ -175,7 +183,7 @@ impl StreamMigrations {
         }
     }
 
-    /// Waits until all streams were told of the latest migration, and have had this window.
+    /// Waits until all groups were notified of the latest migration, and then for `window`.
     pub(super) async fn wait_for_last_window(&self, window: Duration) {
         let _ = self.untold.subscribe().wait_for(|untold| *untold == 0).await;
         sleep(window).await;
@@ -183,8 +191,10 @@ impl StreamMigrations {
 
     /// Creates the listener for a new stream, which holds it while it is open.
     pub(super) fn listen(&self) -> MigrationListener {
-        let (opened, group) = (self.generation(), self.next_group.fetch_add(1, Ordering::Relaxed));
-        let (begun, open) = (self.told(group), self.streams.token());
+        let opened = self.generation();
+        let group = self.next_group.fetch_add(1, Ordering::Relaxed);
+        let begun = self.told(group);
+        let open = self.streams.token();
         MigrationListener {
             begun,
             group,
@@ -201,8 +211,8 @@ impl StreamMigrations {
         Box::pin(Arc::clone(self.groups.get(usize::from(group)).expect("one for each byte")).notified_owned())
     }
 
-    /// Tells the groups that had to wait, each when there is room and the target nodes `can_take` more. The last window ends
-    /// within `window_max` in any case. Never completes.
+    /// Notifies the waiting groups one at a time, whenever few enough streams are moving and the target nodes
+    /// `can_take` more. The last group's window ends within `window_max` in any case. Never completes.
     pub(super) async fn pace<F: Future<Output = bool>>(
         &self,
         window_max: Duration,
@@ -224,9 +234,12 @@ impl StreamMigrations {
                 _ = changes.changed() => continue,
                 _ = timeout(time_left / u32::from(untold), turn) => {}
             }
+
             self.untold.send_modify(|untold| *untold = untold.saturating_sub(1));
-            let told = usize::from(*self.untold.borrow());
-            self.groups.get(told).into_iter().for_each(|group| group.notify_waiters());
+            let next_group = usize::from(*self.untold.borrow());
+            if let Some(group) = self.groups.get(next_group) {
+                group.notify_waiters();
+            }
         }
     }
 }
@@ -237,7 +250,7 @@ pub(super) struct MigrationListener {
     begun: Pin<Box<OwnedNotified>>,
     group: u8,
     opened: Generation,
-    /// It has seen the migrations before this one.
+    /// The generation in which the stream was opened or last handled a migration.
     seen: Generation,
     /// What the last evacuation has decided for this stream.
     action: StreamAction,
@@ -254,15 +267,18 @@ impl MigrationListener {
         self.begun = migrations.told(self.group);
     }
 
-    /// The latest migration, if it is new, this stream's turn has come, and the migration still needs streams of its age.
+    /// The latest migration, if this stream hasn't seen it, its group has been notified, and the migration still needs
+    /// streams of its generation.
     pub(super) fn take(&mut self, migrations: &StreamMigrations) -> Option<Arc<StreamMigration>> {
         if migrations.generation() == self.seen {
             return None;
         }
+
         let latest = migrations.latest.lock().expect(LOCK);
         if u16::from(self.group) < *migrations.untold.borrow() {
             return None;
         }
+
         self.seen = migrations.generation();
         latest.clone().filter(|migration| match migration.streams {
             Streams::Surplus { count, opened_by } => {
@@ -272,7 +288,7 @@ impl MigrationListener {
         })
     }
 
-    /// Returns whether the migration needs another stream. If so, this one counts as on the move until it is closed.
+    /// Returns whether the migration needs another stream. If so, this stream counts as moving until it is closed.
     pub(super) fn follow(&mut self, migration: &StreamMigration) -> bool {
         let one_more = |asked| (asked < migration.streams.count_max()).then_some(asked + 1);
         let is_needed = migration.asked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();

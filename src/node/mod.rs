@@ -163,7 +163,7 @@ struct Inner {
     capacity: Arc<Capacity>,
     upkeep: cluster::repair::Upkeep,
     backups: Arc<cluster::backup::Backups>,
-    /// The work that each [`Payer`] may cause.
+    /// The rate limit on the work that each [`Payer`] may cause.
     work_budgets: TokenBuckets<u64>,
     overload: Arc<Overload>,
     /// When the leader was last asked for its commit index on behalf of readers, and its response.
@@ -238,13 +238,13 @@ impl Node {
         by_policy.unwrap_or(self.topic_defaults().auto_create)
     }
 
-    /// Whether only nodes may say who has sent a message of this topic.
+    /// Whether the sender of this topic's messages is set by the node, and not by the publisher.
     pub(crate) fn has_sender(&self, topic: &TopicName) -> bool {
         self.topic_defaults().inboxes && topic.is_inbox()
             || self.inner.settings.sender_patterns.iter().any(|pattern| pattern.matches(topic))
     }
 
-    /// Waits until this node is the leader, and does some work until it no longer is.
+    /// Waits until this node is the leader, and then runs `work` until the node loses leadership.
     pub(crate) async fn while_leading(&self, work: impl Future<Output = Infallible>) {
         self.wait_until_leading(true).await;
         tokio::select! {
@@ -306,7 +306,7 @@ impl Node {
         })
     }
 
-    /// For the peer port.
+    /// The consensus handle, to which the peer port dispatches calls.
     pub(crate) fn consensus(&self) -> &Consensus {
         &self.inner.consensus
     }

@@ -9,12 +9,13 @@ use super::Node;
 /// keeps a core busy.
 pub(super) const WORK_PER_SECOND: f64 = 1_000_000.0;
 
-/// The hash of whoever pays for a search. `None`: a client that limits don't apply to.
+/// A hash that identifies the client who is charged for long work, or `None` for a client that is exempt from limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Payer(pub(crate) Option<u64>);
 
 impl Node {
-    /// Call it between two steps of long work. Lets other tasks run, and waits if the client has had more than its share.
+    /// Charges `work` to a client between two steps of a long operation. Yields to other tasks, and waits if the client
+    /// has exceeded its budget.
     pub(crate) async fn pace(&self, payer: Payer, work: usize) {
         match payer.0.map(|client| self.inner.work_budgets.charge(client, work)) {
             Some(wait) if !wait.is_zero() => sleep(wait).await,

@@ -36,7 +36,7 @@ impl Node {
     /// Deletes a policy.
     ///
     /// # Errors
-    /// Refused if there is no such policy; see [`WriteError`] for the rest.
+    /// The write is refused if there is no such policy. See [`WriteError`] for other errors.
     pub(crate) async fn remove_policy(&self, pattern: Pattern, deadline: Instant) -> Result<(), WriteError> {
         if !self.writer().has_used(FormatVersion::POLICIES, deadline).await? {
             return Err(WriteError::Refused(Refusal::PolicyNotFound));

@@ -13,7 +13,8 @@ use crate::state::Search;
 /// Bounds the search for a topic that doesn't follow a policy, since it delays the response.
 const SEARCH_STEPS_MAX: usize = 100;
 
-/// Call it after a policy was set. If existing topics have other settings, it logs a warning, and returns it.
+/// Checks the existing topics against a policy that was just set. If a topic's settings differ, logs a warning and
+/// returns its text.
 pub(super) async fn report(consensus: &Consensus, pattern: &Pattern, policy: &TopicPolicy) -> Option<String> {
     let topic = first_topic_unlike(consensus, pattern, policy).await?;
     let warning = format!(
@@ -40,6 +41,7 @@ async fn first_topic_unlike(consensus: &Consensus, pattern: &Pattern, policy: &T
                 ControlFlow::Continue(())
             })
         });
+
         if found.is_some() || search.is_done() {
             break;
         }

@@ -1,4 +1,4 @@
-//! Outbox rows that only the webhook's read-ahead has, because their topics have evicted them.
+//! Outbox rows that exist only in the webhook's read-ahead buffer, because their topics have evicted them.
 //!
 //! The next leader couldn't deliver them. So a planned leader change pauses the outbox, and first waits for the webhook.
 
@@ -15,10 +15,11 @@ use crate::domain::Position;
 /// How often a flush checks the webhook's progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The outbox holds the lock on this while it publishes, so whoever else holds it pauses the outbox.
+/// Tracks the rows that may exist only in the webhook's buffer. The outbox locks this value while it publishes, so
+/// holding the lock pauses the outbox.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAheadRows {
-    /// No such row comes after this position.
+    /// An upper bound for the positions of the rows that exist only in the buffer.
     pub(crate) last: Position,
 }
 
@@ -33,8 +34,8 @@ impl Node {
         rows
     }
 
-    /// Waits until the webhook has delivered these rows, its receiver is down, or the time is up. The outbox pauses until the
-    /// result is dropped.
+    /// Waits until the webhook has delivered its buffered outbox rows, its receiver is down, or `time` has passed. The
+    /// outbox pauses until the returned guard is dropped.
     pub(super) async fn flush_read_ahead(&self, time: Duration) -> Option<MutexGuard<'_, ReadAheadRows>> {
         let deadline = Instant::now() + time;
         let rows = timeout_at(deadline, self.inner.read_ahead_rows.lock()).await.ok()?;
@@ -42,6 +43,7 @@ impl Node {
         if is_pending() {
             info!("waiting for the webhook to deliver outbox rows that their topics no longer keep");
         }
+
         let mut checks = ticker(CHECK_INTERVAL);
         while is_pending() {
             if self.webhook().status().is_down || Instant::now() >= deadline {

@@ -1,7 +1,8 @@
 //! Revocations of tokens, subjects and tickets.
 //!
-//! The revocation of a subject covers the tokens whose `iat` is not after it. Most issuers write whole seconds, so it also covers
-//! those of the rest of its second. It is therefore made near the end of a second, and clients hear of it in the next one.
+//! Revoking a subject invalidates the tokens whose `iat` is not after the revocation. Most issuers write whole seconds,
+//! so this includes tokens issued later in the same second. The node therefore revokes near the end of a second, and
+//! informs clients in the next second.
 
 use std::time::Duration;
 
@@ -25,39 +26,44 @@ impl Node {
     /// This node has applied it when the call returns.
     ///
     /// # Errors
-    /// Refused if there are too many; see [`WriteError`] for the rest.
+    /// The write is refused if there are too many revocations. See [`WriteError`] for other errors.
     pub(crate) async fn add_revocation(
         &self,
         target: RevocationTarget,
         until: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A new leader may not have done so yet.
+        // A new leader may not have replicated its limits yet.
         apply_limits(self.writer()).await;
         let until = self.inner.consensus.clock().to_log_time(until);
         self.write(&Command::Revoke { whom: target, until }, deadline).await.map(|_| ())
     }
 
-    /// As [`Self::add_revocation`], and tokens that are signed after it returns are valid. Takes up to a second longer than the write.
+    /// Like [`Self::add_revocation`], but ensures that tokens signed after it returns are valid. This takes up to a
+    /// second longer than the write.
     pub(crate) async fn revoke_subject(
         &self,
         subject: String,
         until: Timestamp,
         timeout: Duration,
     ) -> Result<(), WriteError> {
-        let (node, target) = (self.clone(), RevocationTarget::Subject(subject.clone()));
-        // In a task, since a client that doesn't wait for the answer still means it.
+        let node = self.clone();
+        let target = RevocationTarget::Subject(subject.clone());
+
+        // A separate task completes the revocation even if the client disconnects.
         let revoked = tokio::spawn(async move {
             let now = Timestamp::now();
             sleep(now.next_second().minus(LEAD).since(now)).await;
             node.add_revocation(target, until, Instant::now() + timeout).await
         });
         revoked.await.map_err(|_| WriteError::Unknown { waited: timeout })??;
+
         self.wait_until_new_tokens_are_valid(subject).await;
         Ok(())
     }
 
-    /// Waits for the second after the last revocation of a subject: not much more than a second, whatever the leader's clock says.
+    /// Waits until the second in which a subject was last revoked has ended. The wait is capped at about a second, even
+    /// if the leader's clock is ahead.
     pub(crate) async fn wait_until_new_tokens_are_valid(&self, subject: String) {
         if let Some(Revocation { revoked_at, .. }) = self.revocation(&RevocationTarget::Subject(subject)) {
             let now = Timestamp::now();
@@ -65,7 +71,7 @@ impl Node {
         }
     }
 
-    /// Makes what a revocation covers valid again. Returns whether there was one.
+    /// Lifts a revocation, which makes its tokens valid again. Returns whether the revocation existed.
     pub(crate) async fn lift(&self, target: RevocationTarget, deadline: Instant) -> Result<bool, WriteError> {
         self.read_barrier(deadline).await?;
         if self.revocation(&target).is_none() {
@@ -96,6 +102,7 @@ impl Node {
         if identity.ticket.is_none() && *replica.revocations().borrow() == 0 {
             return false;
         }
+
         let identity = self.with_log_time(identity);
         replica.read(|machine| machine.is_revoked(&identity))
     }
@@ -103,11 +110,14 @@ impl Node {
     /// While log time is ahead, revocations are dated in the future, and would lock out users who sign in after them.
     /// So a token issued after the last revocation gets the current log time as its issue time.
     pub(super) fn with_log_time(&self, identity: &TokenIdentity) -> TokenIdentity {
-        let (consensus, now) = (&self.inner.consensus, Timestamp::now());
+        let consensus = &self.inner.consensus;
+        let now = Timestamp::now();
         let last_revocation = now.minus(consensus.replica().last_revocation().elapsed());
+
         // A token from the future means that this machine's clock is behind, not that the log is ahead.
         let since_then = last_revocation..=now.plus(ClockOffset::TOLERANCE);
         let is_newer = identity.issued_at.is_some_and(|issued_at| since_then.contains(&issued_at));
+
         let issued_at =
             if is_newer && consensus.clock().is_ahead() { Some(consensus.clock().now()) } else { identity.issued_at };
         TokenIdentity { issued_at, ..identity.clone() }

@@ -31,15 +31,16 @@ pub(crate) struct NodeSettings {
     pub(crate) expected: Option<usize>,
     /// Whether a cluster that this node creates stays at the first data format, which all releases read.
     pub(crate) admits_old_releases: bool,
-    /// Whether a cluster that this node creates by itself is one for development or a test.
+    /// Whether a cluster that this node creates by itself is meant for development or testing.
     pub(crate) is_temporary: bool,
-    /// Whether it joins as an ephemeral node, and does so anew once it was removed. `member` is then a permanent learner.
+    /// Whether the node joins as an ephemeral node, and rejoins after it has been removed. `member` is then a permanent
+    /// learner.
     pub(crate) is_ephemeral: bool,
     /// How long an ephemeral node may be silent before it is removed. The leader's setting applies.
     pub(crate) ephemeral_timeout: Duration,
     /// The shared secret with which nodes authenticate each other.
     pub(crate) secret: Option<Secret>,
-    /// For mutual TLS between nodes.
+    /// The configuration of mutual TLS between nodes.
     pub(crate) tls: Option<MutualTls>,
     /// Heartbeats and election timeouts.
     pub(crate) timing: Timing,
@@ -47,7 +48,7 @@ pub(crate) struct NodeSettings {
     pub(crate) key_window: DedupWindow,
     /// Limits to the size of the state. The leader's setting applies.
     pub(crate) quotas: Quotas,
-    /// Those that the leader writes into the state.
+    /// The limits that the leader writes into the replicated state.
     pub(crate) limits: Limits,
     /// The limit for the idempotency keys of all topics together. The leader's setting applies.
     pub(crate) keys_max: u64,
@@ -55,25 +56,27 @@ pub(crate) struct NodeSettings {
     pub(crate) total_bytes_max: Option<u64>,
     /// When to flush the in-memory state to the store.
     pub(crate) checkpoint: CheckpointOptions,
-    /// How soon what is deleted leaves the disk.
+    /// How soon deleted data is erased from the disk.
     pub(crate) erasure: Erasure,
     pub(crate) new_topics: TopicDefaults,
     pub(crate) policies: DeclaredPolicies,
     /// The topics, besides inboxes, whose messages name their senders.
     pub(crate) sender_patterns: Vec<Pattern>,
-    /// The values, by flag, that must be the same on all nodes. The others learn them, so they must hold no secret.
+    /// The values that must be the same on all nodes, by flag. They are sent to the other nodes, so they must contain
+    /// no secret.
     pub(crate) shared: BTreeMap<String, String>,
-    /// How long a user counts as present after their last stream has ended. After a fault, it begins when clients can be back.
+    /// How long a user counts as present after their last stream has ended. After a fault, this period begins only once
+    /// clients have had time to reconnect.
     pub(crate) presence_grace: Duration,
     /// How long the stream of a member lasts at most, so that their client has to show that it is still there.
     pub(crate) presence_recheck: Option<Duration>,
-    /// Memory for what lately happened to users. 0: nothing is remembered.
+    /// The memory for users' recent events. With 0, no events are recorded.
     pub(crate) user_history_bytes: usize,
     /// A stream that is idle for this long is sent an SSE comment.
     pub(crate) keep_alive: Duration,
     /// The drain window: how long streams have to move to another node.
     pub(crate) move_window: Duration,
-    /// By when all streams have moved, if there are too many for one window.
+    /// The time limit for moving all streams, if there are too many for one window.
     pub(crate) move_window_max: Duration,
     /// Whether streams are closed even if the node can't tell that another node is ready for them.
     pub(crate) close_streams_when_cut_off: bool,
@@ -113,7 +116,8 @@ impl TopicDefaults {
     /// The settings of a topic that a publish creates. `None` if a publish doesn't create it.
     pub(super) fn on_publish(&self, machine: &Machine, name: &TopicName) -> Option<DefaultSettings> {
         let by_policy = || machine.policy_for(name)?.auto_create;
-        (self.inboxes && name.is_inbox() || by_policy().unwrap_or(self.auto_create)).then(|| self.settings(name))
+        let is_created = self.inboxes && name.is_inbox() || by_policy().unwrap_or(self.auto_create);
+        if is_created { Some(self.settings(name)) } else { None }
     }
 
     /// See [`Machine::missing_topic_has_presence`].

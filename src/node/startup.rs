@@ -1,4 +1,4 @@
-//! From a data directory to a running node: who it is, what it has stored, and its place in consensus.
+//! Starts a node from its data directory: establishes its identity, recovers its data, and launches consensus.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,8 @@ impl Node {
         let startup = Startup { settings, dir, tasks };
 
         let joins_anew = startup.settings.is_ephemeral && startup.dir.discard_if_removed()?;
-        let stored_identity = startup.dir.identity()?.filter(|_| !joins_anew);
+        let stored_identity = startup.dir.identity()?;
+        let stored_identity = if joins_anew { None } else { stored_identity };
         if let Some(identity) = stored_identity {
             bootstrap.identify_as(identity);
         }
@@ -119,24 +120,30 @@ impl Node {
             Some(identity) => startup.confirm_identity(identity, &bootstrap, &unidentified).await?,
             None => startup.obtain_identity(&bootstrap, &unidentified).await?,
         };
+
         let peers = peers_of(identity);
         let log = startup.open_log()?;
-        // An empty log in a cluster with other nodes: the node must not bootstrap the cluster again, or vote twice.
+        // A node with peers and an empty log has lost its log. It must not bootstrap the cluster again, or vote twice.
         if log.state().is_blank() && !startup.dir.peers().is_empty() {
             return Err(NodeError::LogMissing { dir: startup.settings.data_dir, node });
         }
+
         let planned = startup.planned_members(cluster)?;
-        let alone = || (node == FIRST_NODE).then(|| [(node, startup.settings.member.clone())].into());
-        let initial_members = planned.clone().or_else(alone);
+        let initial_members: Option<Members> = if planned.is_none() && node == FIRST_NODE {
+            Some([(node, startup.settings.member.clone())].into())
+        } else {
+            planned.clone()
+        };
         let has_joined = stored_identity.is_none() && initial_members.is_none();
         let founds_cluster = initial_members.is_some() && log.state().is_blank();
+
         let recovered =
             startup.unless_stopped(Box::pin(startup.recover(log, &peers, bootstrap.lacks_space()))).await??;
         if founds_cluster && !startup.settings.admits_old_releases {
             startup.dir.mark_founding()?;
         }
 
-        // Identifies this cluster's history in the cursors of clients.
+        // The epoch identifies this cluster's history in the cursors of clients.
         let epoch = Epoch::from_seed(*cluster.as_bytes());
         // The local fan-out to subscribers. Consensus hands it applied messages through `sink`.
         let (broker, sink, timer) = Broker::new(epoch, BrokerOptions::default());
@@ -145,6 +152,7 @@ impl Node {
             let _runtime = settings.fan_out.enter();
             tasks.spawn("fan-out timer", timer.run());
         }
+
         let options = startup.consensus_options(identity, peers);
         let consensus =
             Box::pin(Consensus::launch(options, settings.erasure, recovered, sink, initial_members, tasks)).await?;
@@ -173,6 +181,7 @@ impl Startup {
             error!("disk full, waiting for space to start");
             lacks_space.store(true, Ordering::Relaxed);
         }
+
         while self.dir.is_full() {
             if let Some(peers) = &peers {
                 make_room_to_start(&self.dir, peers).await?;
@@ -190,7 +199,8 @@ impl Startup {
         bootstrap: &Bootstrap,
         peers: &Peers,
     ) -> Result<Identity, NodeError> {
-        let (dir, own) = (self.settings.data_dir.clone(), identity.cluster);
+        let dir = self.settings.data_dir.clone();
+        let own = identity.cluster;
         if !Log::exists(&self.dir.log_dir()) {
             return Err(NodeError::LogMissing { dir, node: identity.node });
         }
@@ -200,18 +210,21 @@ impl Startup {
         }
     }
 
-    /// Gives an empty data directory its identity: that of a new cluster's first node, or one from other nodes.
+    /// Gives an empty data directory an identity, either as the first node of a new cluster or by contacting other
+    /// nodes.
     async fn obtain_identity(&self, bootstrap: &Bootstrap, peers: &Peers) -> Result<Identity, NodeError> {
         // The log is created before the identity, since an identity without a log means that the log was lost.
         if self.dir.state_dir().exists() || !self.open_log()?.state().is_blank() {
             return Err(NodeError::IdentityMissing { dir: self.settings.data_dir.clone() });
         }
+
         let identity = if self.settings.join.is_empty() {
             Identity { cluster: self.new_cluster_id(), node: FIRST_NODE }
         } else {
             bootstrap.enable();
             self.unless_stopped(self.bootstrap_or_join(bootstrap, peers)).await??
         };
+
         self.dir.write_identity(&identity)?;
         self.dir.save_upgraded_at(&UpgradeTimes::never().to_saved())?;
         bootstrap.identify_as(identity);
@@ -237,7 +250,7 @@ impl Startup {
         self.tasks.stop.run_until_cancelled(work).await.ok_or(NodeError::Stopped)
     }
 
-    /// The log is purged by whole segments, so they are no larger than what one checkpoint covers.
+    /// Opens the log. It is purged by whole segments, so a segment must be no larger than what one checkpoint covers.
     fn open_log(&self) -> Result<Log, LogError> {
         let default = LogOptions::default();
         let segment_bytes = default.segment_bytes.min(self.settings.checkpoint.bytes);
@@ -263,7 +276,6 @@ impl Startup {
             member: self.settings.member.clone(),
             peers,
             timing: self.settings.timing,
-            // For idempotency keys.
             key_window: self.settings.key_window,
             quotas: self.settings.quotas,
             checkpoint: self.settings.checkpoint,
@@ -272,7 +284,8 @@ impl Startup {
         }
     }
 
-    /// Once the log has its first entry, only the addresses in the plan are still needed.
+    /// Saves the peers' addresses from the bootstrap plan, and deletes the plan, which isn't needed once the log has
+    /// its first entry.
     fn retire_plan(&self, planned: Option<Members>, own: NodeId) -> Result<(), DataDirError> {
         if let Some(members) = planned {
             let others = members.into_iter().filter(|(id, _)| *id != own);
@@ -292,12 +305,14 @@ impl Startup {
         let Self { settings, dir, tasks } = self;
         let (forwarder, forwarding) = Forwarder::new(consensus.clone());
         tasks.spawn("forwarder", forwarding);
+
         let settings = Arc::new(settings);
         let streams = Arc::default();
         let overload = Arc::new(Overload::new(settings.fan_out.metrics().num_workers()));
         let migrations = Arc::new(StreamMigrations::default());
         let serving = CancellationToken::new();
         let drain = Drain::new(&tasks.stop);
+
         let sources = Sources {
             consensus: consensus.clone(),
             streams: Arc::clone(&streams),
@@ -315,6 +330,7 @@ impl Startup {
             drain: drain.clone(),
             settings: settings.clone(),
         });
+
         let inner = Inner {
             user_history: UserHistory::new(settings.user_history_bytes, Timestamp::now()).into(),
             creation_locks: CreationLocks::default(),
@@ -367,8 +383,11 @@ impl Startup {
 
 fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
     let dir = DataDir::open(path)?;
-    // Opening the log and the store takes some space. Released versions left a snapshot, as large as the store.
+    // Opening the log and the store needs free space. Earlier releases may have left an exported snapshot as large as
+    // the store.
     let _ = std::fs::remove_dir_all(dir.export_dir());
-    Space::of(dir.path()).into_iter().for_each(|space| dir.ballast().adjust(space));
+    if let Ok(space) = Space::of(dir.path()) {
+        dir.ballast().adjust(space);
+    }
     Ok(dir)
 }

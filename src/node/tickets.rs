@@ -14,7 +14,8 @@ impl Node {
     /// Creates a ticket, which is valid on every node that has applied this write.
     ///
     /// # Errors
-    /// Refused if there are too many, or if its token has been revoked meanwhile; see [`WriteError`] for the rest.
+    /// The write is refused if there are too many tickets, or if the token has been revoked meanwhile. See
+    /// [`WriteError`] for other errors.
     pub(crate) async fn add_ticket(
         &self,
         id: TicketId,
@@ -22,8 +23,9 @@ impl Node {
         expires_at: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A new leader may not have done so yet.
+        // A new leader may not have replicated its limits yet.
         apply_limits(self.writer()).await;
+
         // Log time (the leader's timestamps on entries) may differ from this machine's clock.
         let ticket = Ticket { bearer: self.with_log_time(&ticket.bearer), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);
@@ -41,6 +43,7 @@ impl Node {
         if let Some(found) = look_up() {
             return Some(Some(found));
         }
+
         let committed = self.writer().fetch_commit_progress().await?;
         timeout(LEADER_TIMEOUT, self.writer().wait_until_applied(committed.index)).await.ok()?;
         Some(look_up())

@@ -60,6 +60,7 @@ impl Node {
                     if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 })
             });
+
             if work > Search::FREE_NAMES || !search.is_done() {
                 self.pace(payer, work).await;
             }
@@ -105,16 +106,20 @@ impl Node {
         peer.ask(&CountSubscribers { topic: topic.clone() }, COUNT_TIMEOUT).await.ok()
     }
 
-    /// As [`Self::occupancy`], with one call for many topics. `None` unless all nodes answer.
+    /// Like [`Self::occupancy`], but with one call per node for many topics. Returns `None` unless all nodes answer.
     pub(crate) async fn cluster_stream_counts(
         &self,
         topics: Vec<TopicName>,
         payer: Payer,
     ) -> Option<BTreeMap<TopicName, u64>> {
         self.pace(payer, topics.len()).await;
-        let (mut sums, call) = (vec![0; topics.len()], CountStreams { topics });
+
+        let mut sums = vec![0; topics.len()];
+        let call = CountStreams { topics };
         for (_, counts) in self.ask_all(&call, async { self.local_stream_counts(&call) }).await {
-            sums.iter_mut().zip(counts?).for_each(|(sum, count)| *sum += count);
+            for (sum, count) in sums.iter_mut().zip(counts?) {
+                *sum += count;
+            }
         }
         Some(call.topics.into_iter().zip(sums).collect())
     }

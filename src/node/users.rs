@@ -23,7 +23,7 @@ use crate::mercure::event_id;
 use crate::state::{Machine, Missed, Search};
 use crate::{platform, task};
 
-/// Open streams of one user that a node reports.
+/// The maximum number of a user's open streams that a node reports.
 const OPEN_STREAMS_MAX: usize = 100;
 
 /// How long a report waits for clients to acknowledge what was written. The kernel's first timeout comes after about half a second.
@@ -32,7 +32,7 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(800);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AskUser {
     user: UserId,
-    /// That of the message in question.
+    /// The topic of the message that is being diagnosed.
     topic: Option<TopicName>,
 }
 
@@ -67,7 +67,8 @@ impl Node {
         self.inner.user_history.lock().add(user, Record { time: Timestamp::now(), event });
     }
 
-    /// `None` among the topics stands for those that weren't read.
+    /// Records a refused publish for later diagnosis. A `None` in `topics` stands for topics whose names weren't read
+    /// from the request.
     pub(crate) fn remember_refused_publish(&self, topics: Vec<Option<TopicName>>, source: Source, reason: String) {
         let refused = RefusedPublish { time: Timestamp::now(), after: self.cursor().position, source, reason };
         self.inner.refused_publishes.lock().add(topics, refused);
@@ -79,8 +80,8 @@ impl Node {
     }
 
     pub(crate) async fn user_reports(&self, user: UserId, question: Option<&Question>) -> UserReports {
-        let (ask, mut all) =
-            (AskUser { user, topic: question.and_then(Question::topic).cloned() }, UserReports::default());
+        let ask = AskUser { user, topic: question.and_then(Question::topic).cloned() };
+        let mut all = UserReports::default();
         for (node, reply) in self.ask_all(&ask, self.local_user_report(&ask)).await {
             let (streams, report) = reply.map(|reply| (reply.streams, reply.report)).unzip();
             all.streams.extend(streams.into_iter().flatten().map(|stream| (node, stream)));
@@ -90,21 +91,26 @@ impl Node {
     }
 
     pub(crate) async fn local_user_report(&self, AskUser { user, topic }: &AskUser) -> UserReply {
-        let (now, position) = (Instant::now(), self.inner.broker.position());
+        let now = Instant::now();
+        let position = self.inner.broker.position();
         let tracked = self.inner.streams.of_user(user, 0);
-        let (mut streams, mut open) = (Vec::<StreamSummary>::new(), Vec::new());
+        let mut streams: Vec<StreamSummary> = Vec::new();
+        let mut open = Vec::new();
         for (id, stream) in tracked.iter().take(OPEN_STREAMS_MAX) {
             let has_topic = topic.as_ref().is_some_and(|topic| stream.metadata.selection.contains(topic));
             open.push(OpenCoverage { coverage: stream.coverage(*id), has_topic, is_stalled: stream.is_stalled() });
             streams.push(stream.view(*id, position, now).into());
         }
-        // Afterwards, so that a stream that ends meanwhile isn't missed.
+
+        // Read the history after the open streams, so that a stream that ends in between isn't missed.
         let (records, horizon) = self.inner.user_history.lock().of(user);
+
         let readers = streams.iter().zip(&open).filter(|(_, open)| open.has_topic);
         let stalled = stalled_clients(readers.filter_map(|(stream, _)| stream.address).collect()).await;
         for (stream, open) in streams.iter().zip(&mut open) {
             open.is_stalled |= stream.address.is_some_and(|address| stalled.contains(&address));
         }
+
         let topic = topic.as_ref().filter(|topic| !topic.is_hub()).map(|topic| TopicReport {
             may_read: tracked.iter().filter_map(|(_, stream)| stream.allowed.as_ref()?.includes(topic)).max(),
             publishes: self.inner.refused_publishes.lock().of(topic),
@@ -115,11 +121,12 @@ impl Node {
         }
     }
 
-    /// The message with an id, or else the newest of a topic. `None` without either.
+    /// Looks up the message with `id`, or else the newest message of `topic`. Returns `None` if neither is given.
     pub(crate) async fn look_up(&self, id: Option<&str>, topic: Option<&TopicName>) -> Option<Question> {
         if id.is_none() && topic.is_none() {
             return None;
         }
+
         let is_current = !self.is_leaderless() && self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.is_ok();
         let (lookup, newest) = if let Some(id) = id {
             (self.look_up_id(id, topic).await, None)
@@ -131,6 +138,7 @@ impl Node {
             let is_outbox_failing = health.has(FindingCode::OutboxFailing);
             (lookup, Some(Newest { topic, position, is_current, is_outbox_failing }))
         };
+
         let lookup = if is_current || matches!(lookup, Lookup::Found(_)) { lookup } else { Lookup::OutOfDate };
         Some(Question { lookup, newest })
     }
@@ -140,14 +148,16 @@ impl Node {
         let Some(position) = event_id::parse(id, self.epoch()).filter(|position| assigned.contains(position)) else {
             return Lookup::NoSuchMessage;
         };
-        // The operator's word counts only if the cluster doesn't know better.
+
+        // The topic that the operator named is used only if the message's actual topic can't be found.
         match self.topic_of(position, topic).await.as_ref().or(topic) {
             Some(topic) => self.inner.consensus.replica().read(|machine| in_topic(machine, topic, position, None)),
             None => Lookup::TopicForgotten,
         }
     }
 
-    /// No index leads from a position to its topic, so for an older message that isn't in the `likely` one this visits all topics, in steps.
+    /// Finds the topic of the message at `position`. There is no index by position, so unless the message is recent or
+    /// in the `likely` topic, this searches all topics in steps.
     async fn topic_of(&self, position: Position, likely: Option<&TopicName>) -> Option<TopicName> {
         let replica = self.inner.consensus.replica();
         let has_it = |machine: &Machine, topic: &TopicName| machine.published_at(topic, position).is_some();
@@ -156,12 +166,16 @@ impl Node {
                 || TopicName::hub_topics().into_iter().chain(likely.cloned()).find(|topic| has_it(machine, topic));
             machine.topic_of_recent(position).or_else(guess)
         });
+
         let mut search = Search::new([Pattern::all()]);
         while found.is_none() && !search.is_done() {
             replica.read(|machine| {
                 search.step(machine, |topic| {
-                    found = has_it(machine, topic).then(|| topic.clone());
-                    if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                    if !has_it(machine, topic) {
+                        return ControlFlow::Continue(());
+                    }
+                    found = Some(topic.clone());
+                    ControlFlow::Break(())
                 })
             });
             yield_now().await;
@@ -170,9 +184,10 @@ impl Node {
     }
 }
 
-/// A write succeeds while the kernel has room for it, also if the client has lost its network.
+/// Asks the kernel which clients have stopped acknowledging data. Writes don't reveal this, because they succeed while
+/// the socket's buffer has room.
 async fn stalled_clients(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-    // The node has no connection to a client that a proxy has named.
+    // Port 0 marks an address that a proxy has reported. The node has no connection to such a client.
     addresses.retain(|address| address.port() != 0);
     if addresses.is_empty() {
         return addresses;
@@ -180,7 +195,7 @@ async fn stalled_clients(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     task::spawn_blocking(move || platform::stalled_peers(addresses, ACKNOWLEDGEMENT_TIMEOUT)).await.unwrap_or_default()
 }
 
-/// With the position of the topic's last message.
+/// Looks up a topic's newest message, and also returns its position.
 fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Position) {
     let last_of = |topic: &TopicName| {
         machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO)
@@ -198,7 +213,8 @@ fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Positi
 }
 
 fn in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: Option<Premise>) -> Lookup {
-    let (time, loss) = (machine.published_at(topic, position), machine.loss(topic, position));
+    let time = machine.published_at(topic, position);
+    let loss = machine.loss(topic, position);
     let not_before = match (time, loss) {
         (Some(time), _) => time,
         (None, Some(Missed::Evicted { .. })) => {
@@ -207,6 +223,7 @@ fn in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: O
         (None, Some(Missed::Deleted { .. })) => Timestamp::default(),
         (None, None) => return Lookup::NoSuchMessage,
     };
+
     let premise = if time.is_some() { premise } else { Some(Premise::Topic) };
     Lookup::Found(Published { topic: topic.clone(), position, not_before, is_kept: loss.is_none(), premise })
 }

@@ -1,4 +1,4 @@
-//! How far the webhook has come: its replicated cursor, and what the leader alone knows.
+//! The webhook's progress: its replicated cursor, and the status that only the leader knows.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,7 +16,7 @@ use crate::rpc::Channel;
 use crate::state::log::Command;
 use crate::state::{Machine, Missed, Survey, Wanted};
 
-/// For the leader's response.
+/// How long to wait for the leader's response.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the webhook of this node shares with the operator and the health checks.
@@ -30,26 +30,27 @@ pub(crate) struct WebhookState {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct WebhookStatus {
-    /// Whether this node has the settings.
+    /// Whether a webhook is configured on this node.
     pub(crate) is_on: bool,
-    /// Messages that were acknowledged.
+    /// The number of messages that the receiver has acknowledged.
     pub(crate) delivered: u64,
     pub(crate) failures: u64,
     pub(crate) gaps: u64,
-    /// When the oldest message that waits was published. `None` if none does, or this node isn't the leader.
+    /// When the oldest undelivered message was published. `None` if there is none, or if this node isn't the leader.
     pub(crate) oldest: Option<Timestamp>,
     /// Why the last attempt has failed.
     pub(crate) failure: Option<String>,
     pub(crate) stuck: Option<Stuck>,
-    /// Whether the receiver accepts a request without what is stuck. Other nodes aren't told.
+    /// Whether the receiver accepts requests that omit the stuck item. This field isn't sent to other nodes.
     #[serde(skip)]
     pub(crate) accepts_others: bool,
-    /// Whether requests have failed for so long that evicted messages are given up. Other nodes aren't told.
+    /// Whether requests have failed for so long that evicted messages are dropped. This field isn't sent to other
+    /// nodes.
     #[serde(skip)]
     pub(crate) is_down: bool,
     /// The status of the last response or the error, and its time.
     pub(crate) last_answer: Option<(Timestamp, String)>,
-    /// The latest.
+    /// The most recent loss of messages.
     pub(crate) loss: Option<WebhookLoss>,
 }
 
@@ -61,7 +62,7 @@ pub(crate) struct Stuck {
     pub(crate) topic: Option<TopicName>,
 }
 
-/// Messages were gone before the receiver had acknowledged them.
+/// Records that messages were lost before the receiver had acknowledged them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct WebhookLoss {
     pub(crate) at: Timestamp,
@@ -93,12 +94,12 @@ impl WebhookState {
         self.skip_requested.notified().await;
     }
 
-    /// Whether the operator has asked to skip this.
+    /// Consumes the operator's skip request, and returns whether it was for `first`.
     pub(crate) fn take_skip(&self, first: &Stuck) -> bool {
         lock(&self.skip).take().is_some_and(|skip| skip == *first)
     }
 
-    /// Returns the status from before the skip.
+    /// Requests a skip if `skip` is the position of the stuck item. Returns the status from before the skip.
     pub(crate) fn answer(&self, AskWebhook { skip }: AskWebhook) -> WebhookStatus {
         let status = self.status();
         if let Some(stuck) = status.stuck.as_ref().filter(|stuck| Some(stuck.position) == skip) {
@@ -118,16 +119,19 @@ impl Node {
         &self.inner.webhook
     }
 
-    /// The leader, and the status of its webhook. If what is stuck there has the position `skip`, it is skipped.
+    /// Returns the leader's id and the status of its webhook. If the leader's stuck item has the position `skip`, the
+    /// item is skipped.
     pub(crate) async fn ask_webhook(
         &self,
         skip: Option<Position>,
     ) -> Result<(NodeId, WebhookStatus), AdminCommandError> {
-        let (consensus, request) = (&self.inner.consensus, AskWebhook { skip });
+        let consensus = &self.inner.consensus;
+        let request = AskWebhook { skip };
         let (node, member) = consensus.leader().ok_or(AdminCommandError::NoLeader)?;
         if node == consensus.node() {
             return Ok((node, self.webhook().answer(request)));
         }
+
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         Ok((node, peer.ask(&request, ASK_TIMEOUT).await.map_err(|_| AdminCommandError::Unreachable { node })?))
     }
@@ -142,17 +146,18 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.was_displaced(topic, created_at))
     }
 
-    /// The cursor after which the next leader's webhook would go on.
+    /// The cursor after which the next leader's webhook would resume.
     pub(crate) fn webhook_cursor(&self) -> Option<Cursor> {
         self.inner.consensus.replica().read(Machine::webhook_cursor)
     }
 
-    /// The position of [`Self::webhook_cursor`], which holds in any epoch.
+    /// The position of [`Self::webhook_cursor`], regardless of its epoch.
     pub(crate) fn webhook_position(&self) -> Position {
         self.webhook_cursor().map_or(Position::ZERO, |cursor| cursor.position)
     }
 
-    /// The cursor after which the webhook goes on. A cluster's first one starts with the selected messages since a time.
+    /// The cursor after which the webhook resumes. If the cluster has none yet, this saves a cursor before the first
+    /// selected message published at `since` or later.
     pub(crate) async fn webhook_start(
         &self,
         selection: &Selection,
@@ -163,6 +168,7 @@ impl Node {
         if let Some(cursor) = self.webhook_cursor() {
             return Ok(cursor);
         }
+
         let replica = self.inner.consensus.replica();
         let mut survey = Survey::new(Arc::new(selection.clone()), Wanted::Since(since), self.cursor().position);
         let start = loop {
@@ -171,10 +177,11 @@ impl Node {
                 ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.after },
             }
         };
-        self.save_webhook(start, deadline).await.map(|()| start)
+        self.save_webhook(start, deadline).await?;
+        Ok(start)
     }
 
-    /// Has the cluster remember that the webhook needs no message up to a cursor any more, unless it does already.
+    /// Replicates the webhook's cursor, unless the saved cursor has already reached it.
     pub(crate) async fn save_webhook(
         &self,
         Cursor { epoch, position }: Cursor,
