@@ -106,7 +106,7 @@ pub(super) struct StreamMigrations {
     groups: Vec<Arc<Notify>>,
     next_group: AtomicU8,
     /// The groups below this number have yet to be told of the latest migration.
-    untold: watch::Sender<u16>,
+    pending_groups: watch::Sender<u16>,
     streams: TaskTracker,
     /// The streams that no rebalancing moves.
     pinned: TaskTracker,
@@ -121,7 +121,7 @@ impl Default for StreamMigrations {
             count: AtomicU32::default(),
             groups: (0..GROUPS).map(|_| Arc::default()).collect(),
             next_group: AtomicU8::default(),
-            untold: watch::Sender::default(),
+            pending_groups: watch::Sender::default(),
             streams: TaskTracker::new(),
             pinned: TaskTracker::new(),
             rebalancing: TaskTracker::new(),
@@ -157,17 +157,19 @@ impl StreamMigrations {
 
         // Notify as many groups at once as fit into `STREAMS_AT_ONCE`. The others are left to `pace`.
         let open = self.streams.len() as u64;
-        let told = |untold: u16| (open * u64::from(GROUPS - untold) / u64::from(GROUPS)).min(streams.count_max());
-        let fits = |untold: &u16| told(*untold) <= u64::from(STREAMS_AT_ONCE);
-        let untold = (0..GROUPS).find(fits).unwrap_or(GROUPS);
+        let notified_streams = |pending_groups: u16| {
+            (open * u64::from(GROUPS - pending_groups) / u64::from(GROUPS)).min(streams.count_max())
+        };
+        let fits = |pending_groups: &u16| notified_streams(*pending_groups) <= u64::from(STREAMS_AT_ONCE);
+        let pending_groups = (0..GROUPS).find(fits).unwrap_or(GROUPS);
 
         let mut latest = self.latest.lock().expect(LOCK);
         *latest = Some(Arc::clone(&migration));
-        self.untold.send_replace(untold);
+        self.pending_groups.send_replace(pending_groups);
         self.count.fetch_add(1, Ordering::Release);
         drop(latest);
 
-        for group in self.groups.iter().skip(untold.into()) {
+        for group in self.groups.iter().skip(pending_groups.into()) {
             group.notify_waiters();
         }
         migration
@@ -185,7 +187,7 @@ impl StreamMigrations {
 
     /// Waits until all groups were notified of the latest migration, and then for `window`.
     pub(super) async fn wait_for_last_window(&self, window: Duration) {
-        let _ = self.untold.subscribe().wait_for(|untold| *untold == 0).await;
+        let _ = self.pending_groups.subscribe().wait_for(|pending_groups| *pending_groups == 0).await;
         sleep(window).await;
     }
 
@@ -193,7 +195,7 @@ impl StreamMigrations {
     pub(super) fn listen(&self) -> MigrationListener {
         let opened = self.generation();
         let group = self.next_group.fetch_add(1, Ordering::Relaxed);
-        let begun = self.told(group);
+        let begun = self.group_notified(group);
         let open = self.streams.token();
         MigrationListener {
             begun,
@@ -207,7 +209,7 @@ impl StreamMigrations {
         }
     }
 
-    fn told(&self, group: u8) -> Pin<Box<OwnedNotified>> {
+    fn group_notified(&self, group: u8) -> Pin<Box<OwnedNotified>> {
         Box::pin(Arc::clone(self.groups.get(usize::from(group)).expect("one for each byte")).notified_owned())
     }
 
@@ -218,8 +220,10 @@ impl StreamMigrations {
         window_max: Duration,
         can_take: impl Fn(Arc<StreamMigration>) -> F,
     ) {
-        let mut changes = self.untold.subscribe();
-        while let Ok(untold) = changes.wait_for(|untold| *untold > 0).await.map(|untold| *untold) {
+        let mut changes = self.pending_groups.subscribe();
+        while let Ok(pending_groups) =
+            changes.wait_for(|pending_groups| *pending_groups > 0).await.map(|pending_groups| *pending_groups)
+        {
             let Some(migration) = self.latest.lock().expect(LOCK).clone() else { return };
             let time_left = window_max.saturating_sub(migration.window + migration.begun.elapsed());
             let turn = async {
@@ -232,11 +236,11 @@ impl StreamMigrations {
                 biased;
                 // Another migration has replaced this one.
                 _ = changes.changed() => continue,
-                _ = timeout(time_left / u32::from(untold), turn) => {}
+                _ = timeout(time_left / u32::from(pending_groups), turn) => {}
             }
 
-            self.untold.send_modify(|untold| *untold = untold.saturating_sub(1));
-            let next_group = usize::from(*self.untold.borrow());
+            self.pending_groups.send_modify(|pending_groups| *pending_groups = pending_groups.saturating_sub(1));
+            let next_group = usize::from(*self.pending_groups.borrow());
             if let Some(group) = self.groups.get(next_group) {
                 group.notify_waiters();
             }
@@ -264,7 +268,7 @@ impl MigrationListener {
     pub(super) async fn begun(&mut self, migrations: &StreamMigrations) {
         self.begun.as_mut().await;
         // Re-armed before the stream checks for the migration, so that none is missed.
-        self.begun = migrations.told(self.group);
+        self.begun = migrations.group_notified(self.group);
     }
 
     /// The latest migration, if this stream hasn't seen it, its group has been notified, and the migration still needs
@@ -275,7 +279,7 @@ impl MigrationListener {
         }
 
         let latest = migrations.latest.lock().expect(LOCK);
-        if u16::from(self.group) < *migrations.untold.borrow() {
+        if u16::from(self.group) < *migrations.pending_groups.borrow() {
             return None;
         }
 
@@ -375,14 +379,14 @@ mod tests {
         let (begun, mut most) = (Instant::now(), 0);
         let streams = async {
             while !waiting.is_empty() {
-                let mut untold = migrations.untold.subscribe();
+                let mut pending_groups = migrations.pending_groups.subscribe();
                 let is_told = |stream: &mut MigrationListener| {
                     stream.take(&migrations).is_some_and(|migration| stream.follow(&migration))
                 };
                 moving.extend(waiting.extract_if(.., is_told));
                 most = most.max(moving.len());
                 let second = begun.elapsed().as_secs();
-                let _ = timeout_at(begun + Duration::from_secs(second + 1), untold.changed()).await;
+                let _ = timeout_at(begun + Duration::from_secs(second + 1), pending_groups.changed()).await;
                 if begun.elapsed().as_secs() > second {
                     moving.truncate(moving.len().saturating_sub(rate));
                 }
@@ -411,8 +415,8 @@ mod tests {
             migrations.begin(vec!["overloaded".to_owned()], Streams::All, WINDOW);
             sleep(3 * PACE_INTERVAL / 2).await;
             migrations.begin(vec!["empty".to_owned()], Streams::All, WINDOW);
-            let (begun, mut untold) = (Instant::now(), migrations.untold.subscribe());
-            untold.changed().await.unwrap();
+            let (begun, mut pending_groups) = (Instant::now(), migrations.pending_groups.subscribe());
+            pending_groups.changed().await.unwrap();
             begun.elapsed()
         };
         tokio::select! {

@@ -16,7 +16,7 @@ const SEARCH_STEPS_MAX: usize = 100;
 /// Checks the existing topics against a policy that was just set. If a topic's settings differ, logs a warning and
 /// returns its text.
 pub(super) async fn report(consensus: &Consensus, pattern: &Pattern, policy: &TopicPolicy) -> Option<String> {
-    let topic = first_topic_unlike(consensus, pattern, policy).await?;
+    let topic = first_differing_topic(consensus, pattern, policy).await?;
     let warning = format!(
         "Existing topics, such as `{topic}`, keep their settings. To update them, run `repl topic set --match {} {}`.",
         shell_quoted(pattern.as_str()),
@@ -26,7 +26,7 @@ pub(super) async fn report(consensus: &Consensus, pattern: &Pattern, policy: &To
     Some(warning)
 }
 
-async fn first_topic_unlike(consensus: &Consensus, pattern: &Pattern, policy: &TopicPolicy) -> Option<TopicName> {
+async fn first_differing_topic(consensus: &Consensus, pattern: &Pattern, policy: &TopicPolicy) -> Option<TopicName> {
     let mut search = Search::new([pattern.clone()]);
     let mut found = None;
     for _ in 0..SEARCH_STEPS_MAX {

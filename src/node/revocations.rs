@@ -16,7 +16,7 @@ use crate::state::log::Command;
 use crate::state::{Machine, Revocation};
 
 /// How long before the end of a second the revocation of a subject is sent to the leader.
-const LEAD: Duration = Duration::from_millis(100);
+const LEAD_TIME: Duration = Duration::from_millis(100);
 
 /// How far the issuer's clock may be behind.
 const ISSUER_LAG_MAX: Duration = Duration::from_millis(25);
@@ -53,7 +53,7 @@ impl Node {
         // A separate task completes the revocation even if the client disconnects.
         let revoked = tokio::spawn(async move {
             let now = Timestamp::now();
-            sleep(now.next_second().minus(LEAD).since(now)).await;
+            sleep(now.next_second().minus(LEAD_TIME).since(now)).await;
             node.add_revocation(target, until, Instant::now() + timeout).await
         });
         revoked.await.map_err(|_| WriteError::Unknown { waited: timeout })??;
@@ -67,7 +67,7 @@ impl Node {
     pub(crate) async fn wait_until_new_tokens_are_valid(&self, subject: String) {
         if let Some(Revocation { revoked_at, .. }) = self.revocation(&RevocationTarget::Subject(subject)) {
             let now = Timestamp::now();
-            sleep(revoked_at.min(now.plus(LEAD)).next_second().plus(ISSUER_LAG_MAX).since(now)).await;
+            sleep(revoked_at.min(now.plus(LEAD_TIME)).next_second().plus(ISSUER_LAG_MAX).since(now)).await;
         }
     }
 

@@ -121,7 +121,7 @@ impl TopicDefaults {
     }
 
     /// See [`Machine::missing_topic_has_presence`].
-    pub(super) fn give_presence(&self, machine: &Machine, name: &TopicName) -> bool {
+    pub(super) fn missing_topic_has_presence(&self, machine: &Machine, name: &TopicName) -> bool {
         machine.missing_topic_has_presence(name, self.settings(name), self.on_publish(machine, name).is_some())
     }
 }

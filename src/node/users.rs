@@ -151,7 +151,9 @@ impl Node {
 
         // The topic that the operator named is used only if the message's actual topic can't be found.
         match self.topic_of(position, topic).await.as_ref().or(topic) {
-            Some(topic) => self.inner.consensus.replica().read(|machine| in_topic(machine, topic, position, None)),
+            Some(topic) => {
+                self.inner.consensus.replica().read(|machine| look_up_in_topic(machine, topic, position, None))
+            }
             None => Lookup::TopicForgotten,
         }
     }
@@ -160,10 +162,10 @@ impl Node {
     /// in the `likely` topic, this searches all topics in steps.
     async fn topic_of(&self, position: Position, likely: Option<&TopicName>) -> Option<TopicName> {
         let replica = self.inner.consensus.replica();
-        let has_it = |machine: &Machine, topic: &TopicName| machine.published_at(topic, position).is_some();
+        let has_message = |machine: &Machine, topic: &TopicName| machine.published_at(topic, position).is_some();
         let mut found = replica.read(|machine| {
             let guess =
-                || TopicName::hub_topics().into_iter().chain(likely.cloned()).find(|topic| has_it(machine, topic));
+                || TopicName::hub_topics().into_iter().chain(likely.cloned()).find(|topic| has_message(machine, topic));
             machine.topic_of_recent(position).or_else(guess)
         });
 
@@ -171,7 +173,7 @@ impl Node {
         while found.is_none() && !search.is_done() {
             replica.read(|machine| {
                 search.step(machine, |topic| {
-                    if !has_it(machine, topic) {
+                    if !has_message(machine, topic) {
                         return ControlFlow::Continue(());
                     }
                     found = Some(topic.clone());
@@ -202,7 +204,7 @@ fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Positi
     };
     match (last_of(topic), machine.loss(topic, Position::ZERO)) {
         (Some(position), _) => {
-            (in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))), position)
+            (look_up_in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))), position)
         }
         (None, Some(Missed::Evicted { up_to } | Missed::Deleted { up_to })) => {
             (Lookup::DeletedTopic(topic.clone()), up_to)
@@ -212,7 +214,7 @@ fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Positi
     }
 }
 
-fn in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: Option<Premise>) -> Lookup {
+fn look_up_in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: Option<Premise>) -> Lookup {
     let time = machine.published_at(topic, position);
     let loss = machine.loss(topic, position);
     let not_before = match (time, loss) {

@@ -36,7 +36,7 @@ impl PresenceExpiry {
     pub(in crate::node) async fn run(self: Arc<Self>, presence: LocalPresence, tasks: Supervisor) {
         let Writer { consensus, settings, .. } = &*self.writer;
         self.observer.wait_for(|cluster| cluster.local.has_started_serving).await;
-        let back_by = self.back_after_start().await;
+        let reconnect_by = self.reconnect_deadline_after_start().await;
 
         let mut removal: Option<JoinHandle<()>> = None;
         let mut with_members = Vec::new();
@@ -49,7 +49,8 @@ impl PresenceExpiry {
             let (kept_until, expired_by) = {
                 let mut grace = self.grace.lock();
                 let long = long_return_time(settings.keep_alive);
-                let grace = grace.get_or_insert_with(|| Grace::new(&cluster, settings.presence_grace, long, back_by));
+                let grace =
+                    grace.get_or_insert_with(|| Grace::new(&cluster, settings.presence_grace, long, reconnect_by));
                 (grace.step(&cluster, &with_members), grace.expired_by())
             };
             if let Some(until) = kept_until {
@@ -69,7 +70,7 @@ impl PresenceExpiry {
 
     /// The time by which clients that were disconnected at this node's startup can have reconnected. It assumes a power
     /// cut or an outage of the whole cluster, unless a leader that kept running reports otherwise.
-    pub(super) async fn back_after_start(&self) -> Instant {
+    pub(super) async fn reconnect_deadline_after_start(&self) -> Instant {
         if self.writer.consensus.replica().read(Machine::member_count) == 0 {
             return Instant::now();
         }
@@ -80,11 +81,12 @@ impl PresenceExpiry {
         let _ = timeout(DOWN_AFTER, answered).await;
 
         let cluster = self.observer.state();
-        let told = cluster.leader().and_then(|leader| leader.report.as_ref()?.return_times.get(&cluster.node.get()));
-        cluster.now + told.copied().unwrap_or_else(|| long_return_time(self.writer.settings.keep_alive))
+        let reported =
+            cluster.leader().and_then(|leader| leader.report.as_ref()?.return_times.get(&cluster.node.get()));
+        cluster.now + reported.copied().unwrap_or_else(|| long_return_time(self.writer.settings.keep_alive))
     }
 
-    /// The reconnect times that the other nodes need for [`Self::back_after_start`], by node id.
+    /// The reconnect times that the other nodes need for [`Self::reconnect_deadline_after_start`], by node id.
     pub(in crate::node) fn return_times_after_restart(&self) -> BTreeMap<u64, Duration> {
         self.grace.lock().iter().flat_map(Grace::after_restart).map(|(id, time)| (id.get(), time)).collect()
     }
@@ -94,7 +96,7 @@ impl PresenceExpiry {
     async fn remove_members_of(self: Arc<Self>, node: NodeId) {
         // Members are removed in batches, because one entry for a million members would stall every node for seconds.
         let mut earlier = 0;
-        while let Some(left) = self.batch_of_many_members(node) {
+        while let Some(left) = self.next_removal_batch(node) {
             let command = Command::UpdatePresence { node, joined: Vec::new(), left };
             if self.writer.write(&command, Instant::now() + WRITE_TIMEOUT).await.is_err() || !self.is_overdue(node) {
                 return;
@@ -111,7 +113,7 @@ impl PresenceExpiry {
     }
 
     /// One batch of the members that are listed for a node, or `None` if they all fit into a single batch.
-    fn batch_of_many_members(&self, node: NodeId) -> Option<Vec<Membership>> {
+    fn next_removal_batch(&self, node: NodeId) -> Option<Vec<Membership>> {
         self.writer.consensus.replica().read(|machine| {
             let mut listed = machine.presence_entries(node).map(|(topic, user)| (topic.clone(), user.clone()));
             let batch = listed.by_ref().take(BATCH_MAX).collect();

@@ -106,7 +106,7 @@ pub(super) struct PresenceGuard {
     topics: Vec<TopicName>,
     grace: Duration,
     /// The earliest time at which the grace period begins.
-    back_by: Instant,
+    reconnect_by: Instant,
 }
 
 /// The desired state of a membership: the member's data, or `None` if they have left.
@@ -129,7 +129,7 @@ impl LocalPresence {
             members.add_stream((topic.clone(), user.clone()), profile.clone());
         }
         drop(members);
-        PresenceGuard { presence: self.clone(), user, profile, topics, grace, back_by: Instant::now() }
+        PresenceGuard { presence: self.clone(), user, profile, topics, grace, reconnect_by: Instant::now() }
     }
 
     /// Lets the next reports remove the members whose grace period has ended by `expired_by`. With `None`, nobody
@@ -154,21 +154,21 @@ impl PresenceGuard {
     /// Delays the grace period of a stream that the node will close at `end`, until its client has had time to
     /// reconnect.
     pub(super) fn await_return_from(&mut self, end: Instant) {
-        self.back_by = end + RETURN_SHORT;
+        self.reconnect_by = end + RETURN_SHORT;
     }
 
     /// Keeps the grace period from beginning before `time`.
     pub(super) fn await_return_by(&mut self, time: Instant) {
-        self.back_by = self.back_by.max(time);
+        self.reconnect_by = self.reconnect_by.max(time);
     }
 }
 
 impl Drop for PresenceGuard {
     fn drop(&mut self) {
-        let expires = Instant::now().max(self.back_by) + self.grace;
+        let expires = Instant::now().max(self.reconnect_by) + self.grace;
         let mut members = self.presence.lock();
         for topic in self.topics.drain(..) {
-            members.remove_stream((topic, self.user.clone()), &self.profile, self.back_by, expires);
+            members.remove_stream((topic, self.user.clone()), &self.profile, self.reconnect_by, expires);
         }
     }
 }
@@ -204,13 +204,13 @@ impl LocalMembers {
         self.changed.insert(membership);
     }
 
-    fn remove_stream(&mut self, membership: Membership, profile: &Profile, back_by: Instant, expires: Instant) {
+    fn remove_stream(&mut self, membership: Membership, profile: &Profile, reconnect_by: Instant, expires: Instant) {
         let Some(member) = self.members.get_mut(&membership) else { return };
         if let Some(at) = member.streams.iter().position(|stream| stream == profile) {
             member.streams.remove(at);
         }
         if *profile == member.shown {
-            member.shown_until = Some(back_by);
+            member.shown_until = Some(reconnect_by);
         }
 
         if !member.streams.is_empty() {
@@ -325,7 +325,7 @@ impl Node {
                 .inner
                 .consensus
                 .replica()
-                .read(|machine| self.inner.settings.new_topics.give_presence(machine, topic))
+                .read(|machine| self.inner.settings.new_topics.missing_topic_has_presence(machine, topic))
     }
 
     /// Whether a topic has no presence, or would be created without it by a publish.
@@ -333,7 +333,8 @@ impl Node {
         match self.topic_info(topic) {
             Some(topic) => !topic.settings.presence,
             None => {
-                let gets_presence = |machine: &Machine| self.inner.settings.new_topics.give_presence(machine, topic);
+                let gets_presence =
+                    |machine: &Machine| self.inner.settings.new_topics.missing_topic_has_presence(machine, topic);
                 self.creates_topic(topic) && !self.inner.consensus.replica().read(gets_presence)
             }
         }

@@ -74,11 +74,12 @@ impl PresenceReporter {
                     }
                 }
                 Some(_) | None => {
-                    let back_by = if compared.is_none() { self.expiry.back_after_start().await } else { now };
+                    let reconnect_by =
+                        if compared.is_none() { self.expiry.reconnect_deadline_after_start().await } else { now };
                     let members = u32::try_from(presence.lock().members.len()).unwrap_or(u32::MAX);
                     compared = Some((resets, now + COMPARE_INTERVAL.max(COMPARE_INTERVAL_PER_MEMBER * members)));
                     self.find_unlisted_members(with_data, &mut ticks).await;
-                    self.find_absent_members(back_by, &mut ticks).await;
+                    self.find_absent_members(reconnect_by, &mut ticks).await;
                 }
             }
 
@@ -137,7 +138,7 @@ impl PresenceReporter {
     }
 
     /// Begins the grace period of the members that the state lists for this node, but that are unknown locally.
-    async fn find_absent_members(&self, back_by: Instant, ticks: &mut Interval) {
+    async fn find_absent_members(&self, reconnect_by: Instant, ticks: &mut Interval) {
         let consensus = &self.consensus;
         let mut row = 0;
         loop {
@@ -148,7 +149,7 @@ impl PresenceReporter {
 
             let Some(next) = rows.last() else { return };
             row = *next;
-            let expires = back_by.max(Instant::now()) + self.settings.presence_grace;
+            let expires = reconnect_by.max(Instant::now()) + self.settings.presence_grace;
             self.presence.lock().add_absent(listed, expires);
             self.between_steps(ticks).await;
         }

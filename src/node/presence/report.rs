@@ -59,7 +59,7 @@ impl PresenceReporter {
         let node = self.consensus.node();
         let replica = self.consensus.replica();
         let Report { joined, joined_missing, left, admission } =
-            replica.read(|machine| self.not_in_state(machine, changes));
+            replica.read(|machine| self.unreplicated_changes(machine, changes));
         admission.log_refusals();
 
         let mut skipped = 0;
@@ -73,7 +73,7 @@ impl PresenceReporter {
         Ok(skipped)
     }
 
-    fn not_in_state(&self, machine: &Machine, changes: &[Change]) -> Report {
+    fn unreplicated_changes(&self, machine: &Machine, changes: &[Change]) -> Report {
         let mut report = Report::default();
         for ((topic, user), data) in changes {
             let known = machine.presence_entry(topic, user, self.consensus.node());
@@ -82,7 +82,10 @@ impl PresenceReporter {
                     let (has_presence, joined) = if machine.has_topic(topic) {
                         (machine.has_presence(topic), &mut report.joined)
                     } else {
-                        (self.settings.new_topics.give_presence(machine, topic), &mut report.joined_missing)
+                        (
+                            self.settings.new_topics.missing_topic_has_presence(machine, topic),
+                            &mut report.joined_missing,
+                        )
                     };
                     if has_presence && report.admission.admits(machine, topic, user) {
                         joined.push(PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() });

@@ -80,7 +80,7 @@ impl Stream {
                 // A single node skips the damage. In a cluster, the stream ends instead, and the client resumes on
                 // another node, or here after the repair.
                 Err(error) if error.is_damage() && self.node.is_alone() => {
-                    return Box::pin(self.pass_damage(gap_reason)).await;
+                    return Box::pin(self.skip_damage(gap_reason)).await;
                 }
                 loaded => loaded?,
             };
@@ -108,7 +108,7 @@ impl Stream {
 
     /// Sends the next page up to its first damaged message. If the page begins with damaged messages, reports them as a
     /// gap instead.
-    async fn pass_damage(&mut self, gap_reason: GapReason) -> Result<(), ReadError> {
+    async fn skip_damage(&mut self, gap_reason: GapReason) -> Result<(), ReadError> {
         let node = self.node.clone();
         let replica = node.inner.consensus.replica();
         let (sources, gaps) = replica.read(|machine| self.replay().plan_page(machine));
@@ -121,12 +121,12 @@ impl Stream {
 
         self.announce_gaps(gap_reason, gaps, false, first);
         if let Some(last) = messages.last().map(|message| message.position) {
-            self.replay().pass(last);
+            self.replay().drain_up_to(last);
             let page = self.encode_page(&messages);
             self.push_page(page);
             self.position = last;
         } else if let Some(last) = last_lost {
-            let topics: Vec<_> = self.replay().pass(last).into_iter().collect();
+            let topics: Vec<_> = self.replay().drain_up_to(last).into_iter().collect();
             self.announce_gap(self.cursor(), GapReason::Retention, &topics, last.next());
             self.position = last;
         }
@@ -184,7 +184,7 @@ impl Replay {
     }
 
     /// Takes the messages up to a position out of the backlog. Returns their topics.
-    fn pass(&mut self, last: Position) -> BTreeSet<TopicName> {
+    fn drain_up_to(&mut self, last: Position) -> BTreeSet<TopicName> {
         let covered = self.backlog.partition_point(|message| message.position <= last);
         self.backlog.drain(..covered).map(|message| message.topic).collect()
     }

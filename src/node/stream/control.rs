@@ -118,7 +118,7 @@ impl Stream {
 
     /// On an idle stream, sends an SSE comment, or the new cursor if there were messages in other topics.
     pub(super) fn keep_alive(&mut self) {
-        self.cut_if_never_begun();
+        self.cut_if_topic_never_created();
         if self.heartbeat_due() <= Instant::now() {
             let resume_at = match self.phase {
                 Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),

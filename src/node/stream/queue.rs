@@ -44,11 +44,11 @@ impl Queue {
         let first = match self.0.pop_front()? {
             Item::Chunk(chunk) => chunk,
             Item::List(mut list) => {
-                let piece = list.next_piece();
+                let chunk = list.next_chunk();
                 if !list.is_empty() {
                     self.0.push_front(Item::List(list));
                 }
-                return piece;
+                return chunk;
             }
         };
         if !matches!(self.0.front(), Some(Item::Chunk(_))) {

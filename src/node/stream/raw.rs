@@ -66,7 +66,7 @@ impl Stream {
         self.raw()?.topic_due
     }
 
-    pub(super) fn cut_if_never_begun(&mut self) {
+    pub(super) fn cut_if_topic_never_created(&mut self) {
         if let Kind::Raw(raw) = &mut self.kind
             && raw.topic_due.take_if(|due| *due <= Instant::now()).is_some()
             && self.selection.topics.iter().all(|topic| !self.node.knows_topic(topic))

@@ -1,7 +1,7 @@
 //! The member list of a large room, which is encoded once for each version and shared by all streams.
 //!
 //! Each slow reader may hold a different version. So a list is cut at places that depend only on its content (content-defined
-//! chunking), and a version shares the pieces that haven't changed with the one before it.
+//! chunking), and a version shares the chunks that haven't changed with the one before it.
 
 use std::collections::HashSet;
 
@@ -13,49 +13,49 @@ use crate::domain::{TopicName, lookup_hash};
 use crate::node::Node;
 use crate::state::{EncodedList, Roster};
 
-/// A list is written in pieces of at most this size, because TLS keeps an encrypted copy of a write until the client has room for it.
-const PIECE_BYTES: usize = 8 * 1024;
+/// A list is written in chunks of at most this size, because TLS keeps an encrypted copy of a write until the client has room for it.
+const CHUNK_BYTES: usize = 8 * 1024;
 
-/// The average size of a section. A change to one member affects only the pieces of their section.
+/// The average size of a section. A change to one member affects only the chunks of their section.
 const SECTION_BYTES: u64 = 16 * 1024;
 
 /// The part of a list's `data:` line that one stream has yet to send.
 #[derive(Debug)]
 pub(super) struct SharedList {
-    /// Marks the pieces as belonging together, so that compressed streams share them too.
+    /// Marks the chunks as belonging together, so that compressed streams share them too.
     topic: TopicName,
-    pieces: EncodedList,
+    chunks: EncodedList,
     sent: usize,
 }
 
 impl SharedList {
     /// The current members of a topic. `None` unless the topic is a large room.
     pub(super) fn of(node: &Node, topic: &TopicName) -> Option<Self> {
-        let (pieces, earlier, roster) = node.inner.consensus.replica().read(|machine| {
-            let pieces = machine.encoded_list(topic)?;
-            let roster = if pieces.get().is_none() { Some(machine.roster(topic, None, usize::MAX)?) } else { None };
-            Some((pieces, machine.last_encoded_list(topic), roster))
+        let (chunks, earlier, roster) = node.inner.consensus.replica().read(|machine| {
+            let chunks = machine.encoded_list(topic)?;
+            let roster = if chunks.get().is_none() { Some(machine.roster(topic, None, usize::MAX)?) } else { None };
+            Some((chunks, machine.last_encoded_list(topic), roster))
         })?;
 
         // Encoding takes milliseconds, so it must not hold the lock of the state.
         if let Some(roster) = roster {
-            pieces.get_or_init(|| encode(topic, &roster, &earlier));
+            chunks.get_or_init(|| encode(topic, &roster, &earlier));
         }
-        Some(Self { topic: TopicName::presence(topic), pieces, sent: 0 })
+        Some(Self { topic: TopicName::presence(topic), chunks, sent: 0 })
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.peek().is_none()
     }
 
-    pub(super) fn next_piece(&mut self) -> Option<Chunk> {
-        let piece = Chunk::from_http_chunk(self.peek()?.clone());
+    pub(super) fn next_chunk(&mut self) -> Option<Chunk> {
+        let chunk = Chunk::from_http_chunk(self.peek()?.clone());
         self.sent += 1;
-        Some(piece.with_topic(Some(self.topic.clone())))
+        Some(chunk.with_topic(Some(self.topic.clone())))
     }
 
     fn peek(&self) -> Option<&Bytes> {
-        self.pieces.get()?.get(self.sent)
+        self.chunks.get()?.get(self.sent)
     }
 }
 
@@ -64,12 +64,12 @@ fn encode(topic: &TopicName, roster: &Roster, earlier: &EncodedList) -> Box<[Byt
     frame::event_data(&Control::roster(topic, roster), &mut data);
 
     let earlier: HashSet<&Bytes> = earlier.get().into_iter().flatten().collect();
-    let share = |piece: &[u8]| {
-        let chunk = Chunk::from(piece);
+    let share = |chunk: &[u8]| {
+        let chunk = Chunk::from(chunk);
         let bytes = chunk.http_chunk_bytes();
         earlier.get(bytes).copied().unwrap_or(bytes).clone()
     };
-    sections(&data).into_iter().flat_map(|section| section.as_bytes().chunks(PIECE_BYTES)).map(share).collect()
+    sections(&data).into_iter().flat_map(|section| section.as_bytes().chunks(CHUNK_BYTES)).map(share).collect()
 }
 
 /// Cuts a list after some of its members, which their hashes select. A cut within a member's data is harmless.

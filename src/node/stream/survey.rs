@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::auth::revocation;
-use super::window::{OWN_TOPICS, Share, Window};
+use super::window::{BASE_TOPICS, Share, Window};
 use super::{Phase, Start, Stream};
 use crate::broker::frame::GapReason;
 use crate::domain::{Cursor, Position};
@@ -19,16 +19,16 @@ pub(super) struct Surveying {
     upto: Position,
     gap_reason: GapReason,
     /// The client's cursor, if it belongs to another history.
-    foreign: Option<Cursor>,
+    foreign_cursor: Option<Cursor>,
     /// The pending request for a share of the window budget, which a large window needs.
-    turn: Option<oneshot::Receiver<Share>>,
+    pending_share: Option<oneshot::Receiver<Share>>,
     share: Option<Share>,
 }
 
 impl Stream {
     /// Enters the stream's first phase. `from` is the position at which its subscription to the broker begins.
     pub(super) fn start(&mut self, start: Start, tail: Option<u64>, from: Position) {
-        let (wanted, foreign) = match (start, tail) {
+        let (wanted, foreign_cursor) = match (start, tail) {
             (Start::Now, None) => {
                 self.registration.record_start(from);
                 return self.go_live();
@@ -53,7 +53,7 @@ impl Stream {
             }
         };
 
-        self.begin_survey(Surveying { foreign, ..self.surveying(wanted, from, GapReason::Retention) });
+        self.begin_survey(Surveying { foreign_cursor, ..self.surveying(wanted, from, GapReason::Retention) });
     }
 
     /// Subscribes to the broker again, and reads the messages before the new subscription from history.
@@ -73,13 +73,17 @@ impl Stream {
         };
 
         self.position = after;
-        let turn = if topics > OWN_TOPICS { Some(self.node.request_share(self.payer, topics, work)) } else { None };
-        self.begin_survey(Surveying { turn, ..self.surveying(Wanted::Rest(after, surveyed), upto, gap_reason) });
+        let pending_share =
+            if topics > BASE_TOPICS { Some(self.node.request_share(self.payer, topics, work)) } else { None };
+        self.begin_survey(Surveying {
+            pending_share,
+            ..self.surveying(Wanted::Rest(after, surveyed), upto, gap_reason)
+        });
     }
 
     fn surveying(&self, wanted: Wanted, upto: Position, gap_reason: GapReason) -> Surveying {
         let survey = Survey::new(Arc::clone(&self.selection), wanted, upto);
-        Surveying { survey, upto, gap_reason, foreign: None, turn: None, share: None }
+        Surveying { survey, upto, gap_reason, foreign_cursor: None, pending_share: None, share: None }
     }
 
     fn begin_survey(&mut self, surveying: Surveying) {
@@ -95,10 +99,10 @@ impl Stream {
         // Keep enough gaps to fill an event even after those that were already reported are removed.
         let gaps_max = usize::from(self.gap_topics_max) + self.replay().announced.len();
         let Phase::Survey(surveying) = &mut self.phase else { return };
-        if let Some(turn) = &mut surveying.turn {
+        if let Some(pending_share) = &mut surveying.pending_share {
             tokio::select! {
-                share = turn => {
-                    surveying.turn = None;
+                share = pending_share => {
+                    surveying.pending_share = None;
                     surveying.share = share.ok();
                 }
                 () = self.timer.as_mut() => self.keep_alive(),
@@ -108,8 +112,8 @@ impl Stream {
             return;
         }
 
-        let Surveying { upto, gap_reason, foreign, .. } = **surveying;
-        let topics_max = surveying.share.as_ref().map_or(OWN_TOPICS, |share| share.topics);
+        let Surveying { upto, gap_reason, foreign_cursor, .. } = **surveying;
+        let topics_max = surveying.share.as_ref().map_or(BASE_TOPICS, |share| share.topics);
         match self.node.inner.consensus.replica().read(|machine| surveying.survey.step(machine)) {
             ControlFlow::Continue(work) => {
                 // A survey with a share was paid for in advance.
@@ -142,7 +146,7 @@ impl Stream {
 
                 self.phase = Phase::History { upto, gap_reason };
                 self.start_after(found.after, upto);
-                self.announce_found(found, upto, gap_reason, foreign);
+                self.announce_found(found, upto, gap_reason, foreign_cursor);
             }
         }
     }
@@ -155,13 +159,13 @@ impl Stream {
         }
     }
 
-    fn announce_found(&mut self, found: Found, upto: Position, gap_reason: GapReason, foreign: Option<Cursor>) {
+    fn announce_found(&mut self, found: Found, upto: Position, gap_reason: GapReason, foreign_cursor: Option<Cursor>) {
         let Found { first, gaps, has_unnamed_gap, truncated, .. } = found;
         let gaps = gaps.into_vec();
         let truncated = truncated.into_vec();
         let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
 
-        if let Some(cursor) = foreign {
+        if let Some(cursor) = foreign_cursor {
             self.announce_gap(cursor, GapReason::Epoch, &[], next);
         } else if self.is_revoked() {
             // A revoked stream reports no gaps. Rewind its cursor, so that the client learns of them when it resumes.

@@ -3,7 +3,7 @@
 //! To send history in order, a stream needs the next message of each topic. Its *window* holds only the topics whose
 //! messages come first. After sending those messages, the stream surveys the topics again. A survey takes as long for a
 //! small window as for a large one, so windows grow with what the client has read: the third window can hold a million
-//! topics. For more than [`OWN_TOPICS`] topics, a stream must queue for a share of the budget.
+//! topics. For more than [`BASE_TOPICS`] topics, a stream must queue for a share of the budget.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -18,7 +18,7 @@ use crate::node::{Node, Payer};
 use crate::state::{MessageRef, Search, Unread};
 
 /// How many topics a window may hold without a share of the budget. They take 64 KiB, like a page of history.
-pub(super) const OWN_TOPICS: usize = 4 * 1024;
+pub(super) const BASE_TOPICS: usize = 4 * 1024;
 
 /// How many topics the large windows of one user may hold together. They take 16 MiB.
 const USER_TOPICS: usize = 1024 * 1024;
@@ -27,13 +27,13 @@ const USER_TOPICS: usize = 1024 * 1024;
 const NODE_TOPICS: usize = 4 * USER_TOPICS;
 
 /// A window may hold this many topics for each message that was read from the previous window.
-const GROWTH: usize = 16;
+const GROWTH_FACTOR: usize = 16;
 
 /// How long a stream keeps its share while others wait. That is several times as long as a survey of a million topics.
-const TURN: Duration = Duration::from_secs(5);
+const TIME_SLICE: Duration = Duration::from_secs(5);
 
 /// How often a window whose time slice is over checks whether other streams are waiting.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The topics whose messages a stream sends next. A separate task shrinks the window after its time slice, since the
 /// stream may be stuck in a write.
@@ -73,7 +73,7 @@ impl Window {
         let has_share = share.is_some();
         let contents = Arc::new(Mutex::new(Contents { unread, share, located: 0 }));
         if has_share {
-            node.inner.tasks.spawn("window timeout", end_turn(Arc::downgrade(&contents)));
+            node.inner.tasks.spawn("window timeout", release_when_contended(Arc::downgrade(&contents)));
         }
         Self(contents)
     }
@@ -96,23 +96,23 @@ impl Window {
     pub(super) fn into_next(self) -> Option<(Position, usize)> {
         let contents = self.0.lock();
         let rest = contents.unread.left_out()?;
-        let topics = rest.topics.min(GROWTH * contents.located).min(USER_TOPICS);
+        let topics = rest.topics.min(GROWTH_FACTOR * contents.located).min(USER_TOPICS);
         Some((rest.after, topics))
     }
 }
 
 /// Shrinks a window and releases its share once its time slice is over and other streams are waiting.
-async fn end_turn(window: Weak<Mutex<Contents>>) {
-    sleep(TURN).await;
+async fn release_when_contended(window: Weak<Mutex<Contents>>) {
+    sleep(TIME_SLICE).await;
     while let Some(window) = window.upgrade() {
         {
             let mut contents = window.lock();
-            if let Some(_share) = contents.share.take_if(|share| share.is_awaited()) {
-                return contents.unread.keep_first(OWN_TOPICS);
+            if let Some(_share) = contents.share.take_if(|share| share.is_contended()) {
+                return contents.unread.keep_first(BASE_TOPICS);
             }
         }
         drop(window);
-        sleep(LOOK_INTERVAL).await;
+        sleep(CONTENTION_CHECK_INTERVAL).await;
     }
 }
 
@@ -177,7 +177,7 @@ impl Pool {
 }
 
 impl Share {
-    fn is_awaited(&self) -> bool {
+    fn is_contended(&self) -> bool {
         self.permits.iter().any(|(pool, _)| Arc::strong_count(&pool.waiting) > 1)
     }
 }
@@ -199,7 +199,7 @@ mod tests {
         let mut unread = Unread::default();
         (1..=5_000).for_each(|position| unread.push(Position::new(position), TopicName::hub()));
         let contents = Arc::new(Mutex::new(Contents { unread, share, located: 0 }));
-        tokio::spawn(end_turn(Arc::downgrade(&contents)));
+        tokio::spawn(release_when_contended(Arc::downgrade(&contents)));
         Window(contents)
     }
 
@@ -218,13 +218,13 @@ mod tests {
         let (budget, begun) = (WindowBudget::default(), Instant::now());
         let [own, other] = [1, 2].map(|user| stalled(whole_share(&budget, user)));
         let _next = budget.share(Payer(Some(1)), 5_000).await;
-        assert_eq!(begun.elapsed(), TURN);
-        sleep(10 * TURN).await;
-        assert_eq!([&own, &other].map(|window| window.0.lock().unread.next.len()), [OWN_TOPICS, 5_000]);
-        assert_eq!(own.into_next().map(|(after, _)| after.get()), Some(OWN_TOPICS as u64));
+        assert_eq!(begun.elapsed(), TIME_SLICE);
+        sleep(10 * TIME_SLICE).await;
+        assert_eq!([&own, &other].map(|window| window.0.lock().unread.next.len()), [BASE_TOPICS, 5_000]);
+        assert_eq!(own.into_next().map(|(after, _)| after.get()), Some(BASE_TOPICS as u64));
 
         let _services = [(); 2].map(|()| budget.share(Payer(None), USER_TOPICS).now_or_never());
         budget.share(Payer(None), USER_TOPICS).await;
-        assert_eq!(other.0.lock().unread.next.len(), OWN_TOPICS);
+        assert_eq!(other.0.lock().unread.next.len(), BASE_TOPICS);
     }
 }
