@@ -5,6 +5,7 @@
 //!
 //! Logging never blocks. Lines that can't be written are lost, and counted.
 
+mod sources;
 mod writer;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -24,6 +25,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter}
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use self::sources::WithSources;
 use self::writer::LogWriter;
 use crate::config::LogFormat;
 use crate::trace;
@@ -101,7 +103,7 @@ fn json(
     filter: EnvFilter,
     writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
 ) -> impl Subscriber + Send + Sync {
-    let format = Format::default().json().flatten_event(true).with_span_list(false);
+    let format = WithSources(Format::default().json().flatten_event(true).with_span_list(false));
     let format = Traced { format, end: "}\n", before: r#","trace_id":""#, after: "\"}\n" };
     let builder = tracing_subscriber::fmt().json().event_format(format);
     builder.with_env_filter(filter).with_writer(writer).finish()
@@ -209,6 +211,18 @@ mod tests {
         assert_eq!(lines[0]["node"], 3);
         assert_eq!(lines[0]["level"], "INFO");
         assert_eq!(lines[0]["target"], "repl::logging::tests");
+    }
+
+    #[test]
+    fn a_json_line_contains_the_causes_of_an_error() {
+        #[derive(Debug, Error)]
+        #[error("{0}")]
+        struct Failure(&'static str, #[source] Box<dyn std::error::Error>);
+
+        let error = Failure("can't join", Box::new(Failure("can't connect", "\"node1\" is unknown".into())));
+        let lines = logged("info", || info!(error = &error as &dyn std::error::Error, "retrying"));
+        assert_eq!(lines[0]["error"], "can't join");
+        assert_eq!(lines[0]["error.sources"], serde_json::json!(["can't connect", "\"node1\" is unknown"]));
     }
 
     /// Logs a line in a request. Returns the id of its trace.
