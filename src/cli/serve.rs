@@ -54,9 +54,11 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
 
 /// A node outlives its terminal if it runs in the background or logs elsewhere, since it may then be meant as a service.
 async fn signal_or_hangup(signal: impl Future<Output = ()>) {
+    // A script has no job control: its `&` leaves the node in the foreground process group, and only redirects the input.
+    let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
     tokio::select! {
         () = signal => {}
-        Some(Job::Foreground) = hangup::wait(), if io::stderr().is_terminal() => {}
+        Some(Job::Foreground) = hangup::wait(), if is_interactive => {}
     }
 }
 

@@ -77,3 +77,24 @@ async fn closing_the_terminal_stops_a_node_and_a_development_cluster_unless_they
         wait_until_ready(nohup_port).await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs setsid"]
+async fn a_node_that_a_script_starts_in_the_background_outlives_the_terminal() {
+    let (port, _reservation) = reserve_ports();
+    let directory = tempfile::tempdir().expect("a directory");
+    // The script stays, so that it can stop its node at the end.
+    let script = format!(r#"trap "" HUP; trap "kill \$!; wait" TERM; "$0" --listen 127.0.0.1:{port} & wait"#);
+    let (_script, terminal) = Session::start(directory.path(), &format!("sh -c '{script}' \"$0\""));
+    wait_until_ready(port).await;
+    drop(terminal);
+
+    // By the time that this node has noticed its own hangup, the first node has had longer to notice.
+    let command = format!("\"$0\" --data-dir foreground --listen 127.0.0.1:{}", port + 10);
+    let (mut foreground, terminal) = Session::start(directory.path(), &command);
+    wait_until_ready(port + 10).await;
+    drop(terminal);
+    wait_until("the process exits", async || foreground.0.try_wait().expect("a process")).await;
+
+    wait_until_ready(port).await;
+}
