@@ -55,6 +55,7 @@ use uuid::Uuid;
 pub use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
 pub use self::codec::CodecError;
+pub(crate) use self::disk::backup_origin::BackupOrigin;
 pub use self::disk::checkpoint::CheckpointOptions;
 pub(crate) use self::disk::erasure::{Erasure, Obstacle};
 use self::disk::exports::SnapshotExports;
@@ -463,12 +464,12 @@ impl Consensus {
             return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
         }
 
-        Ok(disk::exports::export(replica).await?.1)
+        Ok(disk::exports::export(replica, Some(self.cluster())).await?.1)
     }
 
     /// Exports the intact data after [`Self::export`] has found damage, and lists what was left out.
     pub(crate) async fn export_intact(&self) -> Result<(VirtualExport, Vec<LeftOut>), SnapshotError> {
-        Ok(disk::exports::export_intact(&self.inner.replica).await?)
+        Ok(disk::exports::export_intact(&self.inner.replica, self.cluster()).await?)
     }
 
     /// Takes a checkpoint unless the store already includes the applied entry `min_id`. The checkpoint goes through

@@ -116,8 +116,8 @@ pub use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
+pub(crate) use crate::consensus::{BackupOrigin, Erasure, Loss, MajorityCopy};
 use crate::consensus::{Consensus, Leadership, Progress};
-pub(crate) use crate::consensus::{Erasure, Loss, MajorityCopy};
 pub use crate::control::NodeState;
 pub(crate) use crate::control::capacity::NoRoom;
 pub use crate::control::readiness::NotReady;

@@ -54,12 +54,12 @@ use crate::http::{self, Api};
 use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
 // `Expelled` is the reason why the cluster rejects a node.
 pub(crate) use crate::node::remedy::Remedy;
+pub(crate) use crate::node::{BackupOrigin, Loss, RecoveredCluster, RecoveryPlan, restore_stream};
 #[doc(inline)]
 pub use crate::node::{
     BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,
     restore_backup,
 };
-pub(crate) use crate::node::{Loss, RecoveredCluster, RecoveryPlan, restore_stream};
 use crate::peer;
 use crate::platform;
 use crate::rpc::{Secret, SecretError};

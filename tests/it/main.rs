@@ -12,6 +12,7 @@ mod access;
 mod administration;
 mod answers;
 mod backend_commands;
+mod backup_files;
 mod balance;
 mod bootstrap;
 #[path = "../../src/tls/tests/ca.rs"]

@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::info;
+use uuid::Uuid;
 
-use super::repair;
 use super::replica::Replica;
 use super::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, SnapshotError};
+use super::{backup_origin, repair};
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotChunk, SnapshotOffer};
 use crate::consensus::types::{LogId, SnapshotMeta};
 use crate::state::eviction::LeftOut;
@@ -168,7 +169,7 @@ impl SnapshotExports {
             return Ok(newest.offer.clone());
         }
 
-        let (meta, content) = export(replica).await?;
+        let (meta, content) = export(replica, None).await?;
         let last = meta.last_log_id.ok_or(SnapshotError::NoOffer)?;
         info!(entry = last.index, bytes = content.bytes(), "exported a snapshot");
 
@@ -226,13 +227,17 @@ impl SnapshotExports {
 const NOT_POISONED: &str = "nothing panics under these locks";
 
 /// Exports the last checkpoint. The export doesn't block later checkpoints.
-pub(in crate::consensus) async fn export(replica: &Replica) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
+/// A backup names its `cluster`, and a snapshot doesn't.
+pub(in crate::consensus) async fn export(
+    replica: &Replica,
+    cluster: Option<Uuid>,
+) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
     let attempt = || async {
         if let Some(damage) = replica.damage() {
             return Err(damage);
         }
 
-        let (meta, rows) = freeze(replica).await?;
+        let (meta, rows) = freeze(replica, cluster).await?;
         Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
     };
     retry_after_repair(replica, attempt).await
@@ -241,9 +246,10 @@ pub(in crate::consensus) async fn export(replica: &Replica) -> Result<(SnapshotM
 /// Like [`export`], but omits damaged records, and all earlier records of the same kind in their topics.
 pub(in crate::consensus) async fn export_intact(
     replica: &Replica,
+    cluster: Uuid,
 ) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
     let attempt = || async {
-        let (_, mut rows) = freeze(replica).await?;
+        let (_, mut rows) = freeze(replica, Some(cluster)).await?;
         let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
         task::spawn_blocking(export).await.expect("an export never panics")
     };
@@ -261,12 +267,17 @@ where
     }
 }
 
-async fn freeze(replica: &Replica) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
+async fn freeze(replica: &Replica, cluster: Option<Uuid>) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
     // No checkpoint may change the rows between reading the metadata and freezing them.
     let _lock = replica.lock_store().await;
-    let meta = replica.last_checkpoint().into();
+    let metadata = replica.last_checkpoint();
     let store = replica.store();
-    Ok((meta, task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?))
+    let mut rows = task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?;
+
+    if let Some(cluster) = cluster {
+        rows.set_consensus_row(backup_origin::encode_row(&metadata, cluster));
+    }
+    Ok((metadata.into(), rows))
 }
 
 #[cfg(test)]

@@ -59,9 +59,11 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
 }
 
 /// Checks that an exported file is whole, and that a node could start from its rows. Takes bounded memory, unless the file is a pipe.
-pub(super) fn check(file: &Path) -> Result<(Contents, StoreMetadata), SnapshotError> {
+/// `visit` sees each row once.
+pub(super) fn check(file: &Path, mut visit: impl FnMut(&Row)) -> Result<(Contents, StoreMetadata), SnapshotError> {
     let mut metadata_row = None;
-    let mut rows = exported_rows(file)?.inspect(|row| keep_metadata(row, &mut metadata_row)).peekable();
+    let rows = exported_rows(file)?.inspect(|row| row.iter().for_each(&mut visit));
+    let mut rows = rows.inspect(|row| keep_metadata(row, &mut metadata_row)).peekable();
 
     let contents = if file.is_file() {
         Machine::check(rows, || exported_rows(file))

@@ -1,5 +1,6 @@
 //! The persistent state of consensus: the log, the replica and its checkpoints, snapshots, and recovery at startup.
 
+pub(super) mod backup_origin;
 pub(super) mod checkpoint;
 pub(super) mod disk_space;
 pub(super) mod erasure;

@@ -21,7 +21,7 @@ use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, NodeKind, RaftEntry, RaftNode, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp};
 use crate::state::{self, Contents, Salvage};
-use crate::storage::{Log, LogError, Store, StoreError};
+use crate::storage::{Log, LogError, Row, Store, StoreError};
 
 /// No new cluster could be made.
 #[derive(Debug, Error)]
@@ -41,6 +41,13 @@ pub enum NewClusterError {
     /// The log could not be written, or is of another version.
     #[error("can't read or write the log")]
     Io(#[from] io::Error),
+}
+
+impl NewClusterError {
+    /// Whether the file is truncated, damaged or no backup at all, so that no release can restore it.
+    pub(crate) fn is_invalid_backup(&self) -> bool {
+        matches!(self, Self::Rows(SnapshotError::Store(StoreError::BadExport { .. })))
+    }
 }
 
 impl From<StoreError> for NewClusterError {
@@ -77,11 +84,15 @@ pub struct RecoveryPoint {
 /// # Errors
 /// The file is damaged, truncated, not a backup, or of another version.
 pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
-    Ok(check(backup)?.0)
+    Ok(check(backup, |_| {})?.0)
 }
 
-fn check(backup: &Path) -> Result<(BackupSummary, StoreMetadata, LogId), NewClusterError> {
-    let (Contents { applied: entry, position, time, topics, messages }, checkpoint_meta) = loading::check(backup)?;
+pub(super) fn check(
+    backup: &Path,
+    visit: impl FnMut(&Row),
+) -> Result<(BackupSummary, StoreMetadata, LogId), NewClusterError> {
+    let (Contents { applied: entry, position, time, topics, messages }, checkpoint_meta) =
+        loading::check(backup, visit)?;
     let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
     Ok((BackupSummary { entry, position, time, topics, messages }, checkpoint_meta, applied))
 }
@@ -92,7 +103,7 @@ fn check(backup: &Path) -> Result<(BackupSummary, StoreMetadata, LogId), NewClus
 /// # Errors
 /// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
-    let (summary, checkpoint_meta, applied) = check(backup)?;
+    let (summary, checkpoint_meta, applied) = check(backup, |_| {})?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
 
     Store::open(state_dir)?.import(backup)?;

@@ -110,8 +110,8 @@ pub(in crate::consensus) struct Received {
 impl Received {
     /// Verifies and stages a snapshot file, and then deletes the file. Does blocking I/O.
     pub(super) fn read(store: &Store, file: &Path) -> Result<Self, SnapshotError> {
-        let received =
-            loading::check(file).and_then(|(_, metadata)| Ok(Self { import: store.begin_import(file)?, metadata }));
+        let received = loading::check(file, |_| {})
+            .and_then(|(_, metadata)| Ok(Self { import: store.begin_import(file)?, metadata }));
         // Delete the file either way: if it is damaged, the next attempt must not resume it.
         std::fs::remove_file(file)?;
         received

@@ -373,6 +373,10 @@ pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLif
     Ok((row, lifetime, TopicAdditions { writer_seq, ..added }))
 }
 
+pub(crate) fn topic_created_at(row: &[u8]) -> Result<Timestamp, CodecError> {
+    decode_topic(row).map(|(topic, ..)| topic.created_at)
+}
+
 impl Serialize for PolicyRow {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let first = (&self.pattern, Policy7::of(&self.policy));

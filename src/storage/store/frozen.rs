@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use super::contents::Contents;
 use super::export::{self, Block, Export, Trailer};
@@ -14,7 +15,7 @@ use super::segments::RowRef;
 use super::trim::EvictionBoundaries;
 use super::{Store, StoreError, bulk, layout};
 use crate::state::eviction::{self, LeftOut};
-use crate::state::rows::TOPIC_ROWS;
+use crate::state::rows::{RESERVED_CONSENSUS, TOPIC_ROWS};
 use crate::storage::durable::write_atomically;
 
 /// How much of an export is written at once.
@@ -73,6 +74,11 @@ impl Store {
 }
 
 impl FrozenRows {
+    /// Replaces the row of Raft's metadata in the export. The store doesn't change.
+    pub(crate) fn set_consensus_row(&mut self, value: Vec<u8>) {
+        Arc::make_mut(&mut self.contents.in_sled).insert(vec![RESERVED_CONSENSUS], value.into());
+    }
+
     /// Excludes damaged rows from the export, by treating each topic's messages as evicted up to its last unreadable
     /// one. Idempotency keys are handled in the same way. This reads all rows.
     ///

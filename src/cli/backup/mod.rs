@@ -1,5 +1,7 @@
 //! `repl backup`: saves the data of a cluster to a file, and restores it.
 
+mod replace;
+
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
@@ -10,6 +12,7 @@ use anyhow::{Context, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
+use self::replace::{IfNewer, NewBackup};
 use super::admin::{Admin, BackupReport, SAVING};
 use super::arguments::{command_group, switch};
 use super::exit::UsageError;
@@ -19,7 +22,7 @@ use super::start_hint::start_command;
 use super::{EnvVars, command, exit, report};
 use crate::config::Config;
 use crate::platform::SyncingWriter;
-use crate::server::{self, BackupSummary};
+use crate::server::{self, BackupOrigin, BackupSummary};
 
 const AFTER_HELP: &str = "\
 A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
@@ -41,11 +44,15 @@ pub(super) fn command() -> Command {
             Command::new("save")
                 .about("Save the data of the running node that uses --data-dir")
                 .arg(file("File to write; - for standard output"))
-                .arg(switch("force", "Replace an existing file, once the backup is complete"))
+                .arg(switch(
+                    "force",
+                    "Replace an existing file, once the backup is complete. A backup of another cluster or of a later \
+                     state is kept as FILE.kept-N",
+                ))
                 .arg(switch(
                     "force-stale",
-                    "Like --force, but also replace a file that holds newer data than this backup. With --force \
-                     alone, such a file is kept if the node has no leader",
+                    "Like --force, but also replace a backup of a later state, without keeping it. With --force alone, \
+                     such a file makes the command fail if the node has no leader",
                 )),
         )
         .subcommand(
@@ -69,8 +76,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     }
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
-    let done =
-        |summary: &BackupSummary, report, text| output::choose(matches, &document(summary, report), || text).into();
+    let done = |document: Value, text| output::choose(matches, &document, || text).into();
     let path = file.display();
     match name {
         "save" if file == Path::new("-") => {
@@ -94,9 +100,10 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             bail!(UsageError::new(format!("{path} already exists: choose another name, or use --force to replace it")))
         }
         "save" => {
-            let saved = save(&admin()?, file, matches.get_flag("force-stale"));
-            let (summary, report) = saved.with_context(|| format!("can't write {path}"))?;
-            Ok(done(&summary, Some(report), format!("saved {}\n", describe(&summary))))
+            let if_newer = if matches.get_flag("force-stale") { IfNewer::Replace } else { IfNewer::Keep };
+            let (backup, kept_warning) =
+                save(&admin()?, file, if_newer).with_context(|| format!("can't write {path}"))?;
+            Ok(done(saved_document(&backup, kept_warning.as_deref()), format!("saved {}\n", describe(&backup.summary))))
         }
         "restore" => {
             let progress = Progress::start("restoring");
@@ -108,13 +115,13 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
                 describe(&summary),
                 start_command(matches, &config)
             );
-            Ok(done(&summary, None, text))
+            Ok(done(document(&summary), text))
         }
         _ => {
             let progress = Progress::start("verifying");
             let summary = server::inspect_backup(if file == Path::new("-") { Path::new(STDIN) } else { file })?;
             drop(progress);
-            Ok(done(&summary, None, format!("valid backup: {}\n", describe(&summary))))
+            Ok(done(document(&summary), format!("valid backup: {}\n", describe(&summary))))
         }
     }
 }
@@ -133,7 +140,8 @@ fn restore(file: &Path, data_dir: &Path) -> anyhow::Result<BackupSummary> {
 }
 
 /// Writes to a temporary name first, so that a file with the final name is always complete.
-fn save(admin: &Admin, file: &Path, may_be_stale: bool) -> anyhow::Result<(BackupSummary, BackupReport)> {
+/// Also returns the warning if the existing file was kept.
+fn save(admin: &Admin, file: &Path, if_newer: IfNewer) -> anyhow::Result<(NewBackup, Option<String>)> {
     let mut unfinished = OsString::from(file);
     unfinished.push(".unfinished");
     let unfinished = PathBuf::from(unfinished);
@@ -148,26 +156,26 @@ fn save(admin: &Admin, file: &Path, may_be_stale: bool) -> anyhow::Result<(Backu
         if report.missing_messages > 0 && file.exists() {
             bail!("it may have the messages that this backup lacks, so it is not replaced: choose another name");
         }
-        let _progress = Progress::start("verifying");
-        let summary = server::inspect_backup(&unfinished)?;
-        if report.is_recent == Some(false) && !may_be_stale && is_newer(file, &summary) {
-            bail!("it is newer than this backup, so it is not replaced: choose another name, or use --force-stale");
+
+        let progress = Progress::start("verifying");
+        let (summary, origin) = BackupOrigin::read(&unfinished)?;
+        let backup = NewBackup { summary, origin, report };
+        let kept_warning = backup.protect(file, if_newer)?;
+        drop(progress);
+        if let Some(warning) = &kept_warning {
+            report::notice("backup", warning);
         }
+
         fs::rename(&unfinished, file)?;
         let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         File::open(directory)?.sync_all()?;
-        Ok((summary, report))
+        Ok((backup, kept_warning))
     })();
     if written.is_err() {
         // The first error is the one to report.
         let _ = fs::remove_file(&unfinished);
     }
     written
-}
-
-/// Whether a file is a valid backup of a later state. Time comes first, since the file may be from another cluster.
-fn is_newer(file: &Path, than: &BackupSummary) -> bool {
-    server::inspect_backup(file).is_ok_and(|existing| (existing.time, existing.entry) > (than.time, than.entry))
 }
 
 fn warn_of(BackupReport { missing_messages, is_recent }: BackupReport) {
@@ -198,14 +206,24 @@ fn age_warning(is_recent: Option<bool>) -> Option<&'static str> {
 }
 
 /// `entry` is the last applied Raft index.
-fn document(summary: &BackupSummary, report: Option<BackupReport>) -> Value {
+fn document(summary: &BackupSummary) -> Value {
     let BackupSummary { entry, position, time, topics, messages } = summary;
-    let mut document = json!({
+    json!({
         "topics": topics, "messages": messages, "position": position.get(), "entry": entry.get(), "time": time.to_string(),
-    });
-    if let Some((fields, BackupReport { missing_messages, is_recent })) = document.as_object_mut().zip(report) {
-        fields.extend((missing_messages > 0).then(|| ("missingMessages".to_owned(), missing_messages.into())));
-        fields.extend(age_warning(is_recent).map(|text| ("warning".to_owned(), text.into())));
+    })
+}
+
+fn saved_document(backup: &NewBackup, kept_warning: Option<&str>) -> Value {
+    let BackupReport { missing_messages, is_recent } = backup.report;
+    let warnings: Vec<_> = age_warning(is_recent).into_iter().chain(kept_warning).collect();
+
+    let mut document = document(&backup.summary);
+    let fields = document.as_object_mut().expect("the document is an object");
+    if missing_messages > 0 {
+        fields.insert("missingMessages".to_owned(), missing_messages.into());
+    }
+    if !warnings.is_empty() {
+        fields.insert("warning".to_owned(), warnings.join("; ").into());
     }
     document
 }

@@ -1,0 +1,93 @@
+//! Which cluster a backup comes from.
+//!
+//! A backup has the cluster's id at the end of the row of Raft's metadata. Every release ignores the bytes after that
+//! metadata, so the id needs no new format.
+
+use std::path::Path;
+
+use uuid::Uuid;
+
+use super::new_cluster::{self, BackupSummary, NewClusterError};
+use super::replica::StoreMetadata;
+use crate::consensus::codec;
+use crate::consensus::types::StoredMembership;
+use crate::domain::Timestamp;
+use crate::state::rows;
+
+/// What identifies the cluster of a backup.
+#[derive(Debug)]
+pub(crate) struct BackupOrigin {
+    /// `None` if a release before 0.6.0 wrote the backup.
+    cluster: Option<Uuid>,
+    membership: StoredMembership,
+    oldest_topic_created_at: Option<Timestamp>,
+}
+
+impl BackupOrigin {
+    /// Reads and checks a whole backup. Blocks.
+    pub(crate) fn read(backup: &Path) -> Result<(BackupSummary, Self), NewClusterError> {
+        let mut cluster = None;
+        let mut oldest_topic_created_at = None;
+        let (summary, metadata, _) = new_cluster::check(backup, |(key, value)| {
+            if *key == [rows::RESERVED_CONSENSUS] {
+                cluster = decode_cluster(value);
+            } else if oldest_topic_created_at.is_none() && key.starts_with(&rows::TOPIC_ROWS.start) {
+                oldest_topic_created_at = rows::topic_created_at(value).ok();
+            }
+        })?;
+        Ok((summary, Self { cluster, membership: metadata.membership, oldest_topic_created_at }))
+    }
+
+    /// Whether both backups are known to come from one cluster.
+    pub(crate) fn is_same_cluster(&self, other: &Self) -> bool {
+        if self.cluster.is_some() && other.cluster.is_some() {
+            return self.cluster == other.cluster;
+        }
+
+        // A cluster that starts empty creates its topics anew, and a restore or a recovery appends a new membership.
+        self.oldest_topic_created_at.is_some()
+            && self.oldest_topic_created_at == other.oldest_topic_created_at
+            && self.membership == other.membership
+    }
+}
+
+/// The row of Raft's metadata as a backup has it.
+pub(super) fn encode_row(metadata: &StoreMetadata, cluster: Uuid) -> Vec<u8> {
+    [&codec::encode(metadata)[..], cluster.as_bytes()].concat()
+}
+
+fn decode_cluster(row: &[u8]) -> Option<Uuid> {
+    let (_, rest) = codec::decode_first::<StoreMetadata>(row).ok()?;
+    rest.first_chunk().copied().map(Uuid::from_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::types::{LogId, Membership};
+
+    fn origin(cluster: Option<u128>, membership_entry: u64, created_ms: Option<u64>) -> BackupOrigin {
+        let log_id = LogId { leader_id: 1.into(), index: membership_entry };
+        BackupOrigin {
+            cluster: cluster.map(Uuid::from_u128),
+            membership: StoredMembership::new(Some(log_id), Membership::default()),
+            oldest_topic_created_at: created_ms.map(Timestamp::from_millis),
+        }
+    }
+
+    #[test]
+    fn ids_decide_if_both_backups_have_one() {
+        let old = origin(Some(1), 3, Some(100));
+        assert!(old.is_same_cluster(&origin(Some(1), 9, None)));
+        assert!(!old.is_same_cluster(&origin(Some(2), 3, Some(100))));
+    }
+
+    #[test]
+    fn a_backup_without_an_id_needs_the_same_membership_and_oldest_topic() {
+        let old = origin(None, 3, Some(100));
+        assert!(old.is_same_cluster(&origin(Some(1), 3, Some(100))));
+        assert!(!old.is_same_cluster(&origin(Some(1), 3, Some(200))), "started empty");
+        assert!(!old.is_same_cluster(&origin(Some(1), 9, Some(100))), "restored");
+        assert!(!origin(None, 3, None).is_same_cluster(&origin(None, 3, None)), "no evidence");
+    }
+}
