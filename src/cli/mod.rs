@@ -20,6 +20,7 @@ mod hangup;
 mod health;
 mod outbox;
 mod output;
+mod ownership;
 mod progress;
 mod recover;
 // Commands that connect to a server as clients.

@@ -9,7 +9,7 @@ use super::exit::UsageError;
 use super::output::{self, CommandOutput};
 use super::progress::Progress;
 use super::start_hint::start_command;
-use super::{EnvVars, command, exit, report};
+use super::{EnvVars, command, exit, ownership, report};
 use crate::config::Config;
 use crate::domain::{LogIndex, Timestamp};
 use crate::outbox;
@@ -59,6 +59,8 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     if !matches.get_flag(FORCE) {
         let refusal = || UsageError::new(format!("nothing was changed: recovering needs --{FORCE}"));
         plan.with_context(refusal)?;
+        // Even a plan may create files, such as the ballast.
+        ownership::hand_back("recover", &config.data_dir);
         bail!(refusal());
     }
     let plan = plan?;
@@ -66,6 +68,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         plan.point().unwrap_or(RecoveryPoint { entry: LogIndex::default(), time: Timestamp::default() });
     let losses: Vec<String> = plan.losses().iter().map(describe).collect();
     let RecoveredCluster { id, set_aside } = plan.carry_out()?;
+    ownership::hand_back("recover", &config.data_dir);
 
     let set_aside = set_aside.map(|path| path.display().to_string());
     let handover = outbox::handover(&config.outbox_table, id);

@@ -1,8 +1,9 @@
 //! Each kind of backup in the manual's table, and `repl recover` on damaged directories.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -163,6 +164,31 @@ async fn a_node_that_was_rolled_back_without_a_recovery_names_the_command() {
     }
     node.stop().await;
     assert_eq!(node.log().matches("repl recover --force-new-cluster").count(), 1);
+}
+
+#[tokio::test]
+#[ignore = "needs root, to change owners"]
+async fn a_restore_or_a_recovery_by_root_leaves_all_files_to_the_owner_of_the_directory() {
+    const NOBODY: u32 = 65534;
+    let (mut cluster, _) = with_orders(1).await;
+    let (backup, _) = save_backup(&cluster, 0).await;
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.wipe();
+    fs::create_dir_all(node.data_dir()).expect("created");
+    chown(node.data_dir(), Some(NOBODY), Some(NOBODY)).expect("root may");
+    let files_of_root = || {
+        let found = Command::new("find").arg(node.data_dir()).args(["-user", "root"]).output().expect("it runs");
+        String::from_utf8(found.stdout).expect("UTF-8")
+    };
+
+    let (code, text) = node.run(&["backup", "restore", backup.to_str().expect("UTF-8")]).await;
+    assert_eq!((code, files_of_root().as_str()), (Some(0), ""), "{text}");
+
+    symlink(backup.parent().expect("a directory"), node.data_dir().join("incoming/link")).expect("linked");
+    recover(node).await;
+    assert_eq!(files_of_root(), "");
+    assert_eq!(fs::metadata(backup).expect("a file").uid(), 0, "links are not followed");
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use super::exit::UsageError;
 use super::output::{self, CommandOutput, pluralize};
 use super::progress::Progress;
 use super::start_hint::start_command;
-use super::{EnvVars, command, exit, report};
+use super::{EnvVars, command, exit, ownership, report};
 use crate::config::Config;
 use crate::platform::SyncingWriter;
 use crate::server::{self, BackupOrigin, BackupSummary};
@@ -109,6 +109,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             let progress = Progress::start("restoring");
             let summary = restore(file, &config.data_dir)?;
             drop(progress);
+            ownership::hand_back("backup", &config.data_dir);
             let text = format!(
                 "restored {}\nNow start the node. It is the first one of a new cluster; others join it with empty data \
                  directories.\n\n  {}\n",

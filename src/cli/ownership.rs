@@ -1,0 +1,49 @@
+//! Keeps a data directory usable for the node's user after root has run a command on it.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, openat, statat};
+use rustix::process::geteuid;
+
+use super::report;
+
+/// Gives root's files in a data directory to the owner of that directory, or warns if that fails.
+pub(super) fn hand_back(command: &str, data_dir: &Path) {
+    if !geteuid().is_root() {
+        return;
+    }
+    let handed_back = File::open(data_dir).and_then(|directory| {
+        let owner = directory.metadata()?;
+        if owner.uid() == 0 {
+            return Ok(());
+        }
+        change_owner(&directory, Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid()))
+    });
+    if let Err(error) = handed_back {
+        report::notice(command, &format!("can't give the files in {} to its owner: {error}", data_dir.display()));
+    }
+}
+
+/// Works on descriptors and follows no link, so that the directory's owner can't lead root out of the directory.
+fn change_owner(directory: &File, user: Uid, group: Gid) -> io::Result<()> {
+    for entry in Dir::read_from(directory)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if [c".", c"..", c"lost+found"].contains(&name) {
+            continue;
+        }
+
+        let status = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        if FileType::from_raw_mode(status.st_mode) == FileType::Directory {
+            let child = openat(directory, name, OFlags::DIRECTORY | OFlags::NOFOLLOW, Mode::empty())?;
+            change_owner(&child.into(), user, group)?;
+        }
+        if status.st_uid == 0 {
+            chownat(directory, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+    }
+    Ok(())
+}
