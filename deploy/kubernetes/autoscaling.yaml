@@ -7,8 +7,10 @@
 #
 # The autoscaler reads CPU usage from Metrics Server, and the number of streams from Prometheus Adapter
 # (https://github.com/kubernetes-sigs/prometheus-adapter). If either is missing, it adds pods by the other metric, and never
-# removes one. Let Prometheus scrape the port `metrics` with the labels `namespace` and `pod`, as a PodMonitor does, and add this
-# to the adapter's `rules` (`rules.custom` in its Helm chart):
+# removes one. The adapter's maintainers plan to deprecate it in favour of KEDA, whose Prometheus scaler can read the same metric.
+#
+# Let Prometheus scrape the port `metrics` with the labels `namespace` and `pod`, as a PodMonitor does. Give the PodMonitor
+# `jobLabel: app`, because the alert ReplNodeDown needs job="repl". Add this to the adapter's `rules` (`rules.custom` in its Helm chart):
 #
 #   - seriesQuery: 'repl_http_streams{namespace!="",pod!=""}'
 #     resources: {overrides: {namespace: {resource: namespace}, pod: {resource: pod}}}

@@ -5,6 +5,8 @@
 #   scrape_configs:
 #     - job_name: repl
 #       static_configs: [{targets: ['node1:7377', 'node2:7377', 'node3:7377']}]
+#
+# ReplNodeDown needs this job name. With deploy/kubernetes, a PodMonitor gives it only if you set `jobLabel: app`.
 groups:
   - name: repl
     rules:
