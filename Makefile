@@ -65,8 +65,9 @@ macos: client ## On Linux: check that the program compiles for macOS, and test t
 	$(SELECTED_TEST) --features fallbacks --test it -- --include-ignored $(WITH_FALLBACKS)
 	tests/macos/run
 
-newest: ## Follow the guides and docs/install.md with the newest packages, in place of the locked ones
-	NEWEST=1 $(MAKE) --keep-going test-guides test-packages
+newest: ## Follow the guides and docs/install.md with the newest packages and proxies, in place of the locked ones
+	tests/guides/newest-proxies $(TARGET)/newest-proxies
+	PATH="$(abspath $(TARGET))/newest-proxies/bin:$$PATH" NEWEST=1 $(MAKE) --keep-going test-guides test-browser test-packages
 
 cargo-install: ## Before a release: compile and install the last commit with `cargo install`, and test that program
 	COMPILE=1 $(MAKE) test-packages ARGS=git.test.js
