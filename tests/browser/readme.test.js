@@ -51,10 +51,8 @@ const TOUR = {
 const PAGE = MESSAGES.codeBlocks('In a browser', 'js', 'lines')
 const CLUSTER = Document.of('docs/cluster.md')
 const THREE_NODES = {
-  ...CLUSTER.codeBlocks('Start three nodes', 'sh', 'start', 'status', 'subscribe', 'kill', 'restart'),
-  ...CLUSTER.codeBlocks('On several machines', 'sh', 'secret'),
+  ...CLUSTER.codeBlocks('Start three nodes', 'sh', 'start', 'status'),
   ...CLUSTER.codeBlocks('Look at it and change it', 'sh', 'admin'),
-  ...CLUSTER.codeBlocks('Back up and restore', 'sh', 'backup'),
 }
 const ACCESS = Document.of('docs/access.md')
 const AUTH = {
@@ -67,7 +65,6 @@ const AUTH = {
 const SESSION = Document.of('docs/sessions.md').codeBlocks('Try it', 'sh', 'start', 'publish')
 const TLS = Document.of('docs/security.md').codeBlocks('TLS for clients', 'sh', 'serve', 'request')
 const CONFIGURED = CONFIGURATION.codeBlocks('Check the settings', 'sh', 'commands')
-const TRIAGE = Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'status')
 const PRODUCTION = Document.of('docs/production.md').codeBlocks('Make the keys', 'sh', 'keys')
 const PRESENCE_PAGE = Document.of('docs/presence.md')
 const PRESENCE = {
@@ -102,8 +99,10 @@ const ELSEWHERE = [
   ['docs/reverse-proxy.md', 'Below a path of your site', 'nginx', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'HAProxy', 'haproxy', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'Caddy', 'caddyfile', 'proxies.test.js'],
-  ...['sh', 'js', 'sql', 'yaml', 'diff'].map((language) => ['docs/production.md', undefined, language, 'tests/guides']),
-  ['docs/operations.md', "A message didn't arrive", 'sh', 'tests/it/users.rs'],
+  ...['sh', 'js', 'sql', 'diff'].map((language) => ['docs/production.md', undefined, language, 'tests/guides']),
+  ...['backups', 'monitoring', 'operations', 'upgrading'].map((page) => [`docs/${page}.md`, undefined, 'sh', 'tests/guides']),
+  ['docs/monitoring.md', undefined, 'yaml', 'tests/guides'],
+  ['docs/security.md', 'Rotate the cluster secret', 'sh', 'tests/guides'],
   ['CONTRIBUTING.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['clients/ts/README.md', undefined, 'ts', 'clients/ts/tests/package.test.ts'],
   ['clients/ts/README.md', undefined, 'tsx', 'clients/ts/tests/package.test.ts'],
@@ -333,19 +332,10 @@ test('the commands for a cluster do what their page says', async (t) => {
   }
   await until('three voters', async () => (await members(ports[2], ({role}) => role)) === 'follower,follower,leader')
   await terminal.run(adapt(THREE_NODES.status))
-  const subscriber = shell(t)
-  subscriber.start(adapt(THREE_NODES.subscribe))
-  await until('a stream', () => subscriber.output.includes('repl.ready'))
-
-  await terminal.run(adapt(THREE_NODES.kill))
-  await until('both messages', () => /"value":"before".*"value":"after"/s.test(subscriber.output))
-  assert.match(await terminal.run(adapt(THREE_NODES.restart)), /"value":"before".*"value":"after"/s)
 
   // The status of peers can be up to a second stale.
-  await until('the second to know that the first is back', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
+  await until('the second to see the others', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
   assert.match(await terminal.run(THREE_NODES.admin), /3 of 3 voters are up.*node \d is the leader/s)
-  await terminal.run(THREE_NODES.backup)
-  await terminal.run(THREE_NODES.secret)
 })
 
 test('the commands for tokens do what their page says', async (t) => {
@@ -434,18 +424,6 @@ test('the client in the protocol docs fails over between nodes and misses nothin
     await node.run()
   }
   assert.deepEqual(output.trim().split('\n').filter((line) => !line.startsWith('disconnected')), expected)
-})
-
-test('the troubleshooting commands do what their page says', async (t) => {
-  const port = await freePorts()
-  const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
-  await terminal.run('repl >log 2>&1 &')
-  await until('a node that serves', async () => (await fetch(`http://127.0.0.1:${port}/readyz`).catch(() => undefined))?.ok)
-  await terminal.run('repl config defaults >repl.toml')
-  // Stands in for systemd.
-  await terminal.run('touch repl.toml; systemctl() { :; }; journalctl() { tail -n 50 log; }')
-  const replacements = {7375: port, '/var/lib/repl': 'repl-data', '/etc/repl/repl.toml': 'repl.toml'}
-  assert.match(await terminal.run(substitute(TRIAGE.status, replacements)), /1 of 1 voters.*ready.*can start with these settings/s)
 })
 
 test('the example page shows messages in every window, and comes back after a restart', {skip}, async (t) => {

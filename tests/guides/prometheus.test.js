@@ -9,7 +9,7 @@ import {skipWithout} from '../browser/support/proxy.js'
 import {until} from '../browser/support/until.js'
 import {Workspace} from './support/workspace.js'
 
-const {settings} = Document.of('docs/production.md').codeBlocks('Monitor them', 'yaml', 'settings')
+const {settings} = Document.of('docs/monitoring.md').codeBlocks('Prometheus and Grafana', 'yaml', 'settings')
 const ALERTS = fileURLToPath(new URL('../../deploy/prometheus/alerts.yml', import.meta.url))
 
 const skip = skipWithout('prometheus') || skipWithout('openssl')

@@ -97,13 +97,15 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         pages: &[
             page!("configuration", "Configuration", "docs/configuration.md"),
             page!("production", "Production", "docs/production.md"),
-            page!("cluster", "Cluster", "docs/cluster.md"),
+            page!("cluster", "Add and remove nodes", "docs/cluster.md"),
             page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),
             page!("sizing", "Size and scale", "docs/sizing.md"),
             page!("security", "Security", "docs/security.md"),
-            page!("upgrading", "Upgrading", "docs/upgrading.md"),
+            page!("backups", "Back up and restore", "docs/backups.md"),
+            page!("upgrading", "Restart and upgrade", "docs/upgrading.md"),
+            page!("monitoring", "Monitor", "docs/monitoring.md"),
             page!("console", "The console", "docs/console.md"),
-            page!("operations", "Troubleshooting a cluster", "docs/operations.md"),
+            page!("operations", "Health warnings", "docs/operations.md"),
         ],
     },
     Chapter {

@@ -13,11 +13,13 @@ export class Shell {
   #process
   #commands = 0
 
-  constructor(t, env = {}) {
+  /** @param {string[]} [launcher] A command that starts the shell, such as `unshare`. */
+  constructor(t, env = {}, launcher = []) {
     const dir = (this.dir = mkdtempSync(join(tmpdir(), 'repl-shell-')))
     // Makes curl fail on error responses, and hides its progress.
     writeFileSync(join(dir, '.curlrc'), 'fail-with-body\nsilent\nshow-error\n')
-    this.#process = spawn('bash', ['-e'], {cwd: dir, env: {...process.env, ...env, CURL_HOME: dir}})
+    const [program, ...args] = [...launcher, 'bash', '-e']
+    this.#process = spawn(program, args, {cwd: dir, env: {...process.env, ...env, CURL_HOME: dir}})
     this.#process.stdout.setEncoding('utf8').on('data', (text) => (this.output += text))
     // `run` reports if the shell has exited.
     this.#process.stdin.on('error', () => {})
@@ -31,6 +33,10 @@ export class Shell {
       await closed
       rmSync(dir, {recursive: true})
     })
+  }
+
+  get pid() {
+    return this.#process.pid
   }
 
   /** Starts a long-running command in the background. */

@@ -6,8 +6,8 @@ import test from 'node:test'
 const CHOSEN = process.env.TEST_IN_OWN_NETWORK
 
 /**
- * Declares a test that runs in a network namespace, which has only loopback and these addresses. The test's file is run
- * again there, since a process can't enter one.
+ * Declares a test that runs in a network namespace, which has only loopback and these addresses, and in a mount namespace.
+ * The test's file is run again there, since a process can't enter one.
  *
  * @param {string} name
  * @param {{addresses: string[], skip: string | false}} options
@@ -18,7 +18,7 @@ export function testInOwnNetwork(name, {addresses, skip}, body) {
     test(name, {skip: process.env.NO_NETWORK ?? skip}, () => {
       // With NODE_TEST_CONTEXT, it would report in the binary format of `node --test`.
       const env = {...process.env, NODE_TEST_CONTEXT: undefined, TEST_IN_OWN_NETWORK: name}
-      const command = ['--net', process.execPath, '--test-reporter=tap', process.argv[1]]
+      const command = ['--net', '--mount', process.execPath, '--test-reporter=tap', process.argv[1]]
       const {stdout, stderr} = spawnSync('unshare', command, {env, encoding: 'utf8'})
       assert.ok(stdout.includes('# pass 1\n# fail 0\n'), stdout + stderr)
     })

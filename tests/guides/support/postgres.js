@@ -1,6 +1,6 @@
 import {execFile, execFileSync, spawn} from 'node:child_process'
 import {once} from 'node:events'
-import {chownSync, mkdtempSync, readdirSync, rmSync} from 'node:fs'
+import {appendFileSync, chownSync, mkdtempSync, readdirSync, rmSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import {promisify} from 'node:util'
@@ -23,16 +23,18 @@ export class Postgres {
    * Starts an empty server. It is removed after the test.
    *
    * @param {import('node:test').TestContext} t
+   * @param {string} [host] Where it listens. It accepts clients of the same subnet.
    */
-  static async start(t) {
+  static async start(t, host = '127.0.0.1') {
     const postgres = new Postgres()
     const dir = postgres.#dir
     postgres.port = await freePorts()
     if (OWNER.uid) chownSync(dir, OWNER.uid, OWNER.gid)
     const args = '--username=postgres --auth-local=trust --auth-host=scram-sha-256 --encoding=UTF8 --no-locale --no-sync'
     execFileSync(program('initdb'), [...args.split(' '), dir], {...OWNER, cwd: dir})
+    appendFileSync(join(dir, 'pg_hba.conf'), 'host all all samenet scram-sha-256\n')
 
-    const settings = ['-D', dir, '-k', dir, '-h', '127.0.0.1', '-p', String(postgres.port), '-c', 'fsync=off']
+    const settings = ['-D', dir, '-k', dir, '-h', host, '-p', String(postgres.port), '-c', 'fsync=off']
     const server = spawn(program('postgres'), settings, {...OWNER, cwd: dir, stdio: ['ignore', 'ignore', 'pipe']})
     t.after(async () => {
       if (server.kill('SIGQUIT')) await once(server, 'exit')

@@ -109,7 +109,7 @@ pub(super) fn operations(api: &Value) -> String {
             .to_owned(),
         "Requests may carry a `traceparent` header (W3C Trace Context), and each error response (a *problem*) has the \
          id of its trace in `traceId`. See \
-         [traces](../operations.md#request-tracing-with-opentelemetry)."
+         [traces](../monitoring.md#request-tracing-with-opentelemetry)."
             .to_owned(),
         format!("Any operation may also return {common}."),
     ];
