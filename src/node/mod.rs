@@ -106,7 +106,7 @@ use self::webhook::WebhookState;
 pub(crate) use self::webhook::{Stuck, WebhookLoss, WebhookStatus};
 pub use self::write::Stored;
 use self::write::Writer;
-pub(crate) use self::write::lines::{FeedError, LinesError};
+pub(crate) use self::write::batches::{BatchError, FeedError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::compat::node::*;
 use crate::task::Supervisor;

@@ -140,7 +140,7 @@ impl Relay {
         self.settle(reader, &invalid).await?;
         let mut permit = self.node.outbox_permit().await;
         let (count, deadline) = (rows.len(), self.deadline());
-        let mut lines = self.node.lines(messages, deadline).await?;
+        let mut lines = self.node.batch_items(messages, deadline).await?;
         let held = self.hold.admit(&self.node, &mut lines, deadline).await?;
         let fed = self.node.feed(settled.number, rows, lines, deadline).await;
         self.hold.record_fed(&self.node, &mut permit);

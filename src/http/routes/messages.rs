@@ -26,7 +26,7 @@ use crate::http::publish_admission::{Creation, PublishAdmission};
 use crate::http::refusal::RefusedLines;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
-use crate::node::{LinesError, Stored};
+use crate::node::{BatchError, Stored};
 use crate::state::log::Refusal;
 use crate::state::{BatchItem, ItemRefusal};
 
@@ -147,20 +147,20 @@ async fn store(
         problem.at_line(numbered.get(index).expect("each line has a number").0).with("topic", topic.as_str())
     };
 
-    let lines = app.node.lines(messages, app.write_deadline()).await?;
+    let lines = app.node.batch_items(messages, app.write_deadline()).await?;
     let creation = |index: usize| Creation { index, topic: &lines.get(index).expect("one of the lines").topic };
-    let creations = app.node.creating_lines(&lines).into_iter().map(creation).collect();
+    let creations = app.node.creating_items(&lines).into_iter().map(creation).collect();
     admission.admit_creations(creations).await.map_err(|(at, problem)| at_line(problem, at.index, at.topic))?;
 
     let parts: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();
     let deadline = app.publish_deadline(&parts, age).await?;
     admission.admit_bytes(&parts)?;
 
-    app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
-        LinesError::Refused(index, topic, refusal) => {
+    app.node.publish_items(lines, deadline).await.map_err(|error| match error {
+        BatchError::Refused(index, topic, refusal) => {
             at_line(app.refuse_line(requester, index, refusal), index, &topic)
         }
-        LinesError::Write(error) => error.into(),
+        BatchError::Write(error) => error.into(),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Forwards writes to the leader.
 //!
-//! One hop, one deadline: a node that doesn't lead sends encoded commands over the peer port, many in one call, and knows
-//! afterwards whether they may have been written.
+//! A follower sends encoded commands over the peer port, many in one call. The receiver never forwards them again. If a call
+//! fails, its error says whether the commands may have been written.
 //!
 //! A call that this node has given up may still be in the network, and must not take effect after its retry. The retry goes either
 //! to the leader of a later term, or over a new connection. So a leader accepts a call only in the term for which it was sent, and
@@ -59,7 +59,7 @@ impl Forwarder {
         (Self { batcher, calls }, batching)
     }
 
-    /// The calls in flight to a node. While they are closed, it doesn't count as the leader.
+    /// The calls in flight to a node. While the tracker is closed, nothing is forwarded to that node.
     pub(in crate::node) fn calls_to(&self, node: NodeId) -> TaskTracker {
         self.calls.to(node)
     }
@@ -73,7 +73,12 @@ impl Forwarder {
         let mut span = trace::span(Kind::Client, "forward");
         let trace = span.as_ref().and_then(Span::context_to_propagate);
         let proposed = self.batcher.propose(vec![command.clone()], (deadline, trace)).await;
-        span.iter_mut().filter(|_| proposed.is_err()).for_each(Span::fail);
+        if proposed.is_err()
+            && let Some(span) = &mut span
+        {
+            span.fail();
+        }
+
         let Proposed { index, outcomes } = proposed?;
         Ok(Proposed { index, outcomes: outcomes.into_iter().map(|outcome| command.outcome_of(outcome)).collect() })
     }
@@ -89,19 +94,22 @@ async fn forward(
     let term = consensus.leadership().term;
     let (leader, member) = consensus.leader().ok_or(ProposeError::NotLeader)?;
     if leader == consensus.node() {
-        // It has become the leader in the meantime: the caller retries here.
+        // This node has become the leader in the meantime, so the caller retries locally.
         return Err(ProposeError::NotLeader);
     }
+
     let calls = calls.to(leader);
     let _in_flight = calls.token();
     if calls.is_closed() {
         return Err(ProposeError::NotLeader);
     }
+
     let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Forward);
     let deadline = contexts.iter().map(|(deadline, _)| *deadline).max().unwrap_or_else(Instant::now);
     let commands = commands.iter().map(|command| command.as_bytes().clone()).collect();
     let traces = contexts.into_iter().filter_map(|(_, trace)| trace).collect();
     let propose = Propose { commands, traces, term: Some(term) };
+
     tokio::select! {
         result = send(&peer, &propose, deadline) => result,
         () = wait_until_leader_replaced(&consensus, leader) => Err(ProposeError::Unknown),

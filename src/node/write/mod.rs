@@ -1,7 +1,7 @@
 //! Writes: one command each, acknowledged once *this* node has applied it, so that clients read their own writes.
 
+pub(super) mod batches;
 pub(super) mod forward;
-pub(super) mod lines;
 mod topics;
 mod writer;
 
@@ -27,7 +27,7 @@ pub(crate) enum WriteError {
     /// Nothing was written: no leader was found in time.
     #[error("the cluster has no leader")]
     NoLeader,
-    /// It may have been written, or may be written later. Only idempotent commands are safe to retry, such as
+    /// The command may have been written, or may be written later. Only idempotent commands are safe to retry, such as
     /// creating a topic, or publishing with the same idempotency key.
     #[error("not known to be written within {} ms", waited.as_millis())]
     Unknown { waited: Duration },
@@ -43,7 +43,7 @@ pub(crate) enum WriteError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub message: Message,
-    /// Whether it is a duplicate: already published with the same idempotency key.
+    /// Whether the message is a duplicate of one that was already published with the same idempotency key.
     pub repeated: bool,
 }
 
@@ -51,7 +51,7 @@ impl Node {
     /// Publishes messages to a topic: all of them, in this order and in one log entry, or none.
     ///
     /// If all messages have an idempotency key, the publish is retried until the deadline, also when the leader changes.
-    /// `first` is their writer's number for the first one. It is ignored until its format has begun.
+    /// `first` is the writer seq of the first message. It is ignored while the cluster's data format has no writer seqs.
     ///
     /// # Errors
     /// Refused if there is no such topic (and topics aren't created automatically), or if a key was used for another
@@ -73,7 +73,7 @@ impl Node {
         self.write_publish(command, deadline).await
     }
 
-    /// Whether a publish may have its writer's number. That format begins by itself only once keys may soon fail to tell writers apart.
+    /// Whether a publish may carry a writer seq, which needs a newer data format.
     async fn takes_writer_seqs(&self, deadline: Instant) -> Result<bool, WriteError> {
         self.formats().founding.wait(deadline).await?;
         let format = FormatVersion::WRITER_SEQ;
@@ -82,6 +82,8 @@ impl Node {
         {
             return Ok(true);
         }
+
+        // Idempotency keys detect competing writers too, so the format is upgraded only once keys may soon be evicted.
         let are_keys_scarce =
             self.inner.consensus.replica().read(Machine::key_count) > self.inner.settings.keys_max / 2;
         Ok(are_keys_scarce && self.formats().is_read_by_all(format) && self.formats().may_use_unasked(format).await)
@@ -117,14 +119,15 @@ impl Node {
         if find().is_none() {
             return Ok(None);
         }
+
         // Another node may have raised the limit, or stored the same message, a moment ago.
         self.read_barrier(deadline).await?;
         Ok(find())
     }
 
     /// Replaces the idempotency keys of these messages with those to store: see [`crate::domain::IdempotencyKey::derived`].
-    /// Older nodes store keys as they are sent, and a retry may reach any node. So while there is one, keys stay as they
-    /// are; and a message that is stored under either key keeps that one.
+    /// Older nodes store keys as they are sent, and a retry may reach any node. So keys stay unchanged while the cluster has
+    /// such a node. A message that is already stored, under the original or the derived key, keeps that key.
     pub(crate) fn derive_keys(&self, topic: &TopicName, messages: &mut [NewMessage], scope: Option<&KeyScope>) {
         let mut has_older_node = None;
         for (key, content) in messages.iter_mut().filter_map(|message| message.key.as_mut()) {
@@ -152,9 +155,10 @@ impl Node {
         self.hold_for_policies(deadline).await?;
         let replica = self.inner.consensus.replica();
         let settings = |machine: &Machine| self.inner.settings.new_topics.on_publish(machine, topic);
+
         match replica.read(settings) {
             None if !replica.read(|machine| machine.has_topic(topic)) => {
-                // Another node may have created it, or set a policy, a moment ago.
+                // Another node may have created the topic, or set a policy, a moment ago.
                 self.read_barrier(deadline).await?;
                 Ok(replica.read(settings))
             }
@@ -173,7 +177,6 @@ impl Node {
 }
 
 pub(super) fn stored_message(topic: &TopicName, message: NewMessage, published: Published) -> Stored {
-    // `end` closes the topic.
     let Published { position, seq, created_at, repeated } = published;
     let NewMessage { value, headers, kind, end, key: _ } = message;
     let topic = topic.clone();

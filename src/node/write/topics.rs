@@ -13,7 +13,7 @@ use crate::state::topics::TopicInfo;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Created {
     New(TopicInfo),
-    /// It existed with the same settings.
+    /// The topic already existed with the same settings.
     Existing(TopicInfo),
 }
 
@@ -30,13 +30,14 @@ impl Node {
     ) -> Result<Created, WriteError> {
         self.hold_for_policies(deadline).await?;
         let default = self.inner.settings.new_topics.settings(&name);
-        let settings = self.without_needless(settings, deadline).await?;
+        let settings = self.omit_unsupported_defaults(settings, deadline).await?;
+
         match self.write(&Command::CreateTopic { name: name.clone(), settings, default }, deadline).await {
             Ok(Reply::TopicCreated(info)) => Ok(Created::New(info)),
             Ok(Reply::TopicExists(info)) => Ok(Created::Existing(info)),
             Ok(reply) => unreachable!("unexpected reply to a topic creation: {reply:?}"),
             Err(WriteError::Refused(Refusal::TopicExists { existing })) => {
-                // Another node's reply has only these two.
+                // The reply to a forwarded command has only the retention and the presence setting. The rest is read locally.
                 let TopicSettings { retention, presence, .. } = existing;
                 let existing = self.topic_info(&name).map_or(existing, |topic| TopicSettings {
                     retention,
@@ -59,14 +60,14 @@ impl Node {
         change: SettingsChange,
         deadline: Instant,
     ) -> Result<TopicInfo, WriteError> {
-        let change = self.without_needless(change, deadline).await?;
+        let change = self.omit_unsupported_defaults(change, deadline).await?;
         match self.write(&Command::ChangeTopic { name, change }, deadline).await? {
             Reply::TopicChanged(info) => Ok(info),
             reply => unreachable!("unexpected reply to a topic change: {reply:?}"),
         }
     }
 
-    /// Creates a topic that is missing, if a publish to it would.
+    /// Creates a missing topic if a publish would create it automatically.
     pub(crate) async fn create_as_by_publish(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
         if self.auto_create_settings(name, deadline).await?.is_some() && !self.knows_topic(name) && !self.is_gone(name)
         {
@@ -84,10 +85,14 @@ impl Node {
     }
 
     /// See [`crate::state::FormatVersion::omit_unsupported_defaults`].
-    async fn without_needless(&self, change: SettingsChange, deadline: Instant) -> Result<SettingsChange, WriteError> {
+    async fn omit_unsupported_defaults(
+        &self,
+        change: SettingsChange,
+        deadline: Instant,
+    ) -> Result<SettingsChange, WriteError> {
         let needed = || self.formats().current().omit_unsupported_defaults(change.clone());
         if needed() != change {
-            // Another node may have raised the version a moment ago.
+            // Another node may have upgraded the data format a moment ago.
             self.read_barrier(deadline).await?;
         }
         Ok(needed())

@@ -36,8 +36,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Writes a command, and waits until it is applied here. It may begin a format: a caller that no request or setting has
-    /// asked for that checks [`Formats::may_use_unasked`] first.
+    /// Writes a command, and waits until it is applied here. The command may upgrade the data format. Unless a request or a
+    /// setting has asked for that, the caller must check [`Formats::may_use_unasked`] first.
     pub(in crate::node) async fn write(&self, command: &Command, deadline: Instant) -> Result<Reply, WriteError> {
         let encoded = command.encode();
         if encoded.format() > self.formats.current() {
@@ -97,11 +97,11 @@ impl Writer {
                 && !self.consensus.replica().read(|machine| machine.was_deleted_since(topic, deletions));
         }
 
-        let parts = write.command.topic_messages();
-        if parts.is_empty() {
+        let by_topic = write.command.topic_messages();
+        if by_topic.is_empty() {
             return true;
         }
-        let dedup_window = self.shortest_dedup_window(&parts, deadline).await;
+        let dedup_window = self.shortest_dedup_window(&by_topic, deadline).await;
         dedup_window.is_ok_and(|window| window > write.started.elapsed())
     }
 
@@ -151,6 +151,7 @@ impl Writer {
         if writes.is_closed() {
             return Err(ProposeError::Stopping);
         }
+
         let span = |parent| self.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
         let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
         self.consensus.record_forwarded();
@@ -194,14 +195,16 @@ impl Writer {
     /// [`WriteError::NoLeader`]: it is not known which keys other nodes have stored since.
     pub(crate) async fn shortest_dedup_window(
         &self,
-        parts: &[TopicMessages<'_>],
+        by_topic: &[TopicMessages<'_>],
         deadline: Instant,
     ) -> Result<Duration, WriteError> {
         self.read_barrier(deadline).await?;
-        let (window, now) = (self.settings.key_window, self.consensus.clock().now());
+
+        let window = self.settings.key_window;
+        let now = self.consensus.clock().now();
         Ok(self.consensus.replica().read(|machine| {
             let windows =
-                parts.iter().map(|(topic, messages)| machine.effective_dedup_window(topic, messages, window, now));
+                by_topic.iter().map(|(topic, messages)| machine.effective_dedup_window(topic, messages, window, now));
             windows.min().unwrap_or(Duration::MAX)
         }))
     }
@@ -216,6 +219,7 @@ impl Writer {
                 self.wait_for_leader().await;
             }
         };
+
         // Rare steps are boxed: the future of a publish is copied several times, and is as large as its largest step.
         let caught_up = Box::pin(timeout_at(deadline, self.drain.detached.run_until_cancelled(caught_up)));
         caught_up.await.map_err(|_| WriteError::NoLeader)?.ok_or(WriteError::Stopping)
@@ -232,29 +236,32 @@ impl Writer {
         peer.ask(&ReadIndex, LEADER_TIMEOUT).await.ok()?
     }
 
-    /// Whether the cluster has ever used a version. Until then, its settings have their defaults everywhere, and a command
-    /// that sets a default would raise the version for nothing.
+    /// Whether the cluster has ever used a data format. Until then, the settings that the format has added have their defaults
+    /// everywhere, and a command that sets such a default would upgrade the format needlessly.
     pub(in crate::node) async fn has_used(&self, format: FormatVersion, deadline: Instant) -> Result<bool, WriteError> {
         let has_used = || self.formats.current() >= format;
         if !has_used() {
-            // Another node may have been the first a moment ago.
+            // Another node may have upgraded the format a moment ago.
             self.read_barrier(deadline).await?;
         }
         Ok(has_used())
     }
 
-    /// Checks that a command may begin its format, which can't be undone: all nodes read that, and it isn't refused anyway.
+    /// Checks that a command may upgrade the data format, which can't be undone. All nodes must be able to read the new format,
+    /// and the state must not reject the command.
     async fn check_new_format(&self, command: &Command, deadline: Instant) -> Result<(), WriteError> {
         let nodes = self.formats.nodes_not_supporting(command.format(), deadline).await;
         if !nodes.is_empty() {
             return Err(WriteError::NotUpgraded { nodes });
         }
-        // Only an entry brings the leader's time and limits. If there is no leader to write one, the barrier says so.
+
+        // The check needs the leader's time and limits, which only a new entry brings. If there is no leader, the barrier fails.
         let _ = self.submit(&Command::Tick, Command::Tick.encode(), deadline).await;
         self.read_barrier(deadline).await?;
         if let Some(refusal) = self.consensus.replica().read(|machine| machine.refusal_of(command)) {
             return Err(WriteError::Refused(refusal));
         }
+
         if let Some(cause) = command.cause().filter(|cause| cause.format() > self.formats.current())
             && !self.formats.founding.is_under_way()
         {

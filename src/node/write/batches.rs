@@ -1,0 +1,153 @@
+//! Publishing to many topics at once: for a request, or for a batch of the outbox.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::domain::{NewMessage, Position, Retention, Selection, TopicName};
+use crate::node::write::{WriteError, stored_message};
+use crate::node::{NoRoom, Node, Stored};
+use crate::state::log::{Command, Refusal, Reply};
+use crate::state::{BatchItem, ItemRefusal, Machine, OutboxBatch, OutboxRow};
+
+/// Why a batch was not acknowledged.
+#[derive(Debug)]
+pub(crate) enum BatchError {
+    /// Nothing was stored, because of the item with this index and topic.
+    Refused(usize, TopicName, ItemRefusal),
+    Write(WriteError),
+}
+
+/// Why a batch of the outbox was not acknowledged. It is safe to try again.
+#[derive(Debug)]
+pub(crate) enum FeedError {
+    NoRoom(NoRoom),
+    Write(WriteError),
+}
+
+impl Node {
+    /// Turns messages into batch items, and decides which of them may create their topics.
+    pub(crate) async fn batch_items(
+        &self,
+        messages: Vec<(TopicName, NewMessage)>,
+        deadline: Instant,
+    ) -> Result<Vec<BatchItem>, WriteError> {
+        self.hold_for_policies(deadline).await?;
+        let replica = self.inner.consensus.replica();
+        let new_topics = &self.inner.settings.new_topics;
+        let mut items: Vec<_> =
+            messages.into_iter().map(|(topic, message)| BatchItem { topic, message, create: None }).collect();
+
+        // Returns whether every topic exists or will be created.
+        let mut decide = |machine: &Machine| {
+            for item in &mut items {
+                item.create = new_topics.on_publish(machine, &item.topic);
+            }
+            items.iter().all(|item| item.create.is_some() || machine.has_topic(&item.topic))
+        };
+        if !replica.read(&mut decide) {
+            // Another node may have created a topic, or set a policy, a moment ago.
+            self.read_barrier(deadline).await?;
+            replica.read(decide);
+        }
+        Ok(items)
+    }
+
+    /// The indexes of the items that would create a topic, as far as this node knows.
+    pub(crate) fn creating_items(&self, items: &[BatchItem]) -> Vec<usize> {
+        self.inner.consensus.replica().read(|machine| {
+            let creates = |item: &BatchItem| item.create.is_some() && !machine.has_topic(&item.topic);
+            items.iter().enumerate().filter_map(|(index, item)| creates(item).then_some(index)).collect()
+        })
+    }
+
+    /// Publishes all items, in this order and in one log entry, or none. Retries as [`Self::publish_messages`] does.
+    pub(crate) async fn publish_items(
+        &self,
+        mut items: Vec<BatchItem>,
+        deadline: Instant,
+    ) -> Result<Vec<Stored>, BatchError> {
+        loop {
+            let command = Command::PublishItems(items);
+            let written = self.write(&command, deadline).await;
+            let Command::PublishItems(same) = command else { unreachable!("it was just made") };
+            items = same;
+
+            let refused = match written {
+                Ok(Reply::Published(published)) => {
+                    let stored = items.into_iter().zip(published);
+                    return Ok(stored.map(|(item, at)| stored_message(&item.topic, item.message, at)).collect());
+                }
+                Ok(reply) => unreachable!("unexpected reply to a publish: {reply:?}"),
+                Err(WriteError::Refused(Refusal::Item(refused))) => refused,
+                Err(error) => return Err(BatchError::Write(error)),
+            };
+
+            // The reply to a forwarded batch doesn't name the rejected item, so this node looks for it. If it finds none, a later
+            // entry has removed the cause, and the batch is sent again.
+            let find = || self.inner.consensus.replica().read(|machine| machine.first_refused(&items));
+            if let Some((index, refusal)) = refused.or_else(find) {
+                let topic = items.get(index).expect("one of the items").topic.clone();
+                return Err(BatchError::Refused(index, topic, refusal));
+            }
+        }
+    }
+
+    /// The last batch of the outbox that this node has applied.
+    pub(crate) fn outbox_batch(&self) -> Arc<OutboxBatch> {
+        self.inner.consensus.replica().read(Machine::outbox_batch)
+    }
+
+    /// See [`Machine::items_before_eviction`].
+    pub(crate) fn items_before_eviction(
+        &self,
+        items: &[BatchItem],
+        topics: &Selection,
+        position: Position,
+        applies: fn(Retention, usize) -> bool,
+    ) -> usize {
+        self.inner.consensus.replica().read(|machine| machine.items_before_eviction(items, topics, position, applies))
+    }
+
+    /// The position of a topic's newest message.
+    pub(crate) fn last_position(&self, topic: &TopicName) -> Option<Position> {
+        self.inner.consensus.replica().read(|machine| Some(machine.topic_info(topic)?.last_position))
+    }
+
+    /// Publishes the items of the first rows, as the batch after `after_batch`. Does nothing unless `after_batch` is the latest batch.
+    /// [`Self::outbox_batch`] has the result.
+    ///
+    /// Returns how many rows the batch has. It is shortened if space is short, and ends before a final message that would close a
+    /// topic with a rejected row.
+    pub(crate) async fn feed(
+        &self,
+        after_batch: u64,
+        rows: Vec<OutboxRow>,
+        mut items: Vec<BatchItem>,
+        deadline: Instant,
+    ) -> Result<usize, FeedError> {
+        items.truncate(self.inner.consensus.replica().read(|machine| machine.items_before_early_end(&items)));
+
+        // An empty batch is written only to replace one with rejected rows. Otherwise the next database connection would mark those
+        // rows as rejected again, even if an operator has reset them.
+        if items.is_empty() && self.outbox_batch().rows.iter().all(|(_, refusal)| refusal.is_none()) {
+            return Ok(0);
+        }
+
+        while let Err(no_room) =
+            self.capacity().check_room(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
+        {
+            if items.len() <= 1 {
+                return Err(FeedError::NoRoom(no_room));
+            }
+            items.truncate(items.len() / 2);
+        }
+
+        let taken = items.len();
+        let messages: Vec<_> = items.iter().map(BatchItem::topic_messages).collect();
+        self.growth().record(None, &self.growth().addition(&messages));
+
+        let command = Command::Feed { after_batch, rows: rows.into_iter().zip(items).collect() };
+        self.write(&command, deadline).await.map(|_| taken).map_err(FeedError::Write)
+    }
+}
