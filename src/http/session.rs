@@ -148,7 +148,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     user.map_err(|unavailable| {
         let mut wait = Duration::ZERO;
         match (overload, unavailable) {
-            (Some(overload), Unavailable::Overloaded) => wait = overload.turn_away(),
+            (Some(overload), Unavailable::Overloaded) => wait = overload.shed_stream(),
             (Some(overload), Unavailable::Unreachable) => overload.expect_retry(),
             (None, _) | (_, Unavailable::Failed) => {}
         }

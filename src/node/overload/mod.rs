@@ -142,7 +142,7 @@ impl Overload {
 
     /// Records that a stream is shed because the application is overloaded. Returns how much longer than usual its client
     /// should wait before it retries.
-    pub(crate) fn turn_away(&self) -> Duration {
+    pub(crate) fn shed_stream(&self) -> Duration {
         self.schedule_retry(RETRY_INTERVAL_MIN, RETURN_SHORT)
     }
 

@@ -223,7 +223,7 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
     let overload = Overload::new(2);
     assert!(!overload.is_overloaded() && !overload.report().expects_clients);
     for (clients, delay) in [(1, RETRY_INTERVAL_MIN), (49_999, 10 * SECOND), (550_001, RETRY_DELAY_MAX)] {
-        let last = (0..clients).fold(Duration::ZERO, |_, _| overload.turn_away());
+        let last = (0..clients).fold(Duration::ZERO, |_, _| overload.shed_stream());
         assert!((delay / 2..=delay).contains(&last), "{last:?}");
     }
     for (time, expected) in
@@ -232,5 +232,5 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
         advance(time).await;
         assert_eq!([overload.is_overloaded(), overload.report().expects_clients], expected);
     }
-    assert!(overload.turn_away() <= RETRY_INTERVAL_MIN);
+    assert!(overload.shed_stream() <= RETRY_INTERVAL_MIN);
 }
