@@ -104,7 +104,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("backups", "Back up and restore", "docs/backups.md"),
             page!("upgrading", "Restart and upgrade", "docs/upgrading.md"),
             page!("monitoring", "Monitor", "docs/monitoring.md"),
-            page!("console", "The console", "docs/console.md"),
+            page!("console", "The console", "docs/console.md").nested(),
             page!("operations", "Health warnings", "docs/operations.md"),
         ],
     },
