@@ -79,6 +79,7 @@ impl Handshakes {
         let entry = self.unfinished.add(remote, false, Instant::now() + server.limits.handshake_timeout);
         tokio::select! {
             biased;
+            () = server.abort.cancelled() => Err(CloseReason::Stopped),
             result = self.negotiate(socket, remote, server) => result,
             () = entry.closed() => Err(CloseReason::Overloaded),
         }

@@ -183,6 +183,9 @@ impl Overload {
 
     /// Refills a step's budget once per round. This must run on the stream threads, and ends only when they shut down.
     pub(super) async fn run_rounds(self: Arc<Self>, step: Step) {
+        // A stopping node cancels this task, and then waits for its connections, which must not stay in the queue.
+        let _refilling = self.queue(step).begin_refills();
+
         let mut round_cpu_time = Duration::ZERO;
         loop {
             self.queue(step).needs_refill().await;

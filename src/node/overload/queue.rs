@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use super::OVERLOADED_AFTER;
@@ -33,6 +34,7 @@ pub(super) struct AdmissionQueue {
     burst: f64,
     state: Mutex<State>,
     low_budget: Notify,
+    refills_ended: CancellationToken,
 }
 
 #[derive(Debug)]
@@ -71,7 +73,12 @@ impl AdmissionQueue {
             busy_since: Instant::now(),
             admitted_while_busy: 0,
         };
-        Self { burst, state: state.into(), low_budget: Notify::new() }
+        Self { burst, state: state.into(), low_budget: Notify::new(), refills_ended: CancellationToken::new() }
+    }
+
+    /// Returns a guard for the task that refills the budget. Once the guard is dropped, the queue admits every client.
+    pub(super) fn begin_refills(&self) -> DropGuard {
+        self.refills_ended.clone().drop_guard()
     }
 
     /// Admits a client if it doesn't have to wait.
@@ -91,7 +98,10 @@ impl AdmissionQueue {
         let _entry = QueueEntry { queue: self, number };
         self.low_budget.notify_one();
 
-        let (reserved, _not_started) = timeout(wait_max, admitted).await.ok()?.ok()?;
+        let Some(outcome) = self.refills_ended.run_until_cancelled(timeout(wait_max, admitted)).await else {
+            return Some(self.permit(0.0));
+        };
+        let (reserved, _not_started) = outcome.ok()?.ok()?;
         Some(self.permit(reserved))
     }
 

@@ -234,3 +234,18 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
     }
     assert!(overload.shed_stream() <= RETRY_INTERVAL_MIN);
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_client_waits_once_the_rounds_have_ended() {
+    let overload = Arc::new(Overload::new(1));
+    let mut rounds = Box::pin(Arc::clone(&overload).run_rounds(Step::Handshake));
+    assert!(rounds.as_mut().now_or_never().is_none());
+
+    let _whole_budget: Vec<_> = std::iter::from_fn(|| overload.handshakes.try_admit()).collect();
+    let mut waiting = Box::pin(overload.admit_handshake(SECOND));
+    assert!(waiting.as_mut().now_or_never().is_none());
+
+    drop(rounds);
+    assert!(waiting.await.is_some());
+    assert!(overload.admit_handshake(SECOND).await.is_some());
+}
