@@ -63,6 +63,7 @@ pub use crate::node::{
 use crate::peer;
 use crate::platform;
 use crate::rpc::{Secret, SecretError};
+pub(crate) use crate::storage::DataDir;
 use crate::storage::DataDirError;
 use crate::task::Supervisor;
 use crate::webhook::Secrets;

@@ -186,8 +186,10 @@ async fn a_restore_or_a_recovery_by_root_leaves_all_files_to_the_owner_of_the_di
     assert_eq!((code, files_of_root().as_str()), (Some(0), ""), "{text}");
 
     symlink(backup.parent().expect("a directory"), node.data_dir().join("incoming/link")).expect("linked");
+    let notes = node.data_dir().join("notes");
+    fs::write(&notes, "an operator's file").expect("written");
     recover(node).await;
-    assert_eq!(files_of_root(), "");
+    assert_eq!(files_of_root(), format!("{}\n", notes.display()));
     assert_eq!(fs::metadata(backup).expect("a file").uid(), 0, "links are not followed");
 }
 

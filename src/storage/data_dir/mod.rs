@@ -134,6 +134,11 @@ impl DataDir {
             && !matches!(reject_foreign_files(path), Err(DataDirError::NotOurs { .. }))
     }
 
+    /// Whether nodes create a file or a directory of this name in their data directories.
+    pub(crate) fn is_node_file(name: &OsStr) -> bool {
+        name == NODE || is_known_file(name) && name != LOST_AND_FOUND
+    }
+
     /// The disk space that the log and the store take.
     pub(crate) fn data_bytes(path: &Path) -> u64 {
         disk_bytes(&path.join(LOG)) + disk_bytes(&path.join(STATE))
