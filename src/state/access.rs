@@ -27,12 +27,12 @@ pub struct Ticket {
 impl Ticket {
     /// The subject and the id of the ticket's token. The ticket counts towards the quota of the first of these that is
     /// present.
-    fn names(&self) -> [Option<&str>; 2] {
+    fn subject_and_token_id(&self) -> [Option<&str>; 2] {
         [self.bearer.subject.as_deref(), self.bearer.token.as_deref()]
     }
 }
 
-/// The time of the revocation's log entry. Tokens issued later are not affected.
+/// When a revocation was applied, in cluster time. Revoking a subject doesn't affect its tokens that are issued later.
 pub(super) type RevokedAt = Timestamp;
 
 pub(super) type TicketItem = Item<TicketId, Ticket>;
@@ -56,19 +56,21 @@ impl From<&RevocationItem> for Revocation {
 pub(super) struct Access {
     pub(super) tickets: ExpiringMap<TicketId, Ticket>,
     pub(super) revocations: ExpiringMap<RevocationTarget, RevokedAt>,
-    /// See [`Machine::revocations`]. This counter is not replicated.
+    /// Increases with each applied revocation, so that callers can tell when to check access again. It is not
+    /// replicated.
     revocations_applied: u64,
 }
 
 impl Access {
     pub(super) fn starting_at(next_ticket: u64, next_revocation: u64) -> Self {
-        let tickets = ExpiringMap::starting_at(next_ticket, Ticket::names);
+        let tickets = ExpiringMap::starting_at(next_ticket, Ticket::subject_and_token_id);
         let revocations = ExpiringMap::starting_at(next_revocation, |_| [None; 2]);
         Self { tickets, revocations, revocations_applied: 0 }
     }
 
-    /// Call once all tickets and revocations have been loaded from the checkpoint store.
-    pub(super) fn restored(mut self) -> Self {
+    /// Completes a restore by counting the loaded revocations as applied, because a count of zero means that nothing is
+    /// revoked.
+    pub(super) fn finish_restore(mut self) -> Self {
         self.revocations_applied = self.revocations.len();
         self
     }
@@ -90,14 +92,14 @@ impl Access {
     fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         let TokenIdentity { subject, token, issued_at, ticket } = identity;
         if let Some(ticket) = ticket {
-            // Revoking a token or subject deletes its tickets.
+            // Revoking a token or subject deletes its tickets, so a ticket that still exists has not been revoked.
             return self.tickets.get(ticket).is_none();
         }
 
         let by_token =
             token.clone().is_some_and(|token| self.revocations.get(&RevocationTarget::Token(token)).is_some());
         let by_subject = subject.clone().and_then(|subject| self.revocations.get(&RevocationTarget::Subject(subject)));
-        // A token without `iat` may be older than the revocation.
+        // A token without an issue time (`iat`) counts as revoked, because it may be older than the revocation.
         by_token || by_subject.is_some_and(|revoked| issued_at.is_none_or(|issued_at| issued_at <= revoked.value))
     }
 }

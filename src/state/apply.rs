@@ -4,7 +4,7 @@ use super::log::{Command, Entry, Event, Outcome, Refusal, Reply};
 use super::topics::policies::PolicyRow;
 use super::topics::tombstones::{LastOffsets, Tombstone};
 use super::topics::topic::{Topic, TopicId};
-use super::topics::topic_map::Due;
+use super::topics::topic_map::IdleTopicAction;
 use super::{DedupWindow, FormatVersion, Machine};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicSettings};
 use crate::domain::{Epoch, LogIndex, NodeId, Position, TopicName};
@@ -26,10 +26,10 @@ impl Machine {
         let checks_max = self.expiry_checks_max(&commands);
         for due in self.topics.expire(self.time, dedup_window, checks_max, &mut self.payloads) {
             match due {
-                Due::End(topic) => self.end_idle_topic(topic, dedup_window, events),
-                Due::Deletion(name) => {
+                IdleTopicAction::End(topic) => self.end_idle_topic(topic, dedup_window, events),
+                IdleTopicAction::Deletion(name) => {
                     let is_gone = self.format >= FormatVersion::V9 && self.final_position(&name).is_some();
-                    self.keep_members(&name);
+                    self.keep_members_of_expiring_topic(&name);
                     let deleted = self.delete_topic(name, is_gone, dedup_window, events);
                     debug_assert_eq!(deleted, Ok(Reply::TopicDeleted));
                 }
@@ -40,7 +40,7 @@ impl Machine {
         let apply = |command| {
             let first_event = events.len();
             let outcome = self.execute(command, dedup_window, events);
-            self.adopt_members(first_event, dedup_window, events);
+            self.move_members_to_created_topics(first_event, dedup_window, events);
             outcome
         };
         let outcomes = commands.into_iter().map(apply).collect();
@@ -103,7 +103,7 @@ impl Machine {
             }
             Command::PublishItems(items) => self.publish_items(items, window, events),
             Command::Feed { after_batch, rows } => {
-                self.feed(after_batch, rows, window, events);
+                self.apply_outbox_batch(after_batch, rows, window, events);
                 Ok(Reply::Done)
             }
             Command::Advance { epoch, to } => {
@@ -117,7 +117,7 @@ impl Machine {
                 Ok(Reply::Done)
             }
             Command::UpdatePresence { node, joined, left } => self.update_presence(node, joined, left, window, events),
-            Command::JoinMissing { node, joined } => self.join_missing(node, joined, window, events),
+            Command::JoinMissing { node, joined } => self.join_missing_topics(node, joined, window, events),
             Command::ClearPresence { node } => self.clear_node_presence(node, window, events),
             Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
             Command::Tick | Command::Upgrade(_) => Ok(Reply::Done),
@@ -167,7 +167,7 @@ impl Machine {
     }
 
     pub(super) fn check_topic_quota(&self, name: &TopicName) -> Result<(), Refusal> {
-        // The Mercure hub's internal topics are exempt.
+        // The Mercure hub's internal topics don't count towards the limit on topics.
         if name.is_hub() || (self.topic_count() as u64) < self.quotas.topics {
             Ok(())
         } else {
@@ -176,7 +176,8 @@ impl Machine {
     }
 
     pub(super) fn create(&mut self, name: &TopicName, settings: TopicSettings, events: &mut Vec<Event>) -> &Topic {
-        // The topic inherits where deleted topics of the same name ended, to tell resuming clients what they missed.
+        // The new topic inherits the last positions of deleted topics with its name, so that resuming clients still
+        // learn of the deleted messages.
         let predecessor_offsets = self.tombstones.take_last_offsets(name);
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
         if settings.presence {
@@ -240,8 +241,8 @@ impl Machine {
             self.reset_presence(topic.id, window, events);
         }
 
-        // This precedes the check that the topic exists, because a topic that was never created may have had members
-        // too.
+        // Stop replaying the topic's recent presence events even if the topic doesn't exist, because users can be
+        // members of a topic that was never created.
         self.presence.hide_events_of(&name);
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
 

@@ -12,14 +12,14 @@ use crate::domain::{Offset, SortedSet};
 
 /// Row ids by the name of their holder.
 #[derive(Debug, Default)]
-pub(super) struct Holders {
+pub(super) struct RowsByHolder {
     rows: SortedSet<(Arc<str>, u64)>,
     len: usize,
     /// The holders of more than one row, sorted by row count. Most holders have one row, and take no memory here.
-    ranking: BTreeSet<(usize, Arc<str>)>,
+    holders_by_row_count: BTreeSet<(usize, Arc<str>)>,
 }
 
-impl Holders {
+impl RowsByHolder {
     /// The total number of rows.
     pub(super) fn len(&self) -> usize {
         self.len
@@ -37,12 +37,13 @@ impl Holders {
     /// The holder with the most rows. A tie goes to the name that sorts last.
     pub(super) fn largest(&self) -> Option<&str> {
         let last_by_name = || self.rows.range(self.rows.all()).next_back().map(|(holder, _)| &**holder);
-        self.ranking.last().map(|(_, holder)| &**holder).or_else(last_by_name)
+        self.holders_by_row_count.last().map(|(_, holder)| &**holder).or_else(last_by_name)
     }
 
-    /// The holder who must lose a row to make room for `newcomer`, if any.
+    /// The holder who must lose a row to make room for `newcomer`: the one with the most rows, if they have at least
+    /// two more than `newcomer`.
     pub(super) fn victim_for(&self, newcomer: &str) -> Option<&str> {
-        let (most, holder) = self.ranking.last()?;
+        let (most, holder) = self.holders_by_row_count.last()?;
         (*most > self.count(newcomer) + 1).then_some(&**holder)
     }
 
@@ -69,10 +70,10 @@ impl Holders {
 
     fn update_ranking(&mut self, holder: &Arc<str>, before: usize, after: usize) {
         if before > 1 {
-            self.ranking.remove(&(before, Arc::clone(holder)));
+            self.holders_by_row_count.remove(&(before, Arc::clone(holder)));
         }
         if after > 1 {
-            self.ranking.insert((after, Arc::clone(holder)));
+            self.holders_by_row_count.insert((after, Arc::clone(holder)));
         }
     }
 
@@ -93,7 +94,7 @@ mod tests {
     proptest! {
         #[test]
         fn whoever_has_two_more_than_a_newcomer_gives_way(steps in prop::collection::vec(("[a-d]", 0..12_u64), 0..60)) {
-            let (mut holders, mut model) = (Holders::default(), BTreeMap::<u64, String>::new());
+            let (mut holders, mut model) = (RowsByHolder::default(), BTreeMap::<u64, String>::new());
             for (name, row_id) in steps {
                 if let Some(holder) = model.remove(&row_id) {
                     holders.remove(&holder, row_id);

@@ -38,7 +38,7 @@ impl Machine {
         self.limits
     }
 
-    /// What counts towards each limit.
+    /// The current numbers of members, tickets, revocations and hub subscriptions, for comparison with their limits.
     pub(crate) fn usage(&self) -> Limits {
         let subscriptions = self.presence.subscription_count() as u64;
         Limits {
@@ -50,7 +50,8 @@ impl Machine {
         }
     }
 
-    /// Whether a limit is reached at which fair eviction would apply, but the data format doesn't support it yet.
+    /// Whether the data format needs an upgrade because a limit is reached. Older formats reject every new member,
+    /// ticket or subscription at the limit, instead of evicting one of the user who has the most.
     pub(crate) fn needs_fair_eviction(&self) -> bool {
         let usage = self.usage();
         let limits = self.limits;
@@ -60,14 +61,16 @@ impl Machine {
                 || usage.subscriptions >= limits.subscriptions)
     }
 
-    /// Whether a new item at a limit evicts an item of the [largest holder](super::holders).
+    /// Whether a new member, ticket or subscription at its limit evicts one of the [user who has the
+    /// most](super::holders).
     pub(super) fn evicts_fairly(&self) -> bool {
         self.format >= FormatVersion::LIMITS
     }
 
     pub(super) fn set_limits(&mut self, limits: Limits) -> Outcome {
         self.limits = limits;
-        // Users who were rejected by the old limits may be admitted now.
+        // Users whom the old limits kept from becoming members may fit now, so the nodes must report their subscribers
+        // again.
         self.presence.request_full_report();
         Ok(Reply::Done)
     }

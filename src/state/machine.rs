@@ -9,12 +9,12 @@ use super::access::Access;
 use super::log::Command;
 use super::persist::digest::RecentDigests;
 use super::persist::salvage::{LostTopic, Placeholders};
-use super::presence::{LostChanges, Presence};
+use super::presence::{Presence, UnloggedPresenceChanges};
 use super::read::timeline::Timeline;
-use super::topics::deleted_messages::DeletedMessages;
-use super::topics::expiry::PACED_TOPICS_MIN;
-use super::topics::forgotten::Forgotten;
-use super::topics::lost_keys::LostKeys;
+use super::topics::deleted_messages::DeletedMessageTimes;
+use super::topics::expiry::EXPIRY_THROTTLING_TOPICS_MIN;
+use super::topics::forgotten::DroppedTombstones;
+use super::topics::lost_keys::KeyDeletionTimes;
 use super::topics::payloads::Payloads;
 use super::topics::policies::Policies;
 use super::topics::tombstones::{TOMBSTONES_MAX, Tombstones};
@@ -43,16 +43,16 @@ pub struct Machine {
     pub(super) presence: Presence,
     pub(super) policies: Policies,
     pub(super) outbox: Arc<OutboxBatch>,
-    /// See [`Self::webhook_cursor`].
+    /// The cursor after which the webhook still needs messages, or `None` if the cluster has never had a webhook.
     pub(super) webhook: Option<(Epoch, Position)>,
     pub(super) limits: Limits,
     /// The quotas of the last applied entry. Checkpoints don't store them.
     pub(super) quotas: Quotas,
     /// The deduplication window of the last applied entry. Checkpoints don't store it.
     pub(super) window: DedupWindow,
-    pub(super) lost_changes: LostChanges,
-    pub(super) lost_keys: LostKeys,
-    pub(super) deleted_messages: DeletedMessages,
+    pub(super) unlogged_presence_changes: UnloggedPresenceChanges,
+    pub(super) lost_keys: KeyDeletionTimes,
+    pub(super) deleted_messages: DeletedMessageTimes,
     pub(super) timeline: Timeline,
     /// The last entry of the checkpoint that this state machine was restored from, or 0.
     pub(super) restored: LogIndex,
@@ -79,7 +79,7 @@ impl Machine {
             highest_node_id: Self::FIRST_NODE,
             topics: TopicMap::new(TopicId::new(1)),
             payloads: Payloads::default(),
-            tombstones: Tombstones::new(first_row_id, Forgotten::default()),
+            tombstones: Tombstones::new(first_row_id, DroppedTombstones::default()),
             access: Access::starting_at(first_row_id, first_row_id),
             presence: Presence::starting_at(first_row_id, presence_version),
             policies: Policies::starting_at(first_row_id),
@@ -88,9 +88,9 @@ impl Machine {
             limits: Limits::default(),
             quotas: Quotas::default(),
             window: DedupWindow::default(),
-            lost_changes: LostChanges::default(),
-            lost_keys: LostKeys::default(),
-            deleted_messages: DeletedMessages::default(),
+            unlogged_presence_changes: UnloggedPresenceChanges::default(),
+            lost_keys: KeyDeletionTimes::default(),
+            deleted_messages: DeletedMessageTimes::default(),
             timeline: Timeline::default(),
             restored: LogIndex::default(),
             placeholders: BTreeMap::new(),
@@ -148,8 +148,8 @@ impl Machine {
         self.payloads.retained_bytes()
     }
 
-    /// Whether publishing these messages would grow the topics beyond `bytes_max` together. A topic that is at its own limits
-    /// doesn't grow.
+    /// Whether publishing these messages would grow the topics beyond `bytes_max` together. A topic that is at its own
+    /// limits doesn't grow.
     pub(crate) fn exceeds_total(&self, batch: &[TopicMessages<'_>], bytes_max: u64) -> bool {
         let sizes = || {
             batch
@@ -199,21 +199,25 @@ impl Machine {
         self.topics.key_counts().total()
     }
 
-    /// The command that the state needs next to stay within its limits, if any.
+    /// The maintenance command that the leader should propose next, if any: a data format upgrade, or an eviction of
+    /// idempotency keys.
     pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<Command> {
-        // Upgrade well before tombstones are dropped, because one entry can delete thousands of topics.
+        // Format 9 keeps summaries of dropped tombstones. Upgrade to it well before the tombstone limit is reached,
+        // because one entry can delete thousands of topics.
         let may_drop_tombstones = self.topics.len() + self.tombstones.rows.len() >= TOMBSTONES_MAX / 10 * 9;
         let needs_upgrade = may_drop_tombstones || self.topics.has_ended_expiring_topic;
         if needs_upgrade && self.format < FormatVersion::V9 {
             return Some(Command::Upgrade(FormatVersion::V9));
         }
 
-        if self.topics.key_counts().next_to_forget(keys_max).is_some() {
+        if self.topics.key_counts().topic_to_evict_key_from(keys_max).is_some() {
             return Some(Command::ForgetKeys { total_max: keys_max });
         }
 
-        // This upgrade comes last, because it may have to wait for other nodes or for a week.
-        let needs_pacing = self.topics.len() >= PACED_TOPICS_MIN && self.format < FormatVersion::MISSING_TOPICS;
+        // With many topics, upgrade to the format that spreads their expiry over more entries. This is checked last,
+        // because the upgrade may be deferred for long and must not block the commands above.
+        let needs_pacing =
+            self.topics.len() >= EXPIRY_THROTTLING_TOPICS_MIN && self.format < FormatVersion::MISSING_TOPICS;
         needs_pacing.then_some(Command::Upgrade(FormatVersion::MISSING_TOPICS))
     }
 
@@ -281,14 +285,16 @@ impl Machine {
         // An earlier topic of this name may have been deleted with its keys, at the latest when the current topic was
         // created.
         let deleted = self.deleted_offsets(name, topic);
-        let lost_at = self.lost_keys.last(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
+        let lost_at =
+            self.lost_keys.last_deletion_time(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
         if deleted.last_position > Position::ZERO && lost_at > Timestamp::default() {
             effective = effective.min(now.since(lost_at));
         }
         effective
     }
 
-    /// The position of the final message of a topic that has ended, even if it is [gone](Self::is_gone).
+    /// The position of the final message of a topic that has ended, even if the topic has [expired
+    /// since](Self::is_gone).
     pub(crate) fn final_position(&self, name: &TopicName) -> Option<Position> {
         match self.topics.get(name) {
             Some(topic) => topic.closed.then_some(topic.last_position()),

@@ -36,7 +36,7 @@ pub(crate) enum ItemRefusal {
     },
 }
 
-/// What to do with an accepted item.
+/// Whether an accepted message of a multi-topic batch is stored, or answered as a duplicate.
 #[derive(Debug)]
 pub(super) enum Decision {
     /// Store the message in this topic. The id is `None` if the topic didn't exist before the batch.
@@ -47,12 +47,12 @@ pub(super) enum Decision {
     SameAs(usize),
 }
 
-/// The changes that the items accepted so far will make once they are stored.
+/// The changes that a batch's messages accepted so far will make, against which its later messages are validated.
 #[derive(Debug, Default)]
-struct Plan<'a> {
-    accepted: usize,
-    created: BTreeSet<&'a TopicName>,
-    ended: BTreeSet<&'a TopicName>,
+struct BatchPlan<'a> {
+    accepted_count: usize,
+    created_topics: BTreeSet<&'a TopicName>,
+    ended_topics: BTreeSet<&'a TopicName>,
     keys: BTreeMap<(&'a IdempotencyKey, &'a TopicName), (usize, Fingerprint)>,
 }
 
@@ -63,7 +63,7 @@ impl BatchItem {
 }
 
 impl Machine {
-    /// Stores all items, or none.
+    /// Publishes a multi-topic batch atomically: if any message is refused, none is stored.
     pub(super) fn publish_items(
         &mut self,
         items: Vec<BatchItem>,
@@ -74,26 +74,28 @@ impl Machine {
         Ok(Reply::Published(self.store_items(items.into_iter().zip(decisions), window, events)))
     }
 
-    /// The index of the first item that would be refused under the limits of the last entry, and the reason.
+    /// Predicts which message of a multi-topic batch would be refused first, and why, using the limits of the last
+    /// applied entry.
     pub(crate) fn first_refused(&self, items: &[BatchItem]) -> Option<(usize, ItemRefusal)> {
         self.decide_all(items, self.window).err()
     }
 
     fn decide_all(&self, items: &[BatchItem], window: DedupWindow) -> Result<Vec<Decision>, (usize, ItemRefusal)> {
-        let decisions = self.decide(items.iter(), window).enumerate();
+        let decisions = self.decide_items(items.iter(), window).enumerate();
         decisions.map(|(index, decision)| decision.map_err(|refusal| (index, refusal))).collect()
     }
 
-    /// Decides what to do with each item, as if the accepted items before it were already stored.
-    pub(super) fn decide<'a>(
+    /// Decides whether each message of a batch is stored, refused or a duplicate, as if the accepted messages before it
+    /// were already stored.
+    pub(super) fn decide_items<'a>(
         &'a self,
         items: impl Iterator<Item = &'a BatchItem>,
         window: DedupWindow,
     ) -> impl Iterator<Item = Result<Decision, ItemRefusal>> {
-        let mut plan = Plan::default();
+        let mut plan = BatchPlan::default();
         items.map(move |item| {
             let decision = plan.add(self, item, window)?;
-            plan.accepted += 1;
+            plan.accepted_count += 1;
             Ok(decision)
         })
     }
@@ -146,7 +148,7 @@ impl Machine {
     }
 }
 
-impl<'a> Plan<'a> {
+impl<'a> BatchPlan<'a> {
     fn add(&mut self, machine: &Machine, item: &'a BatchItem, window: DedupWindow) -> Result<Decision, ItemRefusal> {
         let BatchItem { topic: name, message, create } = item;
         let topic = machine.topics.get(name);
@@ -168,25 +170,25 @@ impl<'a> Plan<'a> {
                 (new.retention, machine.is_gone(name))
             }
         };
-        if has_ended || self.ended.contains(name) {
+        if has_ended || self.ended_topics.contains(name) {
             return Err(ItemRefusal::TopicEnded);
         }
         if !retention.can_hold(message.size_bytes()) {
             return Err(ItemRefusal::TooLarge { bytes_max: retention.max_bytes });
         }
 
-        if topic.is_none() && !self.created.contains(name) {
-            if (machine.topic_count() + self.created.len()) as u64 >= machine.quotas.topics {
+        if topic.is_none() && !self.created_topics.contains(name) {
+            if (machine.topic_count() + self.created_topics.len()) as u64 >= machine.quotas.topics {
                 return Err(ItemRefusal::TopicsFull);
             }
-            self.created.insert(name);
+            self.created_topics.insert(name);
         }
 
         if message.end {
-            self.ended.insert(name);
+            self.ended_topics.insert(name);
         }
         if let Some((key, fingerprint)) = &message.key {
-            self.keys.insert((key, name), (self.accepted, *fingerprint));
+            self.keys.insert((key, name), (self.accepted_count, *fingerprint));
         }
         Ok(Decision::Store(topic.map(|topic| topic.id)))
     }

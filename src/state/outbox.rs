@@ -1,7 +1,7 @@
 //! The outbox's progress in the replicated state: the last batch of rows that the cluster has processed.
 //!
-//! A batch and its messages are stored in one entry, and its rows are deleted from the table before the next one is read.
-//! So every leader knows which rows are published already, however long ago that was.
+//! A batch and its messages are stored in one entry, and its rows are deleted from the table before the next one is
+//! read. So every leader knows which rows are published already, however long ago that was.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,14 +33,15 @@ impl Machine {
         Arc::clone(&self.outbox)
     }
 
-    /// Counts the items before the first item that would end a topic for which an earlier item is refused.
+    /// How many leading messages of an outbox batch can be published without ending a topic that is incomplete, because
+    /// an earlier message of the batch is refused.
     pub(crate) fn items_before_early_end(&self, items: &[BatchItem]) -> usize {
         if !items.iter().any(|item| item.message.end) {
             return items.len();
         }
 
         let mut incomplete = BTreeSet::new();
-        for (index, (item, decision)) in items.iter().zip(self.decide(items.iter(), self.window)).enumerate() {
+        for (index, (item, decision)) in items.iter().zip(self.decide_items(items.iter(), self.window)).enumerate() {
             if decision.is_err() {
                 incomplete.insert(&item.topic);
             } else if item.message.end && incomplete.contains(&item.topic) {
@@ -50,15 +51,15 @@ impl Machine {
         items.len()
     }
 
-    /// Counts the items before the first item that would evict a message after `position` from one of `topics`. The
-    /// evicted message may be the item's own. An eviction is ignored unless `applies` holds for the topic's retention
-    /// and the item's size in bytes.
+    /// How many leading messages of an outbox batch can be published without evicting a message after `position` from
+    /// one of `topics`. A message may also evict itself. An eviction is ignored unless `eviction_matters` holds for the
+    /// topic's retention and the new message's size in bytes.
     pub(crate) fn items_before_eviction(
         &self,
         items: &[BatchItem],
         topics: &Selection,
         position: Position,
-        applies: fn(Retention, usize) -> bool,
+        eviction_matters: fn(Retention, usize) -> bool,
     ) -> usize {
         // The number and size of the messages that each topic must keep.
         let mut needed = BTreeMap::new();
@@ -78,7 +79,7 @@ impl Machine {
             *bytes += message.size_bytes() as u64;
             let keeps_all =
                 *count <= retention.max_messages && *bytes <= retention.max_bytes && retention.max_age_seconds > 0;
-            keeps_all || !applies(retention, message.size_bytes())
+            keeps_all || !eviction_matters(retention, message.size_bytes())
         };
 
         items.iter().take_while(|item| !topics.contains(&item.topic) || fits(item)).count()
@@ -86,7 +87,7 @@ impl Machine {
 
     /// Records the outbox's next batch, and stores the items that aren't refused. Does nothing unless `after_batch` is
     /// the number of the last batch: otherwise a former leader read the rows, or the command is a retry.
-    pub(super) fn feed(
+    pub(super) fn apply_outbox_batch(
         &mut self,
         after_batch: u64,
         rows: Vec<(OutboxRow, BatchItem)>,
@@ -97,7 +98,7 @@ impl Machine {
             return;
         }
 
-        let decisions: Vec<_> = self.decide(rows.iter().map(|(_, item)| item), window).collect();
+        let decisions: Vec<_> = self.decide_items(rows.iter().map(|(_, item)| item), window).collect();
         let results = rows.iter().zip(&decisions).map(|((row, _), decision)| (*row, decision.as_ref().err().copied()));
         self.outbox = Arc::new(OutboxBatch { number: after_batch + 1, rows: results.collect() });
 

@@ -19,13 +19,13 @@ pub(super) enum Decision {
 }
 
 impl Decision {
-    fn stores(&self) -> bool {
+    fn stores_message(&self) -> bool {
         matches!(self, Self::Store)
     }
 }
 
 /// The topic that a batch is published to.
-pub(super) enum Target {
+pub(super) enum TargetTopic {
     Existing(TopicId),
     /// The topic has to be created with these settings.
     New(TopicSettings),
@@ -44,12 +44,12 @@ impl Machine {
     ) -> Outcome {
         let (target, decisions) = self.plan_publish(name, &messages, create, first, window)?;
         let highest_writer_seq = first.and_then(|first| {
-            let last_stored = decisions.iter().rposition(Decision::stores)?;
+            let last_stored = decisions.iter().rposition(Decision::stores_message)?;
             Some(first.plus(last_stored))
         });
         let id = match target {
-            Target::Existing(id) => id,
-            Target::New(new) => self.create(name, new, events).id,
+            TargetTopic::Existing(id) => id,
+            TargetTopic::New(new) => self.create(name, new, events).id,
         };
 
         let published = self.topics.update(id, window, |topic| {
@@ -88,19 +88,23 @@ impl Machine {
         create: Option<DefaultSettings>,
         first: Option<WriterSeq>,
         window: DedupWindow,
-    ) -> Result<(Target, Vec<Decision>), Refusal> {
+    ) -> Result<(TargetTopic, Vec<Decision>), Refusal> {
         let Some(topic) = self.topics.get(name) else {
             let default = create.ok_or(Refusal::TopicNotFound)?;
             if self.is_gone(name) {
                 return Err(Refusal::TopicEnded);
             }
             self.check_topic_quota(name)?;
-            return Ok((Target::New(self.new_topic_settings(name, default)), plan(messages, |_| None)?));
+            return Ok((
+                TargetTopic::New(self.new_topic_settings(name, default)),
+                find_duplicates(messages, |_| None)?,
+            ));
         };
 
-        let decisions = plan(messages, |key| topic.keys.get(key, window, self.time))?;
-        // A batch of duplicates always succeeds.
-        if let Some(line) = decisions.iter().position(Decision::stores) {
+        let decisions = find_duplicates(messages, |key| topic.keys.get(key, window, self.time))?;
+        // These checks apply only if a message is new, so that retrying a stored batch succeeds even after the topic
+        // has ended.
+        if let Some(line) = decisions.iter().position(Decision::stores_message) {
             if first.is_some_and(|first| first.plus(line) <= topic.writer_seq()) {
                 return Err(Refusal::WriterSeqReused { line });
             }
@@ -108,14 +112,14 @@ impl Machine {
                 return Err(Refusal::TopicEnded);
             }
         }
-        Ok((Target::Existing(topic.id), decisions))
+        Ok((TargetTopic::Existing(topic.id), decisions))
     }
 }
 
 /// Decides what to do with each message of a batch, given the known idempotency keys.
-fn plan<'a>(
+fn find_duplicates<'a>(
     messages: &[NewMessage],
-    known: impl Fn(&IdempotencyKey) -> Option<&'a IdempotencyRecord>,
+    find_stored_key: impl Fn(&IdempotencyKey) -> Option<&'a IdempotencyRecord>,
 ) -> Result<Vec<Decision>, Refusal> {
     let mut earlier: BTreeMap<&IdempotencyKey, (usize, Fingerprint)> = BTreeMap::new();
     let mut decisions = Vec::with_capacity(messages.len());
@@ -125,7 +129,7 @@ fn plan<'a>(
             continue;
         };
 
-        let (first, decision) = if let Some(record) = known(key) {
+        let (first, decision) = if let Some(record) = find_stored_key(key) {
             (record.fingerprint, Decision::Duplicate(record.duplicate_reply()))
         } else if let Some((index, fingerprint)) = earlier.get(key) {
             (*fingerprint, Decision::SameAs(*index))

@@ -32,10 +32,12 @@ pub(super) fn load(store: &Store, earlier: UnindexedTopics) -> Loaded {
     let after_messages = store.range(&rows::MESSAGE_ROWS.end, &[u8::MAX], false);
     for row in before_messages.chain(after_messages) {
         let (key, value) = row?;
-        builder.row(&key, &value).map_err(snapshot_error)?;
+        builder.add_row(&key, &value).map_err(snapshot_error)?;
     }
 
-    store.for_each_summary(RestoreError::Read, |key, summary| builder.summary(key, summary)).map_err(snapshot_error)?;
+    store
+        .for_each_summary(RestoreError::Read, |key, summary| builder.add_row_summary(key, summary))
+        .map_err(snapshot_error)?;
     Ok((builder.finish().map_err(|error| snapshot_error(error.into()))?, metadata(store)?))
 }
 
@@ -58,8 +60,8 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
     Ok((salvage.finish().map_err(|error| snapshot_error(error.into()))?, metadata(store)?))
 }
 
-/// Checks that an exported file is whole, and that a node could start from its rows. Takes bounded memory, unless the file is a pipe.
-/// `visit` sees each row once.
+/// Checks that an exported file is whole, and that a node could start from its rows. Takes bounded memory, unless the
+/// file is a pipe. `visit` sees each row once.
 pub(super) fn check(file: &Path, mut visit: impl FnMut(&Row)) -> Result<(Contents, StoreMetadata), SnapshotError> {
     let mut metadata_row = None;
     let rows = exported_rows(file)?.inspect(|row| row.iter().for_each(&mut visit));
@@ -84,7 +86,7 @@ pub(super) fn row_counts(store: &Store) -> Result<RowCounts, SnapshotError> {
     let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
     for row in store.range(&[], &rows::TOPIC_ROWS.start, false) {
         let (key, value) = row?;
-        builder.row(&key, &value).map_err(snapshot_error)?;
+        builder.add_row(&key, &value).map_err(snapshot_error)?;
     }
     Ok(builder.row_counts())
 }

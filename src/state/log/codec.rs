@@ -4,8 +4,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// Bytes that this program can't read. A node that finds them in its log must stop: skipping an entry would make its state
-/// diverge.
+/// Bytes that this program can't read. A node that finds them in its log must stop: skipping an entry would make its
+/// state diverge.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum CodecError {
     #[error("format version {found} is not known to this program, which reads version {expected}")]
@@ -57,8 +57,9 @@ pub(in crate::state) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned
     Ok((value, if rest.is_empty() { U::default() } else { decode_unversioned(rest)? }))
 }
 
-/// Like [`extend`], but appends the fields that two successive format versions added.
-pub(in crate::state) fn extend_twice<T, U>(bytes: Vec<u8>, earlier: &T, later: &U) -> Vec<u8>
+/// Appends the fields that two successive format versions added. Trailing defaults are omitted, so that the older
+/// encodings are unchanged.
+pub(in crate::state) fn append_two_extensions<T, U>(bytes: Vec<u8>, earlier: &T, later: &U) -> Vec<u8>
 where
     T: Serialize + Default + PartialEq,
     U: Serialize + Default + PartialEq,
@@ -66,8 +67,8 @@ where
     if *later == U::default() { extend(bytes, earlier) } else { append(append(bytes, earlier), later) }
 }
 
-/// Reads a value without a version, and the fields that [`extend_twice`] appended.
-pub(in crate::state) fn decode_extended_twice<T, U, V>(bytes: &[u8]) -> Result<(T, U, V), CodecError>
+/// Reads a value without a version, and the fields that [`append_two_extensions`] appended.
+pub(in crate::state) fn decode_with_two_extensions<T, U, V>(bytes: &[u8]) -> Result<(T, U, V), CodecError>
 where
     T: DeserializeOwned,
     U: DeserializeOwned + Default,

@@ -46,8 +46,8 @@ pub(crate) enum Command {
         /// Settings to create the topic with if it doesn't exist. With `None`, a missing topic is an error.
         create: Option<DefaultSettings>,
     },
-    /// Like `Publish`, but the messages have writer seqs. A topic accepts only a writer seq above the highest that it
-    /// has stored.
+    /// Publishes messages that have writer seqs, all or none of them. A topic accepts only a writer seq above the
+    /// highest that it has stored.
     PublishNumbered {
         topic: TopicName,
         messages: Vec<NewMessage>,
@@ -79,7 +79,7 @@ pub(crate) enum Command {
     Revoke {
         /// The token, subject or ticket to revoke.
         whom: RevocationTarget,
-        /// When everything it revokes has expired anyway, so that the revocation can be forgotten.
+        /// When the revocation can be deleted, because all credentials that it revokes have expired by then.
         until: Timestamp,
     },
     /// Forgets a revocation, if there is one. The tickets that it has deleted stay deleted.
@@ -92,7 +92,8 @@ pub(crate) enum Command {
         joined: Vec<PresenceEntry>,
         left: Vec<(TopicName, UserId)>,
     },
-    /// Reports users who have begun reading topics that don't exist, and will have presence.
+    /// Reports users who have subscribed to topics that don't exist yet, but will have presence enabled when they are
+    /// created.
     JoinMissing {
         node: NodeId,
         joined: Vec<PresenceEntry>,
@@ -114,7 +115,7 @@ pub(crate) enum Command {
     ForgetKeys {
         total_max: u64,
     },
-    /// Puts the leader's limits into force.
+    /// Sets the cluster's limits on members, tickets, revocations and hub subscriptions to the leader's settings.
     SetLimits(Limits),
 }
 
@@ -131,7 +132,8 @@ impl Command {
                 .into_iter()
                 .flat_map(|(_, messages)| messages)
                 .all(|message| message.key.is_some()),
-            // A retry for a subject would also revoke the tokens issued between the two attempts.
+            // Revoking a subject invalidates all tokens issued until then, so a retry would also revoke those issued
+            // between the attempts.
             Self::Revoke { whom, .. } => !matches!(whom, RevocationTarget::Subject(_)),
             Self::CreateTopic { .. }
             | Self::Feed { .. }
@@ -189,7 +191,7 @@ impl EncodedCommand {
         }
     }
 
-    /// The bytes that [`Self::parse`] takes.
+    /// The encoded command, including its version byte. [`Self::parse`] accepts these bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0

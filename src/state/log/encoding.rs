@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 6 | retention, presence | among the command's fields |
 //! | 7 | expiry | after them, under a tag of its own |
-//! | 9 | end, presence log | after that, all within [`Tag9::WithSettings`] |
+//! | 9 | end, presence log | after that, all within [`Format9Tag::WithSettings`] |
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
@@ -37,7 +37,7 @@ enum Tag {
     DeletePolicy,
     CreateTopicWithExpiry,
     ChangeTopicWithExpiry,
-    Format9(Tag9),
+    Format9(Format9Tag),
     UpgradeTo10,
     JoinMissing,
     UpgradeTo11,
@@ -45,9 +45,9 @@ enum Tag {
     SetLimits,
 }
 
-/// The tags of format 9.
+/// Identifies the kind of an encoded command, for the commands that data format 9 added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Tag9 {
+enum Format9Tag {
     Upgrade,
     ForgetKeys,
     WithSettings,
@@ -58,7 +58,7 @@ enum Tag9 {
 }
 
 /// The part of a [`SettingsChange`] that needs format 9.
-type Change9 = (EndingChange, Option<Option<TopicName>>);
+type Format9SettingsChange = (EndingChange, Option<Option<TopicName>>);
 
 impl Command {
     /// The lowest format version that can express this command.
@@ -113,7 +113,7 @@ impl Command {
     pub(super) fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
         match self.format_9_change() {
             Some(change) => {
-                let bytes = append(bytes, &Tag::Format9(Tag9::WithSettings));
+                let bytes = append(bytes, &Tag::Format9(Format9Tag::WithSettings));
                 let bytes = self.append_fields(bytes);
                 append(bytes, &change)
             }
@@ -135,41 +135,41 @@ impl Command {
                 Some(expiry) => append(bytes, &(Tag::ChangeTopicWithExpiry, name, retention, presence, expiry)),
             },
             Self::DeleteTopic { name } => append(bytes, &(Tag::DeleteTopic, name)),
-            Self::SetPolicy { pattern, policy } => append(bytes, &(Tag::SetPolicy, pattern, Policy7::of(policy))),
+            Self::SetPolicy { pattern, policy } => append(bytes, &(Tag::SetPolicy, pattern, Format7Policy::of(policy))),
             Self::DeletePolicy { pattern } => append(bytes, &(Tag::DeletePolicy, pattern)),
             Self::Publish { topic, messages, create } => append(bytes, &(Tag::Publish, topic, messages, create)),
             Self::PublishNumbered { topic, messages, create, first } => {
                 append(bytes, &(Tag::PublishNumbered, topic, messages, create, first))
             }
-            Self::PublishItems(items) => append(bytes, &(Tag::Format9(Tag9::PublishItems), items)),
-            Self::Feed { after_batch, rows } => append(bytes, &(Tag::Format9(Tag9::Feed), after_batch, rows)),
-            Self::Advance { epoch, to } => append(bytes, &(Tag::Format9(Tag9::Advance), epoch, to)),
+            Self::PublishItems(items) => append(bytes, &(Tag::Format9(Format9Tag::PublishItems), items)),
+            Self::Feed { after_batch, rows } => append(bytes, &(Tag::Format9(Format9Tag::Feed), after_batch, rows)),
+            Self::Advance { epoch, to } => append(bytes, &(Tag::Format9(Format9Tag::Advance), epoch, to)),
             Self::CreateTicket { id, ticket, expires_at } => {
                 append(bytes, &(Tag::CreateTicket, id, ticket, expires_at))
             }
             Self::Revoke { whom, until } => append(bytes, &(Tag::Revoke, whom, until)),
-            Self::Lift(whom) => append(bytes, &(Tag::Format9(Tag9::Lift), whom)),
+            Self::Lift(whom) => append(bytes, &(Tag::Format9(Format9Tag::Lift), whom)),
             Self::UpdatePresence { node, joined, left } => append(bytes, &(Tag::UpdatePresence, node, joined, left)),
             Self::JoinMissing { node, joined } => append(bytes, &(Tag::JoinMissing, node, joined)),
             Self::ClearPresence { node } => append(bytes, &(Tag::ClearPresence, node)),
             Self::AllotNode => append(bytes, &Tag::AllotNode),
             Self::Tick => append(bytes, &Tag::Tick),
             Self::Mark => append(bytes, &Tag::Mark),
-            Self::Upgrade(FormatVersion::V9) => append(bytes, &Tag::Format9(Tag9::Upgrade)),
+            Self::Upgrade(FormatVersion::V9) => append(bytes, &Tag::Format9(Format9Tag::Upgrade)),
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => append(bytes, &Tag::UpgradeTo10),
             Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo11),
-            Self::ForgetKeys { total_max } => append(bytes, &(Tag::Format9(Tag9::ForgetKeys), total_max)),
+            Self::ForgetKeys { total_max } => append(bytes, &(Tag::Format9(Format9Tag::ForgetKeys), total_max)),
             Self::SetLimits(limits) => append(bytes, &(Tag::SetLimits, limits)),
         }
     }
 
     /// The command's settings that need format 9, if it has any.
-    fn format_9_change(&self) -> Option<Change9> {
+    fn format_9_change(&self) -> Option<Format9SettingsChange> {
         if let Self::CreateTopic { settings: change, .. } | Self::ChangeTopic { change, .. } = self {
             let change = (change.end, change.presence_log.clone());
-            (change != Change9::default()).then_some(change)
+            (change != Format9SettingsChange::default()).then_some(change)
         } else if let Self::SetPolicy { policy, .. } = self {
-            Settings9::after(&policy.settings).into_change()
+            Format9Settings::from_change(&policy.settings).into_change()
         } else {
             None
         }
@@ -177,9 +177,9 @@ impl Command {
 
     /// Reads a command without its version, and returns the bytes after it.
     pub(crate) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let command = match fields.next()? {
-            Tag::Format9(Tag9::WithSettings) => fields.command_with_settings()?,
+            Tag::Format9(Format9Tag::WithSettings) => fields.command_with_settings()?,
             tag => fields.command(tag)?,
         };
         Ok((command, fields.0))
@@ -187,9 +187,9 @@ impl Command {
 }
 
 /// The bytes that are left to read.
-struct Fields<'a>(&'a [u8]);
+struct FieldReader<'a>(&'a [u8]);
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     fn next<T: DeserializeOwned>(&mut self) -> Result<T, CodecError> {
         let (value, rest) = codec::take(self.0)?;
         self.0 = rest;
@@ -213,7 +213,9 @@ impl Fields<'_> {
                 }
             }
             Tag::DeleteTopic => Command::DeleteTopic { name: self.next()? },
-            Tag::SetPolicy => Command::SetPolicy { pattern: self.next()?, policy: self.next::<Policy7>()?.into() },
+            Tag::SetPolicy => {
+                Command::SetPolicy { pattern: self.next()?, policy: self.next::<Format7Policy>()?.into() }
+            }
             Tag::DeletePolicy => Command::DeletePolicy { pattern: self.next()? },
             Tag::Publish => Command::Publish { topic: self.next()?, messages: self.next()?, create: self.next()? },
             Tag::PublishNumbered => Command::PublishNumbered {
@@ -222,14 +224,14 @@ impl Fields<'_> {
                 create: self.next()?,
                 first: self.next()?,
             },
-            Tag::Format9(Tag9::PublishItems) => Command::PublishItems(self.next()?),
-            Tag::Format9(Tag9::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
-            Tag::Format9(Tag9::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
+            Tag::Format9(Format9Tag::PublishItems) => Command::PublishItems(self.next()?),
+            Tag::Format9(Format9Tag::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
+            Tag::Format9(Format9Tag::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
             Tag::CreateTicket => {
                 Command::CreateTicket { id: self.next()?, ticket: self.next()?, expires_at: self.next()? }
             }
             Tag::Revoke => Command::Revoke { whom: self.next()?, until: self.next()? },
-            Tag::Format9(Tag9::Lift) => Command::Lift(self.next()?),
+            Tag::Format9(Format9Tag::Lift) => Command::Lift(self.next()?),
             Tag::UpdatePresence => {
                 Command::UpdatePresence { node: self.next()?, joined: self.next()?, left: self.next()? }
             }
@@ -238,12 +240,12 @@ impl Fields<'_> {
             Tag::AllotNode => Command::AllotNode,
             Tag::Tick => Command::Tick,
             Tag::Mark => Command::Mark,
-            Tag::Format9(Tag9::Upgrade) => Command::Upgrade(FormatVersion::V9),
+            Tag::Format9(Format9Tag::Upgrade) => Command::Upgrade(FormatVersion::V9),
             Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
             Tag::UpgradeTo11 => Command::Upgrade(FormatVersion::WRITER_SEQ),
-            Tag::Format9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
+            Tag::Format9(Format9Tag::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
             Tag::SetLimits => Command::SetLimits(self.next()?),
-            Tag::Format9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
+            Tag::Format9(Format9Tag::WithSettings) => return Err(UNKNOWN_TAG),
         })
     }
 
@@ -258,7 +260,7 @@ impl Fields<'_> {
             return Err(UNKNOWN_TAG);
         };
 
-        let (end, presence_log) = self.next::<Change9>()?;
+        let (end, presence_log) = self.next::<Format9SettingsChange>()?;
         settings.end = end;
         settings.presence_log = presence_log;
         Ok(command)
@@ -269,22 +271,22 @@ const UNKNOWN_TAG: CodecError = CodecError::Malformed(postcard::Error::Deseriali
 
 /// The fields of a policy that exist in format 7, as commands and rows encode them.
 #[derive(Serialize, Deserialize)]
-pub(in crate::state) struct Policy7 {
+pub(in crate::state) struct Format7Policy {
     retention: RetentionChange,
     presence: Option<bool>,
     auto_create: Option<bool>,
     expiry: Expiry,
 }
 
-impl Policy7 {
+impl Format7Policy {
     pub(in crate::state) fn of(TopicPolicy { settings, auto_create }: &TopicPolicy) -> Self {
         let SettingsChange { retention, presence, expiry, .. } = *settings;
         Self { retention, presence, auto_create: *auto_create, expiry: expiry.unwrap_or_default() }
     }
 }
 
-impl From<Policy7> for TopicPolicy {
-    fn from(Policy7 { retention, presence, auto_create, expiry }: Policy7) -> Self {
+impl From<Format7Policy> for TopicPolicy {
+    fn from(Format7Policy { retention, presence, auto_create, expiry }: Format7Policy) -> Self {
         let expiry = if expiry == Expiry::Never { None } else { Some(expiry) };
         Self { settings: SettingsChange { retention, presence, expiry, ..SettingsChange::default() }, auto_create }
     }
@@ -292,20 +294,20 @@ impl From<Policy7> for TopicPolicy {
 
 /// The settings that need format 9, as rows encode them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) struct Settings9 {
+pub(in crate::state) struct Format9Settings {
     pub(in crate::state) end: Ending,
     pub(in crate::state) presence_log: Option<TopicName>,
 }
 
-impl Settings9 {
+impl Format9Settings {
     /// The settings that result from applying `change` to the defaults.
-    pub(in crate::state) fn after(change: &SettingsChange) -> Self {
+    pub(in crate::state) fn from_change(change: &SettingsChange) -> Self {
         let TopicSettings { end, presence_log, .. } = change.applied_to(&TopicSettings::default());
         Self { end, presence_log }
     }
 
     /// The change that sets all of these settings, or `None` if they are the defaults.
-    pub(in crate::state) fn into_change(self) -> Option<Change9> {
+    pub(in crate::state) fn into_change(self) -> Option<Format9SettingsChange> {
         if self == Self::default() {
             return None;
         }
@@ -322,7 +324,7 @@ impl FormatVersion {
         if self < Self::POLICIES && change.expiry == Some(Expiry::Never) {
             change.expiry = None;
         }
-        if self < Self::V9 && Settings9::after(&change) == Settings9::default() {
+        if self < Self::V9 && Format9Settings::from_change(&change) == Format9Settings::default() {
             change.end = EndingChange::default();
             change.presence_log = None;
         }
@@ -355,10 +357,12 @@ pub(crate) fn serialize_outcomes<S: Serializer>(outcomes: &[Outcome], to: S) -> 
 }
 
 impl EncodedCommand {
-    /// Interprets the leader's reply to this command. See [`serialize_outcomes`].
+    /// Restores the outcome of this forwarded command from the leader's reply, which [encodes](serialize_outcomes) a
+    /// refused multi-topic batch as an empty list of messages.
     pub(crate) fn outcome_of(&self, received: Outcome) -> Outcome {
-        let has_items =
-            || matches!(codec::take(self.format_and_body().1), Ok(((Tag::Format9(Tag9::PublishItems), 1_u64..), _)));
+        let has_items = || {
+            matches!(codec::take(self.format_and_body().1), Ok(((Tag::Format9(Format9Tag::PublishItems), 1_u64..), _)))
+        };
         match received {
             Ok(Reply::Published(stored)) if stored.is_empty() && has_items() => Err(Refusal::Item(None)),
             outcome => outcome,

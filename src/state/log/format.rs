@@ -25,13 +25,14 @@ impl FormatVersion {
     /// for subscriptions.
     pub(crate) const V9: Self = Self(9);
 
-    /// Adds members of topics that don't exist, and paces the expiry of many topics.
+    /// Adds presence members of topics that don't exist, and limits how many topics one log entry checks for expiry.
     pub(crate) const MISSING_TOPICS: Self = Self(10);
 
     /// Adds writer seqs.
     pub(crate) const WRITER_SEQ: Self = Self(11);
 
-    /// Version 11 also adds limits that the leader sets, and fair eviction when they are reached.
+    /// Version 11 also adds configurable limits, such as on members and tickets, and evicts from the user with the most
+    /// when one is reached.
     pub(crate) const LIMITS: Self = Self::WRITER_SEQ;
 
     /// The version to which a new cluster moves before it serves.

@@ -39,12 +39,12 @@ pub(crate) enum Reply {
     Revoked,
     /// A node's presence was updated.
     PresenceUpdated {
-        /// Users who were skipped because a limit was reached.
+        /// The number of joins that were skipped because a limit on members was reached.
         passed_over: u64,
     },
     /// A node's presence was cleared.
     PresenceCleared {
-        /// Members who left topics because of it.
+        /// The number of members who left their topics because they were connected only to that node.
         members: u64,
     },
     /// A policy was created or replaced.
@@ -117,7 +117,8 @@ pub(crate) enum Refusal {
     },
 }
 
-/// An event for subscribers. `position` is the last one assigned before it.
+/// A change of the state that subscribers are notified of. A `position` field holds the position of the cluster's
+/// newest message at that time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     TopicCreated {
@@ -133,7 +134,8 @@ pub enum Event {
     Presence {
         topic: TopicName,
         position: Position,
-        /// See [`crate::state::Roster::version`].
+        /// This event's number among all presence events of the cluster, comparable with
+        /// [`crate::state::Roster::version`].
         version: u64,
         change: Arc<RosterChange>,
     },
@@ -141,7 +143,8 @@ pub enum Event {
     Status {
         user: UserId,
         position: Position,
-        /// See [`crate::state::Roster::version`].
+        /// This event's number among all presence events of the cluster, comparable with
+        /// [`crate::state::Roster::version`].
         version: u64,
         /// Since when the user is online. `None` if offline.
         since: Option<Timestamp>,

@@ -36,22 +36,22 @@ pub(crate) struct Contents {
 }
 
 impl Machine {
-    /// Checks that [`Self::restore`] would accept `rows`, which must be sorted by key. `reread` must return the same
-    /// rows again, at least up to the last topic row.
+    /// Checks that [`Self::restore`] would accept `rows`, which must be sorted by key. `reopen_rows` must return the
+    /// same rows again, at least up to the last topic row.
     ///
     /// # Errors
     /// Fails whenever [`Self::restore`] would, but may report a different inconsistency.
     pub(crate) fn check<E, I: Iterator<Item = RowResult<E>>>(
         rows: impl Iterator<Item = RowResult<E>>,
-        reread: impl Fn() -> Result<I, E>,
+        reopen_rows: impl Fn() -> Result<I, E>,
     ) -> Result<Contents, RestoreError<E>> {
-        let mut rows = Cursor::new(rows)?;
+        let mut rows = RowCursor::new(rows)?;
         if rows.key != Some(RowKey::Meta) {
             return rows.finish().map(|()| Contents::default());
         }
 
-        let (format, meta, added) = rows.take(rows::decode_meta)?;
-        let mut topics = TopicPasses { meta: &meta, names: NameHashes::new(meta.topics), reread };
+        let (format, meta, added) = rows.decode_and_advance(rows::decode_meta)?;
+        let mut topics = TopicRowScanner { meta: &meta, names: NameHashes::new(meta.topics), reopen_rows };
         let MetaRow { applied, position, time, .. } = meta;
         let mut contents = Contents { applied, position, time, topics: 0, messages: 0 };
 
@@ -83,26 +83,26 @@ impl Machine {
 }
 
 /// Makes passes over all topic rows. Each pass also checks one partition of the names for duplicates.
-struct TopicPasses<'a, F> {
+struct TopicRowScanner<'a, F> {
     meta: &'a MetaRow,
     names: NameHashes,
-    reread: F,
+    reopen_rows: F,
 }
 
-impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> TopicPasses<'_, F> {
+impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> TopicRowScanner<'_, F> {
     fn read(
         &mut self,
-        rows: &mut Cursor<impl Iterator<Item = RowResult<E>>>,
+        rows: &mut RowCursor<impl Iterator<Item = RowResult<E>>>,
         mut visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
     ) -> Result<(), RestoreError<E>> {
         let expected = self.meta.topics;
         let mut found = 0;
         while let Some(RowKey::Topic(id)) = rows.key {
-            let (topic, ..) = rows.take(rows::decode_topic)?;
+            let (topic, ..) = rows.decode_and_advance(rows::decode_topic)?;
             found += 1;
 
-            // The partitions are sized for the expected number of names, so further names are not added.
-            // The shares are small enough only for as many names as were announced.
+            // Names beyond the expected count are not checked for duplicates, which keeps memory bounded. The wrong
+            // count is reported below.
             let is_unique = found > expected || self.names.add(&topic.name);
             ensure(is_unique && id < self.meta.next_topic, Inconsistency::Topic(id))?;
             visit(id, &topic)?;
@@ -116,21 +116,21 @@ impl<E, I: Iterator<Item = RowResult<E>>, F: Fn() -> Result<I, E>> TopicPasses<'
         &mut self,
         visit: impl FnMut(TopicId, &TopicRow) -> Result<(), RestoreError<E>>,
     ) -> Result<(), RestoreError<E>> {
-        let mut rows = Cursor::new((self.reread)().map_err(RestoreError::Read)?)?;
-        rows.take(rows::decode_meta)?;
+        let mut rows = RowCursor::new((self.reopen_rows)().map_err(RestoreError::Read)?)?;
+        rows.decode_and_advance(rows::decode_meta)?;
         self.read(&mut rows, visit)
     }
 }
 
 /// An iterator over rows that exposes the current row.
-struct Cursor<I> {
+struct RowCursor<I> {
     /// The current row's parsed key, or `None` after the last row.
     key: Option<RowKey>,
     row: (Vec<u8>, Vec<u8>),
     rest: I,
 }
 
-impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
+impl<E, I: Iterator<Item = RowResult<E>>> RowCursor<I> {
     fn new(rows: I) -> Result<Self, RestoreError<E>> {
         let mut cursor = Self { key: None, row: Default::default(), rest: rows };
         cursor.advance()?;
@@ -148,7 +148,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
             && owner <= id
         {
             ensure(owner == id, Inconsistency::Orphan(owner))?;
-            let messages = self.take(|row| rows::unpack_messages(&topic.name, first, row))?;
+            let messages = self.decode_and_advance(|row| rows::unpack_messages(&topic.name, first, row))?;
             for message in messages.iter().filter(|message| message.position > topic.evicted.position) {
                 let is_next = seqs.next() == Some(message.seq.get()) && message.position > last_position;
                 ensure(is_next, Inconsistency::Messages(id))?;
@@ -175,7 +175,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
             && owner <= id
         {
             ensure(owner == id, Inconsistency::Orphan(owner))?;
-            let records = self.take(|row| rows::unpack_idempotency_keys(first, row))?;
+            let records = self.decode_and_advance(|row| rows::unpack_idempotency_keys(first, row))?;
             for (number, record) in records.iter().filter(|(number, _)| *number >= topic.first_key) {
                 ensure(numbers.next() == Some(*number), Inconsistency::Keys(id))?;
                 digest.add(record.digest());
@@ -206,17 +206,19 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
                 RowKey::Messages(id, _) | RowKey::IdempotencyKeys(id, _) => {
                     return Err(Inconsistency::Orphan(id).into());
                 }
-                RowKey::Tombstone(number) => tombstones.add(number, &self.take(Tombstone::decode)?.name)?,
+                RowKey::Tombstone(number) => {
+                    tombstones.add(number, &self.decode_and_advance(Tombstone::decode)?.name)?
+                }
                 RowKey::Ticket(number) => {
-                    let ticket: TicketItem = self.take(codec::decode_unversioned)?;
+                    let ticket: TicketItem = self.decode_and_advance(codec::decode_unversioned)?;
                     tickets.add(number, &ticket.key)?;
                 }
                 RowKey::Revocation(number) => {
-                    let revocation: RevocationItem = self.take(codec::decode_unversioned)?;
+                    let revocation: RevocationItem = self.decode_and_advance(codec::decode_unversioned)?;
                     revocations.add(number, &revocation.key)?;
                 }
                 RowKey::Member(number) => {
-                    let member = self.take(MemberRow::decode)?;
+                    let member = self.decode_and_advance(MemberRow::decode)?;
                     members.add(number, &(&member.topic, &member.user))?;
                     ensure(!member.nodes.as_slice().is_empty(), Inconsistency::Presence)?;
                     if let TopicRef::Existing(id) = member.topic {
@@ -225,7 +227,9 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
                         ensure(format >= FormatVersion::MISSING_TOPICS, Inconsistency::Presence)?;
                     }
                 }
-                RowKey::Policy(number) => policies.add(number, &self.take(rows::decode_policy)?.pattern)?,
+                RowKey::Policy(number) => {
+                    policies.add(number, &self.decode_and_advance(rows::decode_policy)?.pattern)?
+                }
                 RowKey::Consensus => break,
             }
         }
@@ -245,7 +249,10 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
     }
 
     /// Decodes the row, and goes to the next one.
-    fn take<T>(&mut self, decode: impl FnOnce(&[u8]) -> Result<T, CodecError>) -> Result<T, RestoreError<E>> {
+    fn decode_and_advance<T>(
+        &mut self,
+        decode: impl FnOnce(&[u8]) -> Result<T, CodecError>,
+    ) -> Result<T, RestoreError<E>> {
         let (key, value) = &self.row;
         let decoded = decode(value).map_err(|source| RestoreError::Row { key: key.clone(), source })?;
         self.advance()?;
@@ -265,27 +272,27 @@ impl<E, I: Iterator<Item = RowResult<E>>> Cursor<I> {
 /// Checks the rows of one [`RowSet`](super::row_set::RowSet) without keeping them, since they can take hundreds of
 /// megabytes.
 struct RowSetCheck {
-    count: u64,
-    next: u64,
+    expected_rows: u64,
+    next_row_id: u64,
     /// A 128-bit hash of each row's unique key. Collisions are negligible at that size.
-    keys: BTreeSet<[u64; 2]>,
-    mismatch: Inconsistency,
+    key_hashes: BTreeSet<[u64; 2]>,
+    error_on_mismatch: Inconsistency,
 }
 
 impl RowSetCheck {
-    fn new(count: u64, next: u64, mismatch: Inconsistency) -> Self {
-        Self { count, next, keys: BTreeSet::new(), mismatch }
+    fn new(expected_rows: u64, next_row_id: u64, error_on_mismatch: Inconsistency) -> Self {
+        Self { expected_rows, next_row_id, key_hashes: BTreeSet::new(), error_on_mismatch }
     }
 
     /// Records a row. Fails if another row has the same `key`, or if `number` was never assigned.
     fn add<E>(&mut self, number: u64, key: &impl Serialize) -> Result<(), RestoreError<E>> {
         let key = codec::encode_unversioned(key);
-        let is_unique = self.keys.insert([0, 1].map(|half| lookup_hash((half, &key))));
-        ensure(is_unique && number < self.next, self.mismatch)
+        let is_unique = self.key_hashes.insert([0, 1].map(|half| lookup_hash((half, &key))));
+        ensure(is_unique && number < self.next_row_id, self.error_on_mismatch)
     }
 
     fn finish<E>(self) -> Result<(), RestoreError<E>> {
-        ensure(self.keys.len() as u64 == self.count, self.mismatch)
+        ensure(self.key_hashes.len() as u64 == self.expected_rows, self.error_on_mismatch)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::row_set::Changes;
-use super::rows::{self, Deletion, MetaAdditions, MetaRow, PolicyCounters, RowChange, RowKey, TopicRow};
+use super::rows::{self, MetaAdditions, MetaRow, PackedRowDeletion, PolicyCounters, RowChange, RowKey, TopicRow};
 use crate::domain::{LogIndex, Position, Seq};
 use crate::state::access::{RevocationItem, TicketItem};
 use crate::state::log::codec;
@@ -29,7 +29,7 @@ pub struct Checkpoint {
     added: MetaAdditions,
     topics: TopicChanges,
     /// Which stored messages each topic has evicted.
-    evicted: Vec<(TopicId, Deletion)>,
+    evicted: Vec<(TopicId, PackedRowDeletion)>,
     /// The new messages that were still retained when the checkpoint began.
     messages: Arc<Memtable>,
     tombstones: Changes<Tombstone>,
@@ -51,9 +51,9 @@ impl Machine {
         // If a topic retains no message from before the frozen memtable, all of its stored messages can be deleted.
         let deletion = |topic: &Topic| match topic.retained.oldest() {
             Some(oldest) if frozen.messages.starts_after(oldest.position) => {
-                (topic.id, Deletion::Before(oldest.position.get()))
+                (topic.id, PackedRowDeletion::Before(oldest.position.get()))
             }
-            Some(_) | None => (topic.id, Deletion::All),
+            Some(_) | None => (topic.id, PackedRowDeletion::All),
         };
 
         Some(Checkpoint {
@@ -121,7 +121,8 @@ impl Machine {
             + self.policies.0.changed_bytes()
     }
 
-    /// Bytes of the messages that stay in memory until the next checkpoint, even if they were evicted in bulk.
+    /// Bytes of the new messages that are held in memory until the next checkpoint, including evicted messages that
+    /// aren't freed yet.
     pub(crate) fn held_bytes(&self) -> u64 {
         self.payloads.held_bytes()
     }
@@ -193,19 +194,23 @@ impl Checkpoint {
         self.meta.applied
     }
 
-    /// The changes, produced lazily. They belong in one atomic commit.
+    /// The row writes and deletions of this checkpoint, produced lazily. The caller must commit them atomically.
     pub fn changes(&self) -> impl Iterator<Item = RowChange> {
         let meta = put(RowKey::Meta, rows::encode_meta(self.format.get(), &self.meta, &self.added));
         let topics = self.topics.rows.iter().map(|(id, row)| put(RowKey::Topic(*id), row.clone()));
-        let evicted = self.evicted.iter().map(|(id, deletion)| deletion.change(messages_of(*id)));
+        let evicted = self.evicted.iter().map(|(id, deletion)| deletion.to_row_change(message_row_keys(*id)));
         let keys = self.topics.keys.iter().flat_map(|(id, keys)| {
-            let pruned = keys.pruned.map(|deletion| deletion.change(keys_of(*id)));
+            let pruned = keys.pruned.map(|deletion| deletion.to_row_change(idempotency_row_keys(*id)));
             pruned
                 .into_iter()
                 .chain(rows::pack_idempotency_keys(*id, keys.new.iter()).map(|(key, value)| put(key, value)))
         });
         let deleted = self.topics.deleted.iter().flat_map(|id| {
-            [delete(RowKey::Topic(*id)), Deletion::All.change(messages_of(*id)), Deletion::All.change(keys_of(*id))]
+            [
+                delete(RowKey::Topic(*id)),
+                PackedRowDeletion::All.to_row_change(message_row_keys(*id)),
+                PackedRowDeletion::All.to_row_change(idempotency_row_keys(*id)),
+            ]
         });
         let messages = self.messages.by_topic().into_iter().flat_map(|(id, messages)| {
             rows::pack_messages(id, messages.into_iter()).map(|(key, value)| put(key, value))
@@ -222,11 +227,11 @@ impl Checkpoint {
     }
 }
 
-fn messages_of(id: TopicId) -> impl Fn(u64) -> RowKey {
+fn message_row_keys(id: TopicId) -> impl Fn(u64) -> RowKey {
     move |position| RowKey::Messages(id, Position::new(position))
 }
 
-fn keys_of(id: TopicId) -> impl Fn(u64) -> RowKey {
+fn idempotency_row_keys(id: TopicId) -> impl Fn(u64) -> RowKey {
     move |number| RowKey::IdempotencyKeys(id, number)
 }
 

@@ -3,8 +3,8 @@
 //! A digest is the sum of the hashes of the *current* items: a new message is added, an evicted one subtracted, and the
 //! order doesn't matter. A hash chain over the log would be as cheap, but would only show that two nodes have the same
 //! history. The sum shows that they *hold* the same, no matter how they got it (log, own disk, snapshot of another
-//! node), and can be recomputed: each start does so from the store's index, and treats a checkpoint (the state saved on disk) whose sums
-//! differ as damaged. Each topic has its own sums, so that a difference can be located.
+//! node), and can be recomputed: each start does so from the store's index, and treats a checkpoint (the state saved on
+//! disk) whose sums differ as damaged. Each topic has its own sums, so that a difference can be located.
 //!
 //! A digest detects damage and bugs, but not forgery, because it covers only the CRC-32C and the length of a payload.
 
@@ -25,15 +25,15 @@ use crate::state::topics::topic::{Topic, TopicId};
 pub struct Digest(u64);
 
 impl Digest {
-    /// 2^64 divided by the golden ratio: odd, and without a pattern.
-    const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+    /// The multiplier of the hash function: 2^64 divided by the golden ratio, which is odd and mixes bits well.
+    const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
     pub(in crate::state) fn of(numbers: impl IntoIterator<Item = u64>) -> Self {
         let mix = |sum: u64, number: u64| {
-            let product = (sum ^ number).wrapping_mul(Self::FACTOR);
+            let product = (sum ^ number).wrapping_mul(Self::HASH_MULTIPLIER);
             product ^ (product >> 32)
         };
-        Self(numbers.into_iter().fold(Self::FACTOR, mix))
+        Self(numbers.into_iter().fold(Self::HASH_MULTIPLIER, mix))
     }
 
     /// The digest of a key-value record.
@@ -81,10 +81,11 @@ pub(super) fn of_topic_row(row: &[u8]) -> Digest {
     Digest::of_row(&[], row)
 }
 
-/// How many digest checkpoints are kept. They are fetched right after they are recorded, and don't survive a restart.
+/// How many recent digests of the whole state are kept for comparing nodes. A few are enough, because each is fetched
+/// right after it is recorded.
 pub(super) const DIGEST_CHECKPOINTS_MAX: usize = 4;
 
-/// The version of the digest's inputs. It is part of the digest, so nodes that cover different things differ.
+/// The version of the digest's definition. It is hashed too, so that digests with different definitions don't match.
 const VERSION: u8 = 5;
 
 /// The digest of a node's whole state at one log entry, so that nodes can be compared while writes go on.
@@ -119,7 +120,8 @@ impl TopicDigest {
     }
 }
 
-/// A [`DigestCheckpoint`] whose topics are listed only on request.
+/// The digest of the whole state at one log entry. The per-topic digests of its [`DigestCheckpoint`] are collected only
+/// on request.
 #[derive(Debug)]
 pub(crate) struct RecordedDigest {
     entry: LogIndex,
@@ -131,12 +133,12 @@ pub(crate) struct RecordedDigest {
 pub(in crate::state) type RecentDigests = VecDeque<RecordedDigest>;
 
 impl Machine {
-    /// Adds up the digests of the whole state: topics, tombstones, stream tickets, revocations, presence and policies. All are kept
-    /// up to date, so this takes constant time.
+    /// Adds up the digests of the whole state: topics, tombstones, stream tickets, revocations, presence and policies.
+    /// All are kept up to date, so this takes constant time.
     pub(in crate::state) fn record_digest(&mut self) {
         let mut digest =
             Digest::of_row(&RowKey::Meta.encode(), &rows::encode_meta(VERSION, &self.meta(), &self.meta_additions()));
-        digest.add(self.topics.mark(self.applied));
+        digest.add(self.topics.preserve_digests_at(self.applied));
         digest.add(self.tombstones.rows.digest());
         digest.add(self.access.tickets.rows.digest());
         digest.add(self.access.revocations.rows.digest());
@@ -159,7 +161,8 @@ impl Machine {
         self.recent_digests.iter().rfind(|recorded| recorded.entry == entry)
     }
 
-    /// A page of [`DigestCheckpoint::topics`], if they are still kept.
+    /// The digests that up to `limit` topics with ids above `after` had at a log entry, or `None` if they are no longer
+    /// kept.
     pub(crate) fn topic_digests(
         &self,
         entry: LogIndex,
@@ -192,7 +195,7 @@ impl Machine {
         self.message_digests(id, Position::ZERO, up_to, usize::MAX)
     }
 
-    /// A page of [`Self::messages_up_to`].
+    /// The digests of up to `limit` retained messages of a topic, with positions after `after` and up to `up_to`.
     pub(crate) fn message_digests(&self, id: TopicId, after: Position, up_to: Position, limit: usize) -> TopicDigest {
         let Some(topic) = self.topics.by_id(id) else { return TopicDigest::default() };
         let messages = topic.retained.range(topic.seq_after(after.min(up_to))..topic.seq_after(up_to)).take(limit);

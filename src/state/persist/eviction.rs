@@ -43,8 +43,8 @@ pub(crate) fn key_before(key: &PackedKey) -> Option<PackedKey> {
     Some(before)
 }
 
-/// Removes a row's records before the [boundary](boundaries). Returns `None` if no record is left. A row that can't be
-/// decoded is returned unchanged.
+/// Removes the evicted messages or idempotency keys, which lie before the [boundary](boundaries), from a packed row.
+/// Returns `None` if nothing is left. A row that can't be decoded is returned unchanged.
 pub(crate) fn trim(key: PackedKey, value: Vec<u8>, boundary: &PackedKey) -> Option<(PackedKey, Vec<u8>)> {
     let packed: Option<Vec<_>> = match (RowKey::parse(&key), RowKey::parse(boundary)) {
         (Some(RowKey::Messages(id, first)), Some(RowKey::Messages(_, from))) => {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::row_set::RowSet;
 use crate::domain::{Timestamp, lookup_hash};
-use crate::state::holders::Holders;
+use crate::state::holders::RowsByHolder;
 use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 
 /// An item, as its metadata row stores it.
@@ -17,31 +17,33 @@ pub(in crate::state) struct Item<K, V> {
     pub(in crate::state) expires_at: Timestamp,
 }
 
-/// Returns the names under which an item is indexed. The first name that is present identifies its owner.
-type Names<V> = fn(&V) -> [Option<&str>; 2];
+/// Returns the names under which a value is indexed, such as a ticket's subject and token id. The first name that is
+/// present identifies its owner.
+type IndexNamesFn<V> = fn(&V) -> [Option<&str>; 2];
 
-/// Items by key and by name, counted by owner.
+/// A map of tickets or revocations that are removed when they expire. It also indexes them by name, and counts them per
+/// owner for quotas.
 #[derive(Debug)]
 pub(in crate::state) struct ExpiringMap<K, V> {
     pub(in crate::state) rows: RowSet<Item<K, V>>,
     row_ids: BTreeMap<K, u64>,
-    due: BTreeSet<(Timestamp, u64)>,
-    names: Names<V>,
+    by_expiry: BTreeSet<(Timestamp, u64)>,
+    names: IndexNamesFn<V>,
     /// The hash of each name, and the row that has it.
     by_name: BTreeSet<(u64, u64)>,
     /// The row ids by owner. Items without an owner are listed under the empty name.
-    by_owner: Holders,
+    by_owner: RowsByHolder,
 }
 
 impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
-    pub(in crate::state) fn starting_at(next: u64, names: Names<V>) -> Self {
+    pub(in crate::state) fn starting_at(next_row_id: u64, names: IndexNamesFn<V>) -> Self {
         Self {
-            rows: RowSet::starting_at(next),
+            rows: RowSet::starting_at(next_row_id),
             row_ids: BTreeMap::new(),
-            due: BTreeSet::new(),
+            by_expiry: BTreeSet::new(),
             names,
             by_name: BTreeSet::new(),
-            by_owner: Holders::default(),
+            by_owner: RowsByHolder::default(),
         }
     }
 
@@ -59,7 +61,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     }
 
     /// The key of the item to evict to make room for `value`: the oldest item of the owner that
-    /// [`Holders::victim_for`] selects.
+    /// [`RowsByHolder::victim_for`] selects.
     pub(in crate::state) fn victim_for(&self, value: &V) -> Option<&K> {
         let owner = self.by_owner.victim_for(self.owner(value).unwrap_or_default())?;
         let oldest = self.by_owner.rows(owner).next()?;
@@ -68,7 +70,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
 
     /// When the first item expires.
     pub(in crate::state) fn next_due(&self) -> Option<Timestamp> {
-        self.due.first().map(|(at, _)| *at)
+        self.by_expiry.first().map(|(at, _)| *at)
     }
 
     /// Adds an item, or replaces the one with its key.
@@ -95,10 +97,10 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
         }
     }
 
-    /// Removes expired items, within the limit for one log entry.
+    /// Removes expired items. The number per call is limited, so that applying a log entry stays fast.
     pub(in crate::state) fn expire(&mut self, now: Timestamp) {
         for _ in 0..EXPIRY_STEPS_PER_ENTRY_MAX {
-            let Some((_, row_id)) = self.due.first().copied().filter(|(at, _)| *at <= now) else { return };
+            let Some((_, row_id)) = self.by_expiry.first().copied().filter(|(at, _)| *at <= now) else { return };
             self.remove_row(row_id);
         }
     }
@@ -116,7 +118,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
 
     fn index(&mut self, row_id: u64, item: &Item<K, V>) {
         self.row_ids.insert(item.key.clone(), row_id);
-        self.due.insert((item.expires_at, row_id));
+        self.by_expiry.insert((item.expires_at, row_id));
         self.by_name.extend((self.names)(&item.value).into_iter().flatten().map(|name| (lookup_hash(name), row_id)));
         self.by_owner.insert(self.owner(&item.value).unwrap_or_default().into(), row_id);
     }
@@ -124,7 +126,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     fn remove_row(&mut self, row_id: u64) {
         let Some(item) = self.rows.remove(row_id) else { return };
         self.row_ids.remove(&item.key);
-        self.due.remove(&(item.expires_at, row_id));
+        self.by_expiry.remove(&(item.expires_at, row_id));
         for name in (self.names)(&item.value).into_iter().flatten() {
             self.by_name.remove(&(lookup_hash(name), row_id));
         }
@@ -136,7 +138,7 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
 impl<K: std::fmt::Debug, V> ExpiringMap<K, V> {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        let Self { row_ids, due, by_name, by_owner, rows: _, names: _ } = self;
-        (row_ids, due, by_name, by_owner)
+        let Self { row_ids, by_expiry, by_name, by_owner, rows: _, names: _ } = self;
+        (row_ids, by_expiry, by_name, by_owner)
     }
 }

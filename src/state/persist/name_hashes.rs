@@ -10,7 +10,7 @@ const NAMES_PER_PASS: u64 = 4_000_000;
 
 /// The maximum number of repeated hashes whose names are compared. Accidental collisions are so rare that this many
 /// will include a duplicate name if there is one.
-const SUSPECTS_MAX: usize = 16;
+const REPEATED_HASHES_MAX: usize = 16;
 
 /// Each pass sorts one partition of the hashes. If it finds equal hashes, the next pass compares their names.
 pub(super) struct NameHashes {
@@ -18,8 +18,8 @@ pub(super) struct NameHashes {
     pass: u64,
     hashes: Vec<u64>,
     /// Hashes that the last pass has seen twice.
-    suspects: Vec<u64>,
-    suspect_names: BTreeSet<TopicName>,
+    repeated_hashes: Vec<u64>,
+    names_with_repeated_hash: BTreeSet<TopicName>,
 }
 
 impl NameHashes {
@@ -31,8 +31,8 @@ impl NameHashes {
             partitions: names.div_ceil(NAMES_PER_PASS).max(1),
             pass: 0,
             hashes: Vec::with_capacity(usize::try_from(capacity).expect("a few million")),
-            suspects: Vec::new(),
-            suspect_names: BTreeSet::new(),
+            repeated_hashes: Vec::new(),
+            names_with_repeated_hash: BTreeSet::new(),
         }
     }
 
@@ -42,13 +42,13 @@ impl NameHashes {
         if hash % self.partitions == self.pass {
             self.hashes.push(hash);
         }
-        !self.suspects.contains(&hash) || self.suspect_names.insert(name.clone())
+        !self.repeated_hashes.contains(&hash) || self.names_with_repeated_hash.insert(name.clone())
     }
 
     pub(super) fn end_pass(&mut self) {
         self.hashes.sort_unstable();
         let repeated = self.hashes.array_windows().filter_map(|[hash, next]| (hash == next).then_some(*hash));
-        self.suspects = repeated.take(SUSPECTS_MAX).collect();
+        self.repeated_hashes = repeated.take(REPEATED_HASHES_MAX).collect();
 
         self.hashes.clear();
         self.pass += 1;
@@ -56,7 +56,7 @@ impl NameHashes {
 
     /// Whether all names are known to differ.
     pub(super) fn is_done(&self) -> bool {
-        self.pass >= self.partitions && self.suspects.is_empty()
+        self.pass >= self.partitions && self.repeated_hashes.is_empty()
     }
 }
 

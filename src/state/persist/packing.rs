@@ -1,9 +1,9 @@
 //! Packs consecutive records (messages or idempotency keys) of one topic into one row (key-value pair) of the
 //! checkpoint store.
 //!
-//! A row costs the store a system call to read and 30 bytes of memory, however short it is. So a topic's new records since
-//! the last checkpoint are packed into as few rows as possible. Rows are never appended to. A row is deleted when the last
-//! of its records has been removed.
+//! A row costs the store a system call to read and 30 bytes of memory, however short it is. So a topic's new records
+//! since the last checkpoint are packed into as few rows as possible. Rows are never appended to. A row is deleted when
+//! the last of its records has been removed.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,15 +13,15 @@ use crate::state::log::codec::{self, CodecError};
 /// The size limit of a row, which only a row with a single record may exceed. Reading one message reads its whole row.
 const ROW_BYTES_MAX: usize = 8192;
 
-/// An upper bound on the rows that records of this number and total length need.
+/// An upper bound on the rows needed to pack `records` messages, which belong to `topics` topics and total `bytes`.
 pub(in crate::state) fn rows_max(records: usize, topics: usize, bytes: u64) -> usize {
     // Any two consecutive rows of a topic together exceed `ROW_BYTES_MAX`.
     let full = usize::try_from(bytes).unwrap_or(usize::MAX) / ROW_BYTES_MAX;
     records.min(full.saturating_mul(2).saturating_add(topics))
 }
 
-/// Packs numbered records, in order, into rows. Each row comes with the number of its first record; the other records are
-/// preceded by the delta from the previous number.
+/// Packs numbered records, in order, into rows. Each row comes with the number of its first record; the other records
+/// are preceded by the delta from the previous number.
 pub(super) fn pack<T: Serialize>(records: impl Iterator<Item = (u64, T)>) -> impl Iterator<Item = (u64, Vec<u8>)> {
     let mut records = records.peekable();
     std::iter::from_fn(move || {
@@ -43,7 +43,8 @@ pub(super) fn pack<T: Serialize>(records: impl Iterator<Item = (u64, T)>) -> imp
     })
 }
 
-/// The records of a row, with their numbers. Doesn't check their order.
+/// Decodes a packed row into its messages or idempotency keys, each with its position or number. Doesn't check their
+/// order.
 pub(super) fn unpack<T: DeserializeOwned>(first: u64, row: &[u8]) -> Result<Vec<(u64, T)>, CodecError> {
     let (record, mut rest) = codec::take(row)?;
     let mut records = vec![(first, record)];

@@ -12,7 +12,7 @@ use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
 /// Rows, as keys and values.
 pub(crate) type PackedRows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The retained content of a row.
+/// What a damaged packed row must contain, and where a repair can get that content.
 #[derive(Debug)]
 pub(crate) enum RowContent {
     /// The rows to write, rebuilt from the idempotency keys in memory. The list is empty if nothing in the row is
@@ -24,7 +24,7 @@ pub(crate) enum RowContent {
     Lost,
 }
 
-/// What a topic has lost.
+/// What a topic has lost through damage to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TopicLoss {
     /// The topic has lost messages, the newest of them at position `last`. It has `intact` messages after that.
@@ -33,7 +33,8 @@ pub(crate) enum TopicLoss {
     Keys,
 }
 
-/// Consecutive messages of one topic, at least one.
+/// The messages of a damaged row, to be fetched from another node. They are consecutive messages of one topic, at least
+/// one.
 #[derive(Debug)]
 pub(crate) struct MissingMessages {
     id: TopicId,
@@ -68,8 +69,8 @@ impl Machine {
         content.unwrap_or(RowContent::Known(Vec::new()))
     }
 
-    /// The topics that have placeholders, or messages in damaged rows. `damaged` yields the key of each damaged row,
-    /// and the key of the row after it.
+    /// The topics that have lost data, either at startup or in the given damaged rows. `damaged` yields the key of each
+    /// damaged row, and the key of the row after it.
     pub(crate) fn damaged_topics(
         &self,
         damaged: impl Iterator<Item = (PackedKey, Option<PackedKey>)>,
@@ -88,7 +89,8 @@ impl Machine {
             });
             let loss = lost_messages.unwrap_or(TopicLoss::Keys);
 
-            // The loss that leaves the fewest intact messages sorts first.
+            // Keep each topic's worst loss. That is the minimum, because losses are ordered by the number of intact
+            // messages.
             topics.entry(topic.name.clone()).and_modify(|worst| *worst = loss.min(*worst)).or_insert(loss);
         }
         topics

@@ -11,11 +11,11 @@ use super::topics_builder::TopicsBuilder;
 use crate::domain::{Epoch, Position, Timestamp};
 use crate::state::access::Access;
 use crate::state::log::codec::{self, CodecError};
-use crate::state::presence::{LostChanges, MemberRow, Presence, TopicRef};
+use crate::state::presence::{MemberRow, Presence, TopicRef, UnloggedPresenceChanges};
 use crate::state::read::timeline::Timeline;
-use crate::state::topics::deleted_messages::DeletedMessages;
-use crate::state::topics::forgotten::Forgotten;
-use crate::state::topics::lost_keys::LostKeys;
+use crate::state::topics::deleted_messages::DeletedMessageTimes;
+use crate::state::topics::forgotten::DroppedTombstones;
+use crate::state::topics::lost_keys::KeyDeletionTimes;
 use crate::state::topics::payloads::Payloads;
 use crate::state::topics::policies::Policies;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
@@ -28,7 +28,7 @@ use crate::state::{DedupWindow, FormatVersion, Limits, Machine, OutboxBatch, Quo
 pub enum RestoreError<E> {
     #[error("the rows can't be read")]
     Read(#[source] E),
-    /// The row with the version is missing.
+    /// The checkpoint's first row, which holds the format version and the state's counters, is missing.
     #[error("the metadata row is missing")]
     MetaMissing,
     #[error("a row has an unknown key")]
@@ -87,7 +87,7 @@ impl Machine {
         let mut builder = MachineBuilder::reusing(UnindexedTopics::default());
         for row in rows {
             let (key, value) = row.map_err(RestoreError::Read)?;
-            builder.row(&key, &value)?;
+            builder.add_row(&key, &value)?;
         }
         Ok(builder.finish()?)
     }
@@ -138,8 +138,9 @@ impl MachineBuilder {
         Self { has_meta: false, ..new }
     }
 
-    /// Adds a row. Rows must be added in key order. A row of messages may be replaced by its [summary](Self::summary).
-    pub(crate) fn row<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
+    /// Adds a row. Rows must be added in key order. A row of messages may be replaced by its
+    /// [summary](Self::add_row_summary).
+    pub(crate) fn add_row<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError<E>> {
         let damaged = |source| RestoreError::Row { key: key.to_vec(), source };
         match RowKey::parse(key).ok_or_else(|| RestoreError::UnknownKey { key: key.to_vec() })? {
             RowKey::Consensus => {}
@@ -151,16 +152,16 @@ impl MachineBuilder {
             _ if !self.has_meta => return Err(RestoreError::MetaMissing),
             RowKey::Topic(id) => {
                 let (row, lifetime, added) = rows::decode_topic(value).map_err(damaged)?;
-                self.topics.topic(id, row, lifetime, added, digest::of_topic_row(value))?;
+                self.topics.add_topic(id, row, lifetime, added, digest::of_topic_row(value))?;
             }
             RowKey::Messages(id, first) => {
                 for message in rows::unpack_messages(&self.topics.get(id)?.name, first, value).map_err(damaged)? {
-                    self.topics.message(id, &message)?;
+                    self.topics.add_message(id, &message)?;
                 }
             }
             RowKey::IdempotencyKeys(id, first) => {
                 for (number, record) in rows::unpack_idempotency_keys(first, value).map_err(damaged)? {
-                    self.topics.key(id, number, record)?;
+                    self.topics.add_idempotency_key(id, number, record)?;
                 }
             }
             RowKey::Tombstone(number) => {
@@ -175,7 +176,7 @@ impl MachineBuilder {
                 let row = codec::decode_unversioned(value).map_err(damaged)?;
                 check(self.access.revocations.restore(number, row), Inconsistency::Access)?;
             }
-            RowKey::Member(number) => self.member(number, MemberRow::decode(value).map_err(damaged)?)?,
+            RowKey::Member(number) => self.add_member(number, MemberRow::decode(value).map_err(damaged)?)?,
             RowKey::Policy(number) => {
                 let row = rows::decode_policy(value).map_err(damaged)?;
                 check(self.policies.restore(number, row), Inconsistency::Policies)?;
@@ -184,8 +185,9 @@ impl MachineBuilder {
         Ok(())
     }
 
-    /// Adds what [`rows::summarize`] has returned for a row. Summaries may come in any order.
-    pub(crate) fn summary<E>(&mut self, key: &PackedKey, mut summary: &[u8]) -> Result<(), RestoreError<E>> {
+    /// Adds a packed row's messages to their topic's index, from the row's [summary](rows::encode_message_index)
+    /// instead of its payloads. Summaries may come in any order.
+    pub(crate) fn add_row_summary<E>(&mut self, key: &PackedKey, mut summary: &[u8]) -> Result<(), RestoreError<E>> {
         let Some(RowKey::Messages(id, _)) = RowKey::parse(key) else { return Ok(()) };
         let topic = self.topics.get(id)?;
         while !summary.is_empty() {
@@ -201,7 +203,7 @@ impl MachineBuilder {
 
     fn new(format: FormatVersion, meta: MetaRow, added: MetaAdditions, topics: TopicsBuilder) -> Self {
         let MetaAdditions { policies, summaries, outbox, webhook, limits } = added;
-        let forgotten = Forgotten { up_to: meta.tombstones_pruned_up_to, summaries };
+        let forgotten = DroppedTombstones { up_to: meta.tombstones_pruned_up_to, summaries };
         let tombstones = Tombstones::new(meta.next_tombstone, forgotten);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);
@@ -224,7 +226,7 @@ impl MachineBuilder {
         }
     }
 
-    fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
+    fn add_member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
         let (has_topic, is_hub_subscription) = match &row.topic {
             TopicRef::Existing(id) => {
                 self.topics.get(*id).map(|topic| (topic.settings.presence, topic.name.is_hub())).unwrap_or_default()
@@ -240,8 +242,9 @@ impl MachineBuilder {
         RowCounts { time, topics, revocations, policies: self.policy_count }
     }
 
-    /// Sets the expected row counts to the numbers of rows added so far. `topics` is the number of topic rows.
-    pub(super) fn accept_counts(&mut self, topics: usize) {
+    /// Sets the expected row counts to the numbers of rows added so far, so that missing rows don't fail the restore.
+    /// `topics` is the number of topic rows.
+    pub(super) fn accept_current_row_counts(&mut self, topics: usize) {
         self.meta.topics = topics as u64;
         self.meta.tombstones = self.tombstones.rows.len() as u64;
         self.meta.tickets = self.access.tickets.len();
@@ -291,7 +294,7 @@ impl MachineBuilder {
             topics,
             payloads: Payloads::stored_up_to(meta.position, bytes),
             tombstones,
-            access: access.restored(),
+            access: access.finish_restore(),
             presence,
             policies,
             outbox,
@@ -299,9 +302,9 @@ impl MachineBuilder {
             limits,
             quotas: Quotas::default(),
             window: DedupWindow::default(),
-            lost_changes: LostChanges::default(),
-            lost_keys: LostKeys::unknown_up_to(meta.time),
-            deleted_messages: DeletedMessages::unknown_up_to(meta.time, meta.position),
+            unlogged_presence_changes: UnloggedPresenceChanges::default(),
+            lost_keys: KeyDeletionTimes::unknown_up_to(meta.time),
+            deleted_messages: DeletedMessageTimes::unknown_up_to(meta.time, meta.position),
             timeline,
             restored: meta.applied,
             placeholders: BTreeMap::new(),

@@ -12,7 +12,7 @@ use crate::state::log::codec;
 #[derive(Debug)]
 pub(in crate::state) struct RowSet<T> {
     rows: BTreeMap<u64, T>,
-    next: u64,
+    next_row_id: u64,
     /// The ids of the rows that have changed since the last checkpoint.
     changed: BTreeSet<u64>,
     /// The disk space of the changed rows, not counting deleted ones.
@@ -25,8 +25,14 @@ pub(in crate::state) type Changes<T> = Vec<(u64, Option<T>)>;
 
 impl<T: Clone + Serialize> RowSet<T> {
     /// An empty set. `next` is the id of the first row to be inserted.
-    pub(in crate::state) fn starting_at(next: u64) -> Self {
-        Self { rows: BTreeMap::new(), next, changed: BTreeSet::new(), changed_bytes: 0, digest: Digest::default() }
+    pub(in crate::state) fn starting_at(next_row_id: u64) -> Self {
+        Self {
+            rows: BTreeMap::new(),
+            next_row_id,
+            changed: BTreeSet::new(),
+            changed_bytes: 0,
+            digest: Digest::default(),
+        }
     }
 
     pub(in crate::state) fn len(&self) -> usize {
@@ -35,7 +41,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// The id that the next row will get.
     pub(in crate::state) fn next(&self) -> u64 {
-        self.next
+        self.next_row_id
     }
 
     pub(in crate::state) fn get(&self, row_id: u64) -> Option<&T> {
@@ -44,7 +50,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// The sum of the digests of all rows.
     pub(in crate::state) fn digest(&self) -> Digest {
-        debug_assert_eq!(self.digest, Digest::sum(self.values().map(|row| measure(row).0)));
+        debug_assert_eq!(self.digest, Digest::sum(self.values().map(|row| digest_and_disk_bytes(row).0)));
         self.digest
     }
 
@@ -59,8 +65,8 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// Adds a row, and returns its id.
     pub(in crate::state) fn insert(&mut self, row: T) -> u64 {
-        let row_id = self.next;
-        self.next += 1;
+        let row_id = self.next_row_id;
+        self.next_row_id += 1;
         self.replace(row_id, row);
         row_id
     }
@@ -75,9 +81,9 @@ impl<T: Clone + Serialize> RowSet<T> {
     /// Changes a row in place, if it exists.
     pub(in crate::state) fn update(&mut self, row_id: u64, change: impl FnOnce(&mut T)) {
         let Some(row) = self.rows.get_mut(&row_id) else { return };
-        let (old_digest, old_bytes) = measure(row);
+        let (old_digest, old_bytes) = digest_and_disk_bytes(row);
         change(row);
-        let (digest, bytes) = measure(row);
+        let (digest, bytes) = digest_and_disk_bytes(row);
 
         self.digest.remove(old_digest);
         self.digest.add(digest);
@@ -89,7 +95,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     pub(in crate::state) fn remove(&mut self, row_id: u64) -> Option<T> {
         let row = self.rows.remove(&row_id)?;
-        let (digest, bytes) = measure(&row);
+        let (digest, bytes) = digest_and_disk_bytes(&row);
         self.digest.remove(digest);
         if !self.changed.insert(row_id) {
             self.changed_bytes -= bytes;
@@ -103,7 +109,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// Adds a row from the store. `false` if its id is taken or was never assigned.
     pub(in crate::state) fn restore(&mut self, row_id: u64, row: T) -> bool {
-        let is_valid = row_id < self.next && !self.rows.contains_key(&row_id);
+        let is_valid = row_id < self.next_row_id && !self.rows.contains_key(&row_id);
         if is_valid {
             self.put(row_id, row);
         }
@@ -112,7 +118,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 
     /// Stores a row under an unused id, and returns the row's disk space.
     fn put(&mut self, row_id: u64, row: T) -> u64 {
-        let (digest, bytes) = measure(&row);
+        let (digest, bytes) = digest_and_disk_bytes(&row);
         self.digest.add(digest);
         self.rows.insert(row_id, row);
         bytes
@@ -127,10 +133,10 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.changed_bytes
     }
 
-    /// Counts a row as changed, whether it exists or not.
+    /// Makes the next checkpoint write this row, or delete it from the store if it doesn't exist.
     pub(in crate::state) fn touch(&mut self, row_id: u64) {
         if self.changed.insert(row_id) {
-            self.changed_bytes += self.rows.get(&row_id).map_or(0, |row| measure(row).1);
+            self.changed_bytes += self.rows.get(&row_id).map_or(0, |row| digest_and_disk_bytes(row).1);
         }
     }
 
@@ -143,7 +149,7 @@ impl<T: Clone + Serialize> RowSet<T> {
 }
 
 /// The digest of a row, and its disk space.
-fn measure<T: Serialize>(row: &T) -> (Digest, u64) {
+fn digest_and_disk_bytes<T: Serialize>(row: &T) -> (Digest, u64) {
     let encoded = codec::encode_unversioned(row);
     (Digest::of_row(&[], &encoded), rows::metadata_disk_bytes(encoded.len()))
 }

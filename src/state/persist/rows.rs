@@ -12,7 +12,7 @@
 //! | ticket    | `06` number                   | stream ticket id, token identity, patterns, expiry             |
 //! | revocation | `07` number                  | revoked token or subject, time, expiry                         |
 //! | member    | `08` number                   | presence: topic id, user, times, data, nodes                   |
-//! | policy    | `09` number                   | pattern, `Policy7`, `Settings9`                                |
+//! | policy    | `09` number                   | pattern, `Format7Policy`, `Format9Settings`                    |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
 //! Fields are written in the order of the structs and functions below. Format versions 7, 9 and 11 added fields at the
@@ -33,7 +33,7 @@ use crate::domain::{
     WriterSeq,
 };
 use crate::state::log::codec::{self, CodecError};
-use crate::state::log::encoding::{Policy7, Settings9};
+use crate::state::log::encoding::{Format7Policy, Format9Settings};
 use crate::state::topics::forgotten::Summary;
 use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::tombstones::LastOffsets;
@@ -83,16 +83,17 @@ pub enum RowChange {
     },
 }
 
-/// Which records of a topic to delete from the store.
+/// Which of a topic's packed rows a checkpoint deletes from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum Deletion {
-    /// The rows before the one that holds this record, the oldest that is retained.
+pub(in crate::state) enum PackedRowDeletion {
+    /// Deletes the rows before the one that holds the oldest retained message or idempotency key, which has this
+    /// position or number.
     Before(u64),
     All,
 }
 
-impl Deletion {
-    pub(in crate::state) fn change(self, key: impl Fn(u64) -> RowKey) -> RowChange {
+impl PackedRowDeletion {
+    pub(in crate::state) fn to_row_change(self, key: impl Fn(u64) -> RowKey) -> RowChange {
         let (last, keep_last) = match self {
             Self::Before(number) => (number, true),
             Self::All => (u64::MAX, false),
@@ -130,7 +131,7 @@ pub(in crate::state) fn metadata_disk_bytes(value_bytes: usize) -> u64 {
 
 /// Encodes the index entries of a row's messages, which is all that a restart needs of the row. The result is empty for
 /// other kinds of rows.
-pub(crate) fn summarize(key: &PackedKey, value: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_message_index(key: &PackedKey, value: &[u8]) -> Vec<u8> {
     // Index entries don't include the topic's name, so any name will do.
     let messages = decode_messages(&TopicName::hub(), key, value).unwrap_or_default();
     messages.iter().fold(Vec::new(), |summary, message| codec::append(summary, &MessageMeta::of(message)))
@@ -299,7 +300,7 @@ pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> 
     let bytes = codec::encode(version, row);
     let format_9_fields = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
     if *limits == Limits::default() {
-        codec::extend_twice(bytes, policies, &format_9_fields)
+        codec::append_two_extensions(bytes, policies, &format_9_fields)
     } else {
         codec::append(bytes, &(policies, format_9_fields, limits))
     }
@@ -312,7 +313,7 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaA
     };
     let (row, rest) = codec::take(rest)?;
     let (policies, (summaries, outbox, webhook), limits) =
-        if rest.is_empty() { Default::default() } else { codec::decode_extended_twice(rest)? };
+        if rest.is_empty() { Default::default() } else { codec::decode_with_two_extensions(rest)? };
 
     let summaries = Arc::new(summaries);
     let outbox = Arc::new(outbox);
@@ -325,7 +326,7 @@ pub(in crate::state) struct TopicRow {
     pub(super) retention: Retention,
     pub(super) presence: bool,
     pub(in crate::state) created_at: Timestamp,
-    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
+    /// The last positions of deleted topics with the same name, used to tell resuming clients what they missed.
     pub(in crate::state) predecessor_offsets: LastOffsets,
     pub(in crate::state) evicted: Evicted,
     pub(in crate::state) last_position: Position,
@@ -351,7 +352,7 @@ pub(in crate::state) struct TopicLifetime {
 /// The fields that formats 9 and 11 append to a topic's row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::state) struct TopicAdditions {
-    pub(in crate::state) settings: Settings9,
+    pub(in crate::state) settings: Format9Settings,
     pub(in crate::state) end_set_at: Timestamp,
     /// The publish time of the newest idempotency key that the cluster-wide limit has evicted from this topic.
     pub(in crate::state) keys_forgotten_up_to: Timestamp,
@@ -362,14 +363,14 @@ pub(in crate::state) struct TopicAdditions {
 
 pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicAdditions) -> Vec<u8> {
     let bytes = codec::encode_unversioned(row);
-    let bytes = codec::extend_twice(bytes, lifetime, added);
+    let bytes = codec::append_two_extensions(bytes, lifetime, added);
     codec::extend(bytes, &added.writer_seq)
 }
 
 pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime, TopicAdditions), CodecError> {
     let (row, rest) = codec::take(bytes)?;
     let (lifetime, added, writer_seq): (_, TopicAdditions, _) =
-        if rest.is_empty() { Default::default() } else { codec::decode_extended_twice(rest)? };
+        if rest.is_empty() { Default::default() } else { codec::decode_with_two_extensions(rest)? };
     Ok((row, lifetime, TopicAdditions { writer_seq, ..added }))
 }
 
@@ -379,16 +380,16 @@ pub(crate) fn topic_created_at(row: &[u8]) -> Result<Timestamp, CodecError> {
 
 impl Serialize for PolicyRow {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let first = (&self.pattern, Policy7::of(&self.policy));
-        match Settings9::after(&self.policy.settings) {
-            rest if rest == Settings9::default() => first.serialize(to),
+        let first = (&self.pattern, Format7Policy::of(&self.policy));
+        match Format9Settings::from_change(&self.policy.settings) {
+            rest if rest == Format9Settings::default() => first.serialize(to),
             rest => (first, rest).serialize(to),
         }
     }
 }
 
 pub(super) fn decode_policy(bytes: &[u8]) -> Result<PolicyRow, CodecError> {
-    let ((pattern, policy), rest): ((_, Policy7), Settings9) = codec::decode_extended(bytes)?;
+    let ((pattern, policy), rest): ((_, Format7Policy), Format9Settings) = codec::decode_extended(bytes)?;
     let mut policy = TopicPolicy::from(policy);
     let (end, presence_log) = rest.into_change().unwrap_or_default();
     policy.settings.end = end;

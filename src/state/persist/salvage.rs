@@ -31,7 +31,7 @@ use crate::state::{Inconsistency, Machine, UnindexedTopics};
 pub(crate) struct Salvage {
     builder: MachineBuilder,
     topics: Vec<(TopicId, TopicRow)>,
-    found: BTreeMap<TopicId, IntactRecords>,
+    intact_records: BTreeMap<TopicId, IntactRecords>,
     /// The keys of the discarded metadata rows.
     discarded_rows: Vec<Vec<u8>>,
     /// The topics whose rows are discarded, sorted by id.
@@ -54,11 +54,12 @@ struct IntactRecords {
     keys: Vec<(u64, IdempotencyRecord)>,
 }
 
-/// A topic's newest placeholders for a message and for an idempotency key. They are not replicated.
+/// Identifies a topic's newest message and newest idempotency key that were lost to damage and replaced with
+/// placeholders. This is not replicated.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::state) struct Placeholders {
     seq: Option<u64>,
-    /// The number of the key, and its time.
+    /// The number and the estimated publish time of the newest lost idempotency key.
     key: Option<(u64, Timestamp)>,
 }
 
@@ -80,7 +81,7 @@ impl Salvage {
         Self {
             builder,
             topics: Vec::new(),
-            found: BTreeMap::new(),
+            intact_records: BTreeMap::new(),
             discarded_rows: Vec::new(),
             lost_topics: Vec::new(),
             is_forced: false,
@@ -100,20 +101,20 @@ impl Salvage {
             Some(RowKey::Messages(id, first)) => {
                 let messages = rows::unpack_messages(&TopicName::hub(), first, value).map_err(undecodable)?;
                 let metas = messages.iter().map(|message| (message.seq.get(), MessageMeta::of(message)));
-                self.found.entry(id).or_default().messages.extend(metas);
+                self.intact_records.entry(id).or_default().messages.extend(metas);
             }
             Some(RowKey::IdempotencyKeys(id, first)) => {
                 let records = rows::unpack_idempotency_keys(first, value).map_err(undecodable)?;
-                self.found.entry(id).or_default().keys.extend(records);
+                self.intact_records.entry(id).or_default().keys.extend(records);
             }
             Some(RowKey::Topic(id)) => {
                 self.topics.push((id, rows::decode_topic(value).map_err(undecodable)?.0));
-                self.builder.row(key, value)?;
+                self.builder.add_row(key, value)?;
             }
             Some(RowKey::Member(_)) if MemberRow::decode(value).is_ok_and(|row| self.is_lost(&row.topic)) => {
                 self.discard(key);
             }
-            _ => self.builder.row(key, value)?,
+            _ => self.builder.add_row(key, value)?,
         }
         Ok(())
     }
@@ -146,19 +147,27 @@ impl Salvage {
     pub(crate) fn finish(mut self) -> Result<Machine, Inconsistency> {
         let mut builder = self.builder;
         if self.is_forced {
-            builder.accept_counts(self.topics.len());
+            builder.accept_current_row_counts(self.topics.len());
         }
 
-        let used =
-            UsedPositions::of(self.found.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
+        let used_positions = UsedPositions::of(
+            self.intact_records.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position),
+        );
         let mut placeholders = BTreeMap::new();
         let mut changed = Vec::new();
         for (id, row) in self.topics {
             let topic = builder.topics.get(id)?;
-            let IntactRecords { messages, keys } = self.found.remove(&id).unwrap_or_default();
+            let IntactRecords { messages, keys } = self.intact_records.remove(&id).unwrap_or_default();
             let end = (row.last_position.next(), builder.meta.time);
-            let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &used);
-            let lost = Placeholders { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
+            let seq = restore_messages_with_placeholders(
+                topic,
+                row.first_seq.get()..row.next_seq.get(),
+                messages,
+                end,
+                &used_positions,
+            );
+            let lost =
+                Placeholders { seq, key: restore_keys_with_placeholders(topic, row.first_key..row.next_key, keys) };
             if lost.has_any() {
                 placeholders.insert(id, lost);
             }
@@ -169,19 +178,20 @@ impl Salvage {
             }
         }
 
-        builder.topics.accept_contents();
+        builder.topics.accept_current_messages_and_keys();
         let mut machine = builder.finish()?;
 
-        // The records that remain in `found` belong to topics that no longer exist. Touching such a topic deletes its
-        // rows.
-        for id in changed.into_iter().chain(self.found.into_keys()) {
+        // Have the next checkpoint rewrite the changed topics' rows, and delete the leftover messages and keys of
+        // topics that no longer exist.
+        for id in changed.into_iter().chain(self.intact_records.into_keys()) {
             machine.topics.touch(id);
         }
 
         for key in &self.discarded_rows {
             machine.touch_row(key);
             if matches!(RowKey::parse(key), Some(RowKey::Topic(_) | RowKey::Tombstone(_))) {
-                // The lost topic's name is uncertain. Raise the bound for all names, so that no gap goes unreported.
+                // The lost topic's name is uncertain, so assume that a topic of any name may have been deleted with
+                // messages up to now. No gap then goes unreported.
                 machine.tombstones.forgotten.up_to = machine.position;
             }
         }
@@ -214,7 +224,8 @@ impl Salvage {
 }
 
 impl Machine {
-    /// The topics that retain placeholders, each with the seq of its newest placeholder for a message, if any.
+    /// The topics that retain placeholders for data lost to damage, each with the seq of its newest lost message, if
+    /// any.
     pub(super) fn topics_with_placeholders(&self) -> impl Iterator<Item = (&Topic, Option<u64>)> {
         self.placeholders.iter().filter_map(|(id, placeholders)| {
             let topic = self.topics.by_id(*id)?;
@@ -242,12 +253,12 @@ impl Machine {
 /// Fills a topic's index for `seqs` with the messages in `found`, and with placeholders for the others. `end` holds an
 /// exclusive upper bound for their positions and an inclusive one for their times. Returns the seq of the newest
 /// placeholder.
-fn retain_messages(
+fn restore_messages_with_placeholders(
     topic: &mut Topic,
     seqs: Range<u64>,
     mut found: Vec<(u64, MessageMeta)>,
     mut end: (Position, Timestamp),
-    used: &UsedPositions,
+    used_positions: &UsedPositions,
 ) -> Option<u64> {
     let mut newest_first = Vec::new();
     let mut newest_lost = None;
@@ -256,7 +267,7 @@ fn retain_messages(
     for seq in seqs.rev() {
         let meta = found.pop_if(|(found, _)| *found == seq).map(|(_, meta)| meta).unwrap_or_else(|| {
             newest_lost.get_or_insert(seq);
-            MessageMeta::placeholder(used.free_before(end.0), end.1)
+            MessageMeta::placeholder(used_positions.unused_position_before(end.0), end.1)
         });
         end = (meta.position, meta.created_at);
         newest_first.push(meta);
@@ -271,7 +282,7 @@ fn retain_messages(
 
 /// Restores a topic's idempotency keys for `numbers` from `found`, with placeholders for the missing keys. Returns the
 /// number and time of the newest placeholder.
-fn retain_keys(
+fn restore_keys_with_placeholders(
     topic: &mut Topic,
     numbers: Range<u64>,
     mut found: Vec<(u64, IdempotencyRecord)>,
@@ -308,7 +319,7 @@ impl UsedPositions {
     }
 
     /// The last position before `end` that is not taken.
-    fn free_before(&self, end: Position) -> Position {
+    fn unused_position_before(&self, end: Position) -> Position {
         let last = end.get().saturating_sub(1);
         let run = self.0.get(self.0.partition_point(|run| run.end <= last)).filter(|run| run.contains(&last));
         Position::new(run.map_or(last, |run| run.start.saturating_sub(1)))

@@ -13,30 +13,33 @@ use crate::state::topics::topic::{Topic, TopicId};
 use crate::state::topics::topic_map::TopicMap;
 
 /// A marker is dropped after this many changes of topics, which limits the saved digests to about 35 MB.
-const CHANGES_MAX: u64 = 1_000_000;
+const TOPIC_CHANGES_PER_MARKER_MAX: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(in crate::state) struct TopicDigests {
     sum: Digest,
-    changes: u64,
-    /// The recent markers, oldest first. They are not replicated.
-    markers: VecDeque<Marker>,
+    topic_change_count: u64,
+    /// The recent log entries at which nodes are compared, oldest first, with the topics' digests as of then. They are
+    /// not replicated.
+    markers: VecDeque<DigestMarker>,
 }
 
 #[derive(Debug)]
-struct Marker {
+struct DigestMarker {
     entry: LogIndex,
-    /// Topics from this id on were created after the marker.
+    /// Topics from this id on were created after `entry`, so they had no digest at that entry.
     next_id: TopicId,
-    /// The marker is dropped when [`TopicDigests::changes`] reaches this value.
-    kept_until: u64,
-    /// The digests of the topics that were changed or deleted between this marker and the next.
-    saved: BTreeMap<TopicId, Digest>,
+    /// The saved digests are dropped when [`TopicDigests::topic_change_count`] reaches this value, which bounds their
+    /// memory.
+    drop_at_change_count: u64,
+    /// The previous digests of the topics that were changed or deleted between `entry` and the next comparison of
+    /// nodes.
+    saved_digests: BTreeMap<TopicId, Digest>,
 }
 
 impl TopicDigests {
     pub(in crate::state) fn insert(&mut self, topic: &Topic) {
-        self.sum.add(summand(topic));
+        self.sum.add(digest_with_topic_id(topic));
     }
 
     /// Updates the digest of a changed topic from its newly encoded row.
@@ -47,27 +50,33 @@ impl TopicDigests {
     }
 
     pub(in crate::state) fn remove(&mut self, topic: &Topic) {
-        self.sum.remove(summand(topic));
+        self.sum.remove(digest_with_topic_id(topic));
         if let Some(newest) = self.markers.back_mut().filter(|newest| topic.id < newest.next_id) {
-            newest.saved.entry(topic.id).or_insert(topic.row_digest);
-            self.changes += 1;
-            self.markers.retain(|marker| self.changes < marker.kept_until);
+            newest.saved_digests.entry(topic.id).or_insert(topic.row_digest);
+            self.topic_change_count += 1;
+            self.markers.retain(|marker| self.topic_change_count < marker.drop_at_change_count);
         }
     }
 }
 
 impl TopicMap {
-    /// Sets a marker at `entry`, and returns the sum of all topics' digests.
-    pub(super) fn mark(&mut self, entry: LogIndex) -> Digest {
+    /// Starts preserving each topic's digest as of `entry`, so that nodes can be compared later. Returns the sum of all
+    /// topics' digests.
+    pub(super) fn preserve_digests_at(&mut self, entry: LogIndex) -> Digest {
         debug_assert!(self.all().all(|topic| topic.row_digest == digest::of_topic(topic)));
-        debug_assert_eq!(self.digests.sum, Digest::sum(self.all().map(summand)));
+        debug_assert_eq!(self.digests.sum, Digest::sum(self.all().map(digest_with_topic_id)));
 
         let next_id = self.next_id();
-        let TopicDigests { sum, changes, markers } = &mut self.digests;
+        let TopicDigests { sum, topic_change_count, markers } = &mut self.digests;
         if markers.len() == DIGEST_CHECKPOINTS_MAX {
             markers.pop_front();
         }
-        markers.push_back(Marker { entry, next_id, kept_until: *changes + CHANGES_MAX, saved: BTreeMap::new() });
+        markers.push_back(DigestMarker {
+            entry,
+            next_id,
+            drop_at_change_count: *topic_change_count + TOPIC_CHANGES_PER_MARKER_MAX,
+            saved_digests: BTreeMap::new(),
+        });
         *sum
     }
 
@@ -77,10 +86,10 @@ impl TopicMap {
         let markers = &self.digests.markers;
         let (index, marker) = markers.iter().enumerate().rfind(|(_, marker)| marker.entry == entry)?;
 
-        // A topic that has changed since the marker has a saved digest. For the others, the current digest applies.
+        // A topic that has changed since `entry` has its old digest saved. For the others, the current digest applies.
         let ids = (Bound::Excluded(after), Bound::Unbounded);
-        let saved = markers.range(index..).flat_map(|marker| marker.saved.range(ids).take(limit));
-        let mut digests: Vec<_> = saved.map(|(id, digest)| (*id, *digest)).collect();
+        let saved_digests = markers.range(index..).flat_map(|marker| marker.saved_digests.range(ids).take(limit));
+        let mut digests: Vec<_> = saved_digests.map(|(id, digest)| (*id, *digest)).collect();
         digests.extend(self.after(after).take(limit).map(|topic| (topic.id, topic.row_digest)));
         digests.retain(|(id, _)| *id < marker.next_id);
 
@@ -92,7 +101,7 @@ impl TopicMap {
     }
 }
 
-fn summand(topic: &Topic) -> Digest {
+fn digest_with_topic_id(topic: &Topic) -> Digest {
     Digest::of([topic.id.get(), topic.row_digest.get()])
 }
 
@@ -109,8 +118,8 @@ mod tests {
         let (mut topics, entry) = (TopicMap::new(TopicId::new(1)), LogIndex::new(7));
         let id =
             topics.create(TopicName::hub(), TopicSettings::default(), Timestamp::default(), LastOffsets::default()).id;
-        topics.mark(entry);
-        topics.digests.changes += CHANGES_MAX - 2;
+        topics.preserve_digests_at(entry);
+        topics.digests.topic_change_count += TOPIC_CHANGES_PER_MARKER_MAX - 2;
         for is_kept in [true, false] {
             topics.update(id, DedupWindow::default(), |_| ());
             assert_eq!(topics.digests_at(entry, TopicId::default(), 1).is_some(), is_kept);

@@ -6,7 +6,7 @@ use super::restore::{Inconsistency, check};
 use super::rows::{MetaRow, TopicAdditions, TopicLifetime, TopicRow};
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Expiry, Message};
-use crate::state::log::encoding::Settings9;
+use crate::state::log::encoding::Format9Settings;
 use crate::state::topics::expiry::ExpiryCheck;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::retained::Retained;
@@ -19,7 +19,7 @@ use crate::state::topics::unindexed::UnindexedTopics;
 pub(super) struct TopicsBuilder {
     topics: UnindexedTopics,
     /// The id after the last restored topic. Topics from this id on are left over from an earlier state.
-    end: TopicId,
+    first_unrestored_id: TopicId,
     /// The expected contents of each restored topic, in the order of their ids.
     expected: Vec<Checksums>,
     settings: SettingsCache,
@@ -55,7 +55,7 @@ impl TopicsBuilder {
     }
 
     /// Adds a topic. Topics must be added in the order of their ids. `digest` is the digest of the stored row.
-    pub(super) fn topic(
+    pub(super) fn add_topic(
         &mut self,
         id: TopicId,
         row: TopicRow,
@@ -63,10 +63,10 @@ impl TopicsBuilder {
         added: TopicAdditions,
         digest: Digest,
     ) -> Result<(), Inconsistency> {
-        check(id >= self.end, Inconsistency::Topic(id))?;
+        check(id >= self.first_unrestored_id, Inconsistency::Topic(id))?;
         self.expected.push(Checksums::of(&row));
 
-        let Settings9 { end, presence_log } = added.settings;
+        let Format9Settings { end, presence_log } = added.settings;
         let settings = self.settings.share(TopicSettings {
             retention: row.retention,
             presence: row.presence,
@@ -91,21 +91,22 @@ impl TopicsBuilder {
         topic.keys.forgotten_up_to = added.keys_forgotten_up_to;
         topic.expiry_check = ExpiryCheck::new(row.expiry_check_at);
 
-        // Topics of the earlier state whose ids were skipped no longer exist.
-        self.topics.remove_range(&(self.end..id));
+        // The restore overwrites the previous state's topics in the order of their ids. Remove those that the
+        // checkpoint skips, since they no longer exist.
+        self.topics.remove_range(&(self.first_unrestored_id..id));
         self.topics.overwrite(topic);
-        self.end = TopicId::new(id.get().saturating_add(1));
+        self.first_unrestored_id = TopicId::new(id.get().saturating_add(1));
         Ok(())
     }
 
     pub(super) fn get(&mut self, id: TopicId) -> Result<&mut Topic, Inconsistency> {
-        if id >= self.end {
+        if id >= self.first_unrestored_id {
             return Err(Inconsistency::Orphan(id));
         }
         self.topics.by_id.get_mut(id).ok_or(Inconsistency::Orphan(id))
     }
 
-    pub(super) fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
+    pub(super) fn add_message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
         let topic = self.get(id)?;
         if message.position > topic.evicted.position {
             let is_next = message.seq == topic.next_seq() && message.position > topic.last_position();
@@ -115,7 +116,12 @@ impl TopicsBuilder {
         Ok(())
     }
 
-    pub(super) fn key(&mut self, id: TopicId, number: u64, record: IdempotencyRecord) -> Result<(), Inconsistency> {
+    pub(super) fn add_idempotency_key(
+        &mut self,
+        id: TopicId,
+        number: u64,
+        record: IdempotencyRecord,
+    ) -> Result<(), Inconsistency> {
         let keys = &mut self.get(id)?.keys;
         if number >= keys.retained().start {
             check(number == keys.retained().end, Inconsistency::Keys(id))?;
@@ -124,14 +130,15 @@ impl TopicsBuilder {
         Ok(())
     }
 
-    /// Accepts the messages and keys that the topics have now, whatever their rows say.
-    pub(super) fn accept_contents(&mut self) {
+    /// Makes the final consistency check accept the messages and keys that the topics have now, so that a damaged store
+    /// can be restored.
+    pub(super) fn accept_current_messages_and_keys(&mut self) {
         self.expected = self.topics.by_id.all().map(|topic| Checksums::of(&checkpoint::row(topic))).collect();
     }
 
     /// Checks each topic's messages and keys against its row. Returns the topics and the total size of their messages.
     pub(super) fn finish(mut self, meta: &MetaRow) -> Result<(TopicMap, u64), Inconsistency> {
-        self.topics.remove_range(&(self.end..TopicId::new(u64::MAX)));
+        self.topics.remove_range(&(self.first_unrestored_id..TopicId::new(u64::MAX)));
 
         let mut bytes = 0;
         for (topic, expected) in self.topics.by_id.all_mut().zip(self.expected) {

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::{MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, Presence, TopicRef};
 use crate::domain::{TopicName, UserId};
 use crate::state::Machine;
-use crate::state::holders::Holders;
+use crate::state::holders::RowsByHolder;
 
 /// The limit that keeps a user from becoming a member.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub(crate) enum MemberLimit {
     Hub,
 }
 
-/// The slot that a new member gets within the limits.
+/// Whether a new member fits within the member limits, or has to replace another member.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Slot {
     Free,
@@ -37,10 +37,11 @@ impl Machine {
         self.presence_topic(name).is_some_and(|topic| self.presence.rosters.row_id(&topic, user).is_some())
     }
 
-    /// The limit that would keep a non-member from joining this topic, after `pending` other joins by the same user.
-    pub(crate) fn member_limit(&self, name: &TopicName, user: &UserId, pending: usize) -> Option<MemberLimit> {
+    /// The limit that would keep a non-member from joining this topic, after `pending_joins` other joins by the same
+    /// user.
+    pub(crate) fn member_limit(&self, name: &TopicName, user: &UserId, pending_joins: usize) -> Option<MemberLimit> {
         let topic = self.presence_topic(name).unwrap_or_else(|| TopicRef::missing(name, None));
-        self.find_slot(&topic, name, user, pending).err()
+        self.find_slot(&topic, name, user, pending_joins).err()
     }
 
     /// Finds a slot for a user who is not yet a member of this topic.
@@ -49,22 +50,22 @@ impl Machine {
         topic: &TopicRef,
         name: &TopicName,
         user: &UserId,
-        pending: usize,
+        pending_joins: usize,
     ) -> Result<Slot, MemberLimit> {
         let Presence { rosters, users, missing_topic_members, subscribers, .. } = &self.presence;
         let usage = self.usage();
         let limits = self.limits;
 
-        let newest_slot = |holders: &Holders, holder: Option<&str>| {
+        let newest_slot = |holders: &RowsByHolder, holder: Option<&str>| {
             if !self.evicts_fairly() {
                 return None;
             }
             holders.rows(holder?).next_back().map(Slot::Taken)
         };
         let slot_of_largest_holder =
-            |holders: &Holders, newcomer: &str| newest_slot(holders, holders.victim_for(newcomer));
+            |holders: &RowsByHolder, newcomer: &str| newest_slot(holders, holders.victim_for(newcomer));
 
-        if users.count(user.as_str()) + pending >= MEMBERSHIPS_PER_USER_MAX {
+        if users.count(user.as_str()) + pending_joins >= MEMBERSHIPS_PER_USER_MAX {
             Err(MemberLimit::User)
         } else if name.is_hub() && usage.subscriptions >= limits.subscriptions {
             slot_of_largest_holder(subscribers, subscriber_of(user)).ok_or(MemberLimit::Hub)

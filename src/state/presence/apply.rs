@@ -9,8 +9,8 @@ use crate::state::log::{Event, Outcome, Reply};
 use crate::state::{DedupWindow, Machine, TopicId};
 
 impl Machine {
-    /// Applies a node's report. Joins come first, so that a user who switches topics stays online. The reply,
-    /// `PresenceUpdated`, counts the joins that were skipped because of a limit.
+    /// Applies the joins and leaves that a node has reported. Joins come first, so that a user who switches topics
+    /// stays online. The reply counts the joins that were skipped because of a limit.
     pub(in crate::state) fn update_presence(
         &mut self,
         node: NodeId,
@@ -54,9 +54,10 @@ impl Machine {
         }
 
         let slot = self.find_slot(&topic, &entry.topic, &entry.user, 0)?;
-        self.presence.add(topic, entry, node, self.time, changes);
+        self.presence.add_member(topic, entry, node, self.time, changes);
 
-        // Evict after adding, so that a user who evicts their own membership stays online.
+        // At a member limit, the new member replaces another. Evict after adding, so that a user who replaces their own
+        // membership stays online.
         if let Slot::Taken(row_id) = slot {
             self.presence.remove(row_id, changes);
         }
@@ -104,7 +105,12 @@ impl Machine {
         let Some(change) = changes.topics.remove(&TopicRef::Existing(id)) else { return };
 
         let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
-        let left = changes.left_data.remove(&TopicRef::Existing(id)).into_iter().flatten().map(|data| (data, false));
+        let left = changes
+            .departed_members_data
+            .remove(&TopicRef::Existing(id))
+            .into_iter()
+            .flatten()
+            .map(|data| (data, false));
         let id = self.topics.get(&TopicName::hub_subscriptions()).map_or(id, |topic| topic.id);
 
         self.topics.update(id, window, |topic| {
@@ -122,7 +128,7 @@ impl Machine {
         let position = self.position;
         let now = self.time;
         let mut emit = |presence: &mut Presence, event: Event| {
-            presence.remember(event.clone(), now);
+            presence.buffer_event(event.clone(), now);
             events.push(event);
         };
 

@@ -1,7 +1,7 @@
 //! The log of joins and leaves: messages in an ordinary topic, appended by the entry that changes the members.
 //!
-//! In one log, the joins and leaves of a user and topic alternate, and begin with a join. So members are logged as having
-//! left when their topic stops using a log, and as having joined when it begins to.
+//! In one log, the joins and leaves of a user and topic alternate, and begin with a join. So members are logged as
+//! having left when their topic stops using a log, and as having joined when it begins to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +15,13 @@ use crate::state::{DedupWindow, Event, Machine, TopicId};
 
 const CHANGES_PER_MESSAGE_MAX: usize = 256;
 
-/// Leaves room for the rest of the event in the 64 KiB buffer that many readers have.
+/// The size limit for the joins and leaves in one message. It leaves room for the rest of the SSE event in the 64 KiB
+/// buffer that many clients have.
 const CHANGES_BYTES_MAX: usize = 62 * 1024;
 
-/// How long a presence log is reported as broken after it has lost changes, unless it becomes writable earlier.
-const LOSS_REPORTED_FOR: Duration = Duration::from_secs(600);
+/// How long a warning lasts after joins or leaves couldn't be published to their presence log topic, unless that topic
+/// becomes writable earlier.
+const LOST_CHANGES_WARNING_DURATION: Duration = Duration::from_secs(600);
 
 /// A join or a leave.
 #[derive(Debug, Serialize)]
@@ -49,14 +51,14 @@ struct LoggedChange<'a> {
 /// Counts the joins and leaves that were dropped because their log topic was missing or had ended. It is not
 /// replicated.
 #[derive(Debug, Default)]
-pub(in crate::state) struct LostChanges {
+pub(in crate::state) struct UnloggedPresenceChanges {
     count: u64,
-    /// The log topic and the time of the most recent loss.
-    last: Option<(TopicName, Timestamp)>,
+    /// The presence log topic that most recently couldn't be written, and when that happened.
+    last_loss: Option<(TopicName, Timestamp)>,
 }
 
 impl Machine {
-    /// Appends changes to the logs of their topics.
+    /// Publishes joins and leaves as messages, each to the topic that its own topic's `presence_log` setting names.
     pub(super) fn log_presence(
         &mut self,
         changes: &[(TopicRef, MemberChange)],
@@ -65,24 +67,25 @@ impl Machine {
     ) {
         let mut logs: BTreeMap<TopicName, Vec<String>> = BTreeMap::new();
         for (topic, change) in changes {
-            let Some((name, log)) = self.name_of(topic).zip(self.log_of(topic).cloned()) else { continue };
+            let Some((name, log)) = self.name_of(topic).zip(self.presence_log_of(topic).cloned()) else { continue };
             let logged = LoggedChange { topic: name.as_str(), change };
             logs.entry(log).or_default().push(serde_json::to_string(&logged).expect("its keys are strings"));
         }
 
         for (log, changes) in logs {
             let Some(id) = self.writable_topic(&log) else {
-                self.lost_changes.count += changes.len() as u64;
-                self.lost_changes.last = Some((log, self.time));
+                self.unlogged_presence_changes.count += changes.len() as u64;
+                self.unlogged_presence_changes.last_loss = Some((log, self.time));
                 continue;
             };
-            for message in messages(&changes) {
+            for message in pack_into_messages(&changes) {
                 self.append(id, message, window, events);
             }
         }
     }
 
-    /// Changes or removes a topic's presence log.
+    /// Changes or removes the topic to which a topic's joins and leaves are published. Current members are recorded as
+    /// leaving in the old one, and as joining in the new one.
     pub(in crate::state) fn move_presence_log(
         &mut self,
         id: TopicId,
@@ -116,13 +119,13 @@ impl Machine {
 
     /// How many joins and leaves couldn't be logged since this state machine was created or restored.
     pub(crate) fn lost_presence_changes(&self) -> u64 {
-        self.lost_changes.count
+        self.unlogged_presence_changes.count
     }
 
-    /// A presence log that has recently lost changes, and whose topic is still missing or ended.
+    /// A topic to which joins or leaves recently couldn't be published, and which is still missing or ended.
     pub(crate) fn broken_presence_log(&self, now: Timestamp) -> Option<TopicName> {
-        let (log, lost_at) = self.lost_changes.last.as_ref()?;
-        let is_recent = now.since(*lost_at) < LOSS_REPORTED_FOR;
+        let (log, lost_at) = self.unlogged_presence_changes.last_loss.as_ref()?;
+        let is_recent = now.since(*lost_at) < LOST_CHANGES_WARNING_DURATION;
         if is_recent && self.writable_topic(log).is_none() { Some(log.clone()) } else { None }
     }
 
@@ -131,8 +134,8 @@ impl Machine {
     }
 }
 
-/// Packs changes, each a JSON object, into messages.
-fn messages(mut changes: &[String]) -> impl Iterator<Item = NewMessage> {
+/// Packs joins and leaves, each a JSON object, into messages of limited size.
+fn pack_into_messages(mut changes: &[String]) -> impl Iterator<Item = NewMessage> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let fits = |change: &&String| {
@@ -159,7 +162,7 @@ mod tests {
                 assert!(message.size_bytes() < 63 * 1024);
                 message.value.as_str().matches(',').count() + 1
             };
-            messages(&changes).map(count).collect()
+            pack_into_messages(&changes).map(count).collect()
         };
         assert_eq!(counts(600, 80), [256, 256, 88]);
         assert_eq!(counts(100, 1_100), [57, 43]);

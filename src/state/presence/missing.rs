@@ -26,13 +26,14 @@ pub(in crate::state) enum TopicRef {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::state) struct MissingTopic {
     name: TopicName,
-    /// The log doesn't change while the topic has members, so that each leave goes to the same log as its join.
+    /// The topic to which joins and leaves are published. It is fixed while there are members, so that each leave goes
+    /// to the same topic as its join.
     presence_log: Option<TopicName>,
 }
 
 impl TopicRef {
-    /// No topic has this id. In a row, a [`MissingTopic`] follows it.
-    const NO_ID: TopicId = TopicId::new(0);
+    /// A reserved id that marks a nonexistent topic in a member's encoded row. A [`MissingTopic`] follows it.
+    const MISSING_TOPIC_ID: TopicId = TopicId::new(0);
 
     pub(super) fn missing(name: &TopicName, presence_log: Option<TopicName>) -> Self {
         Self::Missing(Arc::new(MissingTopic { name: name.clone(), presence_log }))
@@ -41,7 +42,9 @@ impl TopicRef {
     /// Decodes a topic reference, and returns the bytes after it.
     pub(super) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         match codec::take(bytes)? {
-            (Self::NO_ID, rest) => codec::take(rest).map(|(missing, rest)| (Self::Missing(Arc::new(missing)), rest)),
+            (Self::MISSING_TOPIC_ID, rest) => {
+                codec::take(rest).map(|(missing, rest)| (Self::Missing(Arc::new(missing)), rest))
+            }
             (id, rest) => Ok((Self::Existing(id), rest)),
         }
     }
@@ -51,7 +54,7 @@ impl Serialize for TopicRef {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Existing(id) => id.serialize(to),
-            Self::Missing(missing) => (Self::NO_ID, &**missing).serialize(to),
+            Self::Missing(missing) => (Self::MISSING_TOPIC_ID, &**missing).serialize(to),
         }
     }
 }
@@ -67,13 +70,12 @@ impl Machine {
         is_created_by_publish: bool,
     ) -> bool {
         let may_be_created = || is_created_by_publish || self.tombstones.get(name).is_none();
-        self.is_missing(name)
+        self.is_missing_topic(name)
             && (self.has_presence(name) || self.new_topic_settings(name, default).presence && may_be_created())
     }
 
-    /// Applies joins of topics for which [`Self::missing_topic_has_presence`] held on the reporting node. Some of the
-    /// topics may exist by now.
-    pub(in crate::state) fn join_missing(
+    /// Adds members to topics that didn't exist when the node reported the joins. Some of the topics may exist by now.
+    pub(in crate::state) fn join_missing_topics(
         &mut self,
         node: NodeId,
         joined: Vec<PresenceEntry>,
@@ -86,7 +88,7 @@ impl Machine {
             let name = &entry.topic;
             let topic = match self.presence_topic(name) {
                 Some(topic) => topic,
-                None if self.is_missing(name) => {
+                None if self.is_missing_topic(name) => {
                     TopicRef::missing(name, self.new_topic_settings(name, DefaultSettings::default()).presence_log)
                 }
                 None => continue,
@@ -102,14 +104,19 @@ impl Machine {
 
     /// Transfers the members of missing topics to the topics that were created in `events[first..]`. This runs after
     /// the command, so that no presence log message comes between the messages of a publish.
-    pub(in crate::state) fn adopt_members(&mut self, first: usize, window: DedupWindow, events: &mut Vec<Event>) {
+    pub(in crate::state) fn move_members_to_created_topics(
+        &mut self,
+        first: usize,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) {
         for index in first..events.len() {
             let Some(Event::TopicCreated { name, .. }) = events.get(index) else { continue };
-            let Some(missing) = self.presence.missing(name) else { continue };
+            let Some(missing) = self.presence.find_missing_topic(name) else { continue };
 
             match self.presence_topic(name) {
                 None => self.remove_members(&missing, window, events),
-                Some(topic) if self.log_of(&topic) == self.log_of(&missing) => {
+                Some(topic) if self.presence_log_of(&topic) == self.presence_log_of(&missing) => {
                     self.presence.move_members(&missing, &topic);
                 }
                 Some(topic) => {
@@ -123,7 +130,7 @@ impl Machine {
 
     /// Keeps the members of an expiring topic as members of a missing topic, since they haven't left. This applies only
     /// if the topic hasn't ended and a policy enables its presence.
-    pub(in crate::state) fn keep_members(&mut self, name: &TopicName) {
+    pub(in crate::state) fn keep_members_of_expiring_topic(&mut self, name: &TopicName) {
         if self.format >= FormatVersion::MISSING_TOPICS
             && let Some(topic) = self.topics.get(name).filter(|topic| topic.settings.presence && !topic.closed)
             && self.new_topic_settings(name, DefaultSettings::default()).presence
@@ -133,11 +140,12 @@ impl Machine {
         }
     }
 
-    /// The topic of this name, if it has presence, or is missing and has members.
+    /// Looks up the topic under which members are listed: an existing topic with presence enabled, or a nonexistent one
+    /// that has members.
     pub(super) fn presence_topic(&self, name: &TopicName) -> Option<TopicRef> {
         match self.topics.get(name) {
             Some(topic) => topic.settings.presence.then_some(TopicRef::Existing(topic.id)),
-            None => self.presence.missing(name),
+            None => self.presence.find_missing_topic(name),
         }
     }
 
@@ -148,21 +156,21 @@ impl Machine {
         }
     }
 
-    pub(super) fn log_of<'a>(&'a self, topic: &'a TopicRef) -> Option<&'a TopicName> {
+    pub(super) fn presence_log_of<'a>(&'a self, topic: &'a TopicRef) -> Option<&'a TopicName> {
         match topic {
             TopicRef::Existing(id) => self.topics.by_id(*id)?.settings.presence_log.as_ref(),
             TopicRef::Missing(missing) => missing.presence_log.as_ref(),
         }
     }
 
-    fn is_missing(&self, name: &TopicName) -> bool {
+    fn is_missing_topic(&self, name: &TopicName) -> bool {
         !self.has_topic(name) && !self.is_gone(name) && !name.is_hub()
     }
 }
 
 impl Presence {
-    /// The missing topic of this name, if it has members.
-    fn missing(&self, name: &TopicName) -> Option<TopicRef> {
+    /// The reference to a topic that doesn't exist, if users are members of it nevertheless.
+    fn find_missing_topic(&self, name: &TopicName) -> Option<TopicRef> {
         let topic = self.rosters.first_topic(|topic| match topic {
             TopicRef::Existing(_) => true,
             TopicRef::Missing(missing) => missing.name < *name,

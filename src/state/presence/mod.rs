@@ -1,9 +1,9 @@
 //! Presence: which users read which topics, through which nodes.
 //!
 //! A *member* of a topic is a user who reads it through at least one node. Nodes report changes of their own
-//! subscribers in batches ([`super::log::Command::UpdatePresence`]), and the leader clears the presence of a node that is
-//! gone ([`super::log::Command::ClearPresence`]). So a user who moves from one node to another stays a member. Nothing
-//! here depends on time: timeouts are applied before a command is proposed.
+//! subscribers in batches ([`super::log::Command::UpdatePresence`]), and the leader clears the presence of a node that
+//! is gone ([`super::log::Command::ClearPresence`]). So a user who moves from one node to another stays a member.
+//! Nothing here depends on time: timeouts are applied before a command is proposed.
 
 mod admission;
 mod apply;
@@ -24,7 +24,7 @@ pub(crate) use self::admission::MemberLimit;
 use self::admission::subscriber_of;
 pub(crate) use self::large_rooms::EncodedList;
 use self::large_rooms::LargeRooms;
-pub(super) use self::log::LostChanges;
+pub(super) use self::log::UnloggedPresenceChanges;
 use self::log::{MemberChange, MemberEvent};
 pub(super) use self::missing::TopicRef;
 use self::recent::RecentEvents;
@@ -32,7 +32,7 @@ use self::rosters::Rosters;
 pub(super) use self::row::MemberRow;
 use self::row::Nodes;
 use self::selectors::Selectors;
-use super::holders::Holders;
+use super::holders::RowsByHolder;
 use super::persist::row_set::RowSet;
 use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
 
@@ -48,8 +48,9 @@ pub const MEMBERSHIPS_PER_USER_MAX: usize = 1_000;
 /// The maximum number of members in one event. With the largest member data, they take a quarter of a megabyte.
 const MEMBERS_PER_EVENT_MAX: usize = 256;
 
-/// How many resets and how many partial leaves are remembered. This is more than occur between two reports of a node.
-const REMEMBERED_MAX: usize = 8_192;
+/// The capacity of each queue of topics or members that nodes must report again. Fewer than this accumulate between two
+/// reports of a node.
+const REPORT_REQUESTS_KEPT_MAX: usize = 8_192;
 
 /// A user who reads a topic through some node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,63 +102,66 @@ pub struct UserStatus {
 /// The members of all topics, numbered in the order of arrival.
 #[derive(Debug)]
 pub(super) struct Presence {
-    /// The rows are boxed, because the B-tree's nodes stay half empty.
+    /// One metadata row per member. The rows are boxed to save memory, because the B-tree's nodes stay half empty.
     pub(super) rows: RowSet<Box<MemberRow>>,
     rosters: Rosters,
-    users: Holders,
-    /// The members of missing topics, by user.
-    missing_topic_members: Holders,
+    users: RowsByHolder,
+    /// The members of topics that don't exist, by user. They are evicted first at the member limit.
+    missing_topic_members: RowsByHolder,
     /// The members of the Mercure hub's topic, which are subscriptions, by subscriber.
-    subscribers: Holders,
+    subscribers: RowsByHolder,
     selectors: Selectors,
     nodes: BTreeMap<NodeId, BTreeSet<u64>>,
     pub(super) version: u64,
     recent: RecentEvents,
     large_rooms: LargeRooms,
-    /// See [`super::Machine::presence_resets`]. This counter is not replicated.
-    resets: u64,
-    /// The topics of the most recent resets. A reset of all topics clears this list.
-    reset_topics: VecDeque<TopicName>,
-    /// See [`super::Machine::partial_leaves`]. This counter is not replicated.
+    /// Counts the requests that nodes report their subscribers again, so that a node can notice new requests. It is not
+    /// replicated.
+    report_request_count: u64,
+    /// The topics whose subscribers the nodes were most recently asked to report again. A request for all topics clears
+    /// this list.
+    topics_to_report_again: VecDeque<TopicName>,
+    /// Counts how often a member left one node but stayed on another, which must then report the member's data again.
+    /// It is not replicated.
     partial_leaves: u64,
-    /// The row ids of the most recent partial leaves.
-    partial_leave_rows: VecDeque<u64>,
+    /// The row ids of the members who most recently left one of their nodes, and whose data must be reported again.
+    member_rows_to_report_again: VecDeque<u64>,
     /// The row ids of members for whom different nodes may have reported different data. This set is not replicated.
-    conflicting_data: BTreeSet<u64>,
+    rows_with_conflicting_data: BTreeSet<u64>,
 }
 
-/// The changes of one command.
+/// The presence changes that one command has made, collected to be emitted as events afterwards.
 #[derive(Debug, Default)]
 struct Changes {
     topics: BTreeMap<TopicRef, RosterChange>,
-    /// Users who were offline before.
+    /// Users who joined a topic while they were a member of none.
     came_online: BTreeSet<UserId>,
-    /// Users who may be offline now.
+    /// Users who left a topic. They are offline now unless they are still a member of some topic.
     left: BTreeSet<UserId>,
     /// The data of members who have left, by topic.
-    left_data: BTreeMap<TopicRef, Vec<MemberData>>,
+    departed_members_data: BTreeMap<TopicRef, Vec<MemberData>>,
     /// The joins and leaves, in order.
     log: Vec<(TopicRef, MemberChange)>,
 }
 
 impl Presence {
-    pub(super) fn starting_at(next: u64, version: u64) -> Self {
+    pub(super) fn starting_at(next_row_id: u64, version: u64) -> Self {
         Self {
-            rows: RowSet::starting_at(next),
+            rows: RowSet::starting_at(next_row_id),
             rosters: Rosters::default(),
-            users: Holders::default(),
-            missing_topic_members: Holders::default(),
-            subscribers: Holders::default(),
+            users: RowsByHolder::default(),
+            missing_topic_members: RowsByHolder::default(),
+            subscribers: RowsByHolder::default(),
             selectors: Selectors::default(),
             nodes: BTreeMap::new(),
             version,
             recent: RecentEvents::default(),
             large_rooms: LargeRooms::new(),
-            resets: 0,
-            reset_topics: VecDeque::new(),
+            report_request_count: 0,
+            topics_to_report_again: VecDeque::new(),
             partial_leaves: 0,
-            partial_leave_rows: VecDeque::new(),
-            conflicting_data: BTreeSet::new(),
+            member_rows_to_report_again: VecDeque::new(),
+            rows_with_conflicting_data: BTreeSet::new(),
         }
     }
 
@@ -169,9 +173,9 @@ impl Presence {
         }
 
         if nodes > 1 {
-            self.conflicting_data.insert(row_id);
+            self.rows_with_conflicting_data.insert(row_id);
         }
-        self.index(row_id, &row, is_hub_subscription);
+        self.index_member(row_id, &row, is_hub_subscription);
         self.rows.restore(row_id, Box::new(row))
     }
 
@@ -188,7 +192,14 @@ impl Presence {
     }
 
     /// Adds a user who is not yet a member of this topic.
-    fn add(&mut self, topic: TopicRef, entry: PresenceEntry, node: NodeId, now: Timestamp, changes: &mut Changes) {
+    fn add_member(
+        &mut self,
+        topic: TopicRef,
+        entry: PresenceEntry,
+        node: NodeId,
+        now: Timestamp,
+        changes: &mut Changes,
+    ) {
         let PresenceEntry { topic: name, user, data } = entry;
         let online_since = self.online_since(&user).unwrap_or_else(|| {
             changes.came_online.insert(user.clone());
@@ -197,8 +208,8 @@ impl Presence {
 
         let row = MemberRow { topic, user, since: now, online_since, data, nodes: Nodes::One(node) };
         changes.topics.entry(row.topic.clone()).or_default().joined.push(row.member());
-        self.index(self.rows.next(), &row, name.is_hub());
-        changes.log.push(self.change(&row, MemberEvent::Joined));
+        self.index_member(self.rows.next(), &row, name.is_hub());
+        changes.log.push(self.to_member_change(&row, MemberEvent::Joined));
         self.rows.insert(Box::new(row));
     }
 
@@ -220,7 +231,7 @@ impl Presence {
                 }
                 changes.topics.entry(row.topic.clone()).or_default().updated.push(row.member());
                 if row.nodes.as_slice().len() > 1 {
-                    self.conflicting_data.insert(row_id);
+                    self.rows_with_conflicting_data.insert(row_id);
                 }
             }
         });
@@ -245,18 +256,21 @@ impl Presence {
 
         // The member's data may have come from the node that they left, so the remaining nodes have to report theirs
         // again.
-        let has_conflicting_data =
-            if others == 1 { self.conflicting_data.remove(&row_id) } else { self.conflicting_data.contains(&row_id) };
+        let has_conflicting_data = if others == 1 {
+            self.rows_with_conflicting_data.remove(&row_id)
+        } else {
+            self.rows_with_conflicting_data.contains(&row_id)
+        };
         if has_conflicting_data {
             self.partial_leaves += 1;
-            if self.partial_leave_rows.len() == REMEMBERED_MAX {
-                self.partial_leave_rows.pop_front();
+            if self.member_rows_to_report_again.len() == REPORT_REQUESTS_KEPT_MAX {
+                self.member_rows_to_report_again.pop_front();
             }
-            self.partial_leave_rows.push_back(row_id);
+            self.member_rows_to_report_again.push_back(row_id);
         }
     }
 
-    fn index(&mut self, row_id: u64, row: &MemberRow, is_hub_subscription: bool) {
+    fn index_member(&mut self, row_id: u64, row: &MemberRow, is_hub_subscription: bool) {
         let MemberRow { topic, user, nodes, .. } = row;
         self.index_by_topic(row_id, topic, user);
         self.users.insert(user.to_shared(), row_id);
@@ -286,12 +300,12 @@ impl Presence {
         for node in row.nodes.as_slice() {
             self.remove_from_node(row_id, *node);
         }
-        self.conflicting_data.remove(&row_id);
+        self.rows_with_conflicting_data.remove(&row_id);
 
-        changes.log.push(self.change(&row, MemberEvent::Left));
+        changes.log.push(self.to_member_change(&row, MemberEvent::Left));
         let MemberRow { topic, user, data, .. } = *row;
         changes.topics.entry(topic.clone()).or_default().left.push(user.clone());
-        changes.left_data.entry(topic).or_default().extend(data);
+        changes.departed_members_data.entry(topic).or_default().extend(data);
         changes.left.insert(user);
     }
 
@@ -310,7 +324,11 @@ impl Presence {
     }
 
     /// Builds the presence log's record of a join or leave. The indexes must already reflect the change.
-    fn change(&self, MemberRow { topic, user, .. }: &MemberRow, event: MemberEvent) -> (TopicRef, MemberChange) {
+    fn to_member_change(
+        &self,
+        MemberRow { topic, user, .. }: &MemberRow,
+        event: MemberEvent,
+    ) -> (TopicRef, MemberChange) {
         let members = self.rosters.count(topic);
         let online = self.is_online(user);
         (topic.clone(), MemberChange { user: user.clone(), event, members, online })
@@ -318,28 +336,28 @@ impl Presence {
 
     /// Makes nodes report all their subscribers again.
     pub(super) fn request_full_report(&mut self) {
-        self.resets += 1;
-        self.reset_topics.clear();
+        self.report_request_count += 1;
+        self.topics_to_report_again.clear();
     }
 
     /// Makes nodes report their subscribers of a topic again.
     pub(super) fn request_topic_report(&mut self, topic: TopicName) {
-        self.resets += 1;
-        if self.reset_topics.len() == REMEMBERED_MAX {
-            self.reset_topics.pop_front();
+        self.report_request_count += 1;
+        if self.topics_to_report_again.len() == REPORT_REQUESTS_KEPT_MAX {
+            self.topics_to_report_again.pop_front();
         }
-        self.reset_topics.push_back(topic);
+        self.topics_to_report_again.push_back(topic);
     }
 }
 
 impl RosterChange {
-    fn users(&self) -> usize {
+    fn user_count(&self) -> usize {
         self.joined.len() + self.updated.len() + self.left.len()
     }
 
     /// Splits the change into parts of at most [`MEMBERS_PER_EVENT_MAX`].
     fn split(self) -> Vec<Self> {
-        if self.users() <= MEMBERS_PER_EVENT_MAX {
+        if self.user_count() <= MEMBERS_PER_EVENT_MAX {
             return vec![self];
         }
 

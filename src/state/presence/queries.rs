@@ -31,7 +31,7 @@ impl Machine {
         self.presence.online_since(user)
     }
 
-    /// See [`Roster::version`].
+    /// The number of the cluster's latest presence event, comparable with [`Roster::version`].
     #[must_use]
     pub fn presence_version(&self) -> u64 {
         self.presence.version
@@ -67,7 +67,8 @@ impl Machine {
         self.presence_entries_from(node, 0).map(|(_, topic, user)| (topic, user))
     }
 
-    /// Like [`Self::presence_entries`], but starts at `row_id`. Each entry comes with the row id at which to continue.
+    /// The topics and users that are present through a node, from `row_id` on. Each pair comes with the row id at which
+    /// to continue.
     pub(crate) fn presence_entries_from(
         &self,
         node: NodeId,
@@ -95,14 +96,14 @@ impl Machine {
     /// a node that may still be running.
     #[must_use]
     pub fn presence_resets(&self) -> u64 {
-        self.presence.resets
+        self.presence.report_request_count
     }
 
-    /// The topics that were reset since [`Self::presence_resets`] had this value. Returns `None` if any topic may have
-    /// been reset.
+    /// The topics whose subscribers nodes must report again, as requested since [`Self::presence_resets`] had this
+    /// value. Returns `None` if any topic may be affected.
     pub(crate) fn topics_reset_since(&self, resets: u64) -> Option<Vec<TopicName>> {
-        let count = self.presence.resets.checked_sub(resets)?;
-        Some(last_n(&self.presence.reset_topics, count)?.cloned().collect())
+        let count = self.presence.report_request_count.checked_sub(resets)?;
+        Some(last_n(&self.presence.topics_to_report_again, count)?.cloned().collect())
     }
 
     /// Counts *partial leaves*: a member leaves one node, but stays on another node that may have different data for
@@ -111,11 +112,11 @@ impl Machine {
         self.presence.partial_leaves
     }
 
-    /// The members with a partial leave since [`Self::partial_leaves`] had this value. Returns `None` if they are no
-    /// longer all known.
+    /// The members whose data must be reported again because they left one of their nodes since
+    /// [`Self::partial_leaves`] had this value. Returns `None` if they are no longer all known.
     pub(crate) fn partial_leaves_since(&self, leaves: u64) -> Option<Vec<(TopicName, UserId)>> {
         let count = self.presence.partial_leaves.checked_sub(leaves)?;
-        let row_ids = last_n(&self.presence.partial_leave_rows, count)?;
+        let row_ids = last_n(&self.presence.member_rows_to_report_again, count)?;
         let rows = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id));
         Some(rows.filter_map(|row| Some((self.name_of(&row.topic)?.clone(), row.user.clone()))).collect())
     }

@@ -21,13 +21,13 @@ struct Subscription {
 
 impl Selectors {
     pub(super) fn insert(&mut self, row_id: u64, row: &MemberRow) {
-        if let Some(entry) = entry(row_id, row) {
+        if let Some(entry) = index_entry(row_id, row) {
             self.0.insert(entry);
         }
     }
 
     pub(super) fn remove(&mut self, row_id: u64, row: &MemberRow) {
-        if let Some(entry) = entry(row_id, row) {
+        if let Some(entry) = index_entry(row_id, row) {
             self.0.remove(&entry);
         }
     }
@@ -52,7 +52,7 @@ impl Machine {
     }
 }
 
-fn entry(row_id: u64, row: &MemberRow) -> Option<Entry> {
+fn index_entry(row_id: u64, row: &MemberRow) -> Option<Entry> {
     let Subscription { selector } = serde_json::from_str(row.data.as_ref()?.as_str()).ok()?;
     Some((selector, row.user.clone(), row_id))
 }

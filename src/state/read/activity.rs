@@ -5,10 +5,10 @@ use crate::state::{Machine, Search};
 
 /// Skipping this many inactive pages of the topic table costs one unit of work. The unit is one name that a [`Search`]
 /// examines.
-const PAGES_PER_NAME: usize = 32;
+const SKIPPED_PAGES_PER_WORK_UNIT: usize = 32;
 
-/// The units of work that examining all topics of a page costs.
-const PAGE_WORK: usize = 8;
+/// The cost of examining all topics in a page of the topic table, where examining one name costs 1.
+const WORK_UNITS_PER_SCANNED_PAGE: usize = 8;
 
 /// Collects, in steps, the names of the topics and tombstones that have a message or a gap after a cursor.
 ///
@@ -16,14 +16,14 @@ const PAGE_WORK: usize = 8;
 /// [dropped](crate::state::topics::forgotten) before the last step. A topic that is deleted between two steps may be
 /// reported twice.
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(super) struct ActiveTopicScan {
     cursor: Position,
     /// The page of the topic table at which to continue, or `None` when all names are collected.
     next_page: Option<u64>,
     names: Vec<TopicName>,
 }
 
-impl Activity {
+impl ActiveTopicScan {
     pub(super) fn after(cursor: Position) -> Self {
         Self { cursor, next_page: Some(0), names: Vec::new() }
     }
@@ -32,8 +32,9 @@ impl Activity {
     /// topic's name is compared with `patterns` patterns.
     pub(super) fn expected_work(&self, machine: &Machine, patterns: usize) -> usize {
         let messages = machine.position().get().saturating_sub(self.cursor.get());
-        let for_messages = usize::try_from(messages).unwrap_or(usize::MAX).saturating_mul(PAGE_WORK + patterns);
-        for_messages.saturating_add(machine.topics.table().page_count() / PAGES_PER_NAME)
+        let for_messages =
+            usize::try_from(messages).unwrap_or(usize::MAX).saturating_mul(WORK_UNITS_PER_SCANNED_PAGE + patterns);
+        for_messages.saturating_add(machine.topics.table().page_count() / SKIPPED_PAGES_PER_WORK_UNIT)
     }
 
     /// Collects more names, and returns the work done. Returns `None` if the scan is complete, or if names from the
@@ -51,12 +52,12 @@ impl Activity {
                 return Some(work);
             }
 
-            if count % PAGES_PER_NAME == 0 {
+            if count % SKIPPED_PAGES_PER_WORK_UNIT == 0 {
                 work += 1;
             }
             let Some(topics) = topics else { continue };
-            work += PAGE_WORK;
-            for topic in topics.iter().filter(|topic| self.cursor < topic.inactive_from()) {
+            work += WORK_UNITS_PER_SCANNED_PAGE;
+            for topic in topics.iter().filter(|topic| self.cursor < topic.caught_up_position()) {
                 self.names.push(topic.name.clone());
                 work += 1;
             }
@@ -65,7 +66,7 @@ impl Activity {
         // Tombstones are scanned in the same step as the last page. A topic that was deleted during the scan is now
         // either a tombstone or, if it was recreated, at the end of the table, so it can't be missed.
         let newest_first = machine.tombstones.rows.values().rev();
-        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.offsets.inactive_from()) {
+        for tombstone in newest_first.take_while(|tombstone| self.cursor < tombstone.offsets.caught_up_position()) {
             self.names.push(tombstone.name.clone());
             work += 1;
         }

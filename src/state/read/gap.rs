@@ -28,9 +28,9 @@ pub enum Missed {
     Deleted { up_to: Position },
 }
 
-/// The state machine's counters at one moment, used to tell later losses from earlier ones.
+/// The state machine's counters at one moment, used to tell whether messages were evicted or deleted after that moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct LossCounters {
     applied: LogIndex,
     position: Position,
     evictions: u64,
@@ -44,7 +44,7 @@ impl Machine {
         self.gap_of(name, self.topics.get(name), cursor)
     }
 
-    /// Like [`Self::gap`], for a caller that has already looked up the topic.
+    /// What a client of a topic has missed after `cursor`. `topic` is the current topic of that name, if one exists.
     pub(super) fn gap_of(&self, name: &TopicName, topic: Option<&Topic>, cursor: Position) -> Option<Gap> {
         if let Some(topic) = topic {
             return Self::gap_in(topic, cursor);
@@ -63,24 +63,24 @@ impl Machine {
         self.tombstones.rows.next()
     }
 
-    pub(super) fn mark(&self) -> Mark {
+    pub(super) fn loss_counters(&self) -> LossCounters {
         let evictions = self.payloads.evictions();
         let deletions = self.tombstones.rows.next();
-        Mark { applied: self.applied, position: self.position, evictions, deletions }
+        LossCounters { applied: self.applied, position: self.position, evictions, deletions }
     }
 
-    /// The messages missed after `cursor`, ignoring losses that certainly happened before `mark`.
+    /// The messages missed after `cursor`, ignoring losses that certainly happened before `baseline`.
     pub(super) fn missed_since(
         &self,
         name: &TopicName,
         topic: Option<&Topic>,
         cursor: Position,
-        mark: Mark,
+        baseline: LossCounters,
     ) -> Option<Missed> {
         let LastOffsets { last_position, deleted_at } = self.deleted_offsets(name, topic);
         let may_be_new = match deleted_at {
-            Some(at) => at >= mark.position && self.tombstones.rows.next() > mark.deletions,
-            None => self.has_forgotten_since(mark),
+            Some(at) => at >= baseline.position && self.tombstones.rows.next() > baseline.deletions,
+            None => self.may_have_dropped_tombstones_since(baseline),
         };
         if may_be_new && cursor < last_position {
             return Some(Missed::Deleted { up_to: last_position });
@@ -88,14 +88,16 @@ impl Machine {
 
         // A snapshot doesn't record when messages were evicted, so after a restore any eviction may be new.
         let topic = topic?;
-        let may_have_evicted = topic.last_eviction > mark.evictions || self.restored > mark.applied;
+        let may_have_evicted =
+            topic.eviction_count_at_last_eviction > baseline.evictions || self.restored > baseline.applied;
         let up_to = topic.evicted.position;
         if may_have_evicted && cursor < up_to { Some(Missed::Evicted { up_to }) } else { None }
     }
 
-    /// Whether a topic that was deleted after the mark may have lost its tombstone.
-    pub(super) fn has_forgotten_since(&self, mark: Mark) -> bool {
-        self.tombstones.rows.next().saturating_sub(mark.deletions) > TOMBSTONES_MAX as u64
+    /// Whether so many topics were deleted since `baseline` that some of their tombstones may have been dropped
+    /// already.
+    pub(super) fn may_have_dropped_tombstones_since(&self, baseline: LossCounters) -> bool {
+        self.tombstones.rows.next().saturating_sub(baseline.deletions) > TOMBSTONES_MAX as u64
     }
 
     /// The last positions of the deleted topics with this name. `topic` is the current topic of that name, if any.
@@ -120,7 +122,7 @@ impl Machine {
     }
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
-        // `predecessor_offsets` mark where deleted topics of the same name ended.
+        // Start with what the client has missed in deleted topics of the same name.
         let Gap { deleted, missed } = topic.predecessor_offsets().gap(cursor);
         // If it is uncertain whether an earlier topic had this name, report only the missed messages.
         let deleted = deleted && topic.predecessor_offsets().deleted_at.is_some();
@@ -144,7 +146,8 @@ impl Gap {
 }
 
 impl LastOffsets {
-    /// A client whose cursor is the position of the deletion may have read before or after it, so it is notified.
+    /// What a client at `cursor` has missed of the deleted topics. A cursor exactly at the deletion may date from
+    /// before it, so that client is notified too.
     fn gap(self, cursor: Position) -> Gap {
         let Self { last_position, deleted_at } = self;
         let missed = (cursor < last_position).then_some(Missed::Deleted { up_to: last_position });

@@ -75,8 +75,8 @@ impl Machine {
         let start = topic.seq_after(range.after);
         let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|meta| meta.position < before));
 
-        // A placeholder's position may be higher than that of its lost message, which may thus belong to the range.
-        // Include the placeholder, so that the read fails instead of silently omitting a message.
+        // A message lost to disk damage has a placeholder whose position may be too high, so a placeholder just after
+        // the range may belong in it. Include it, so that the read fails instead of silently omitting a message.
         let end = if topic.retained.get(end).is_some_and(MessageMeta::is_placeholder) { end + 1 } else { end };
 
         let messages = topic.retained.range(start..end).map(|meta| (topic, meta));

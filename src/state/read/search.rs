@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-use super::activity::Activity;
+use super::activity::ActiveTopicScan;
 use crate::domain::{Pattern, Position, TopicName};
 use crate::state::Machine;
 
@@ -14,17 +14,19 @@ use crate::state::Machine;
 pub(crate) struct Search {
     patterns: Vec<Pattern>,
     prefix: String,
-    /// See [`Self::resuming`].
-    activity: Option<Activity>,
-    /// The work spent on scanning by name, or `None` once the search has switched to scanning by activity.
-    work_by_name: Option<usize>,
+    /// For a resuming stream, the alternative scan that visits only topics with a message or a gap after its cursor.
+    activity: Option<ActiveTopicScan>,
+    /// The number of names examined in sorted order, or `None` once the search has switched to visiting only recently
+    /// changed topics.
+    name_scan_work: Option<usize>,
     /// The last name that the scan by name has examined.
     after: Option<TopicName>,
     is_done: bool,
 }
 
 impl Search {
-    /// How many names a step examines, in addition to the first few for each pattern. This takes about a millisecond.
+    /// How many topic names one call of [`Self::step`] examines, in addition to the first few for each pattern. This
+    /// takes about a millisecond.
     pub(crate) const STEP_NAMES: usize = 2_048;
 
     /// Examining up to this many names counts as the normal cost of a request, and is not worth charging to the client.
@@ -32,7 +34,7 @@ impl Search {
 
     pub(crate) fn new(patterns: impl IntoIterator<Item = Pattern>) -> Self {
         let patterns = patterns.into_iter().collect();
-        Self { patterns, prefix: String::new(), activity: None, work_by_name: Some(0), after: None, is_done: false }
+        Self { patterns, prefix: String::new(), activity: None, name_scan_work: Some(0), after: None, is_done: false }
     }
 
     /// Restricts the search to names that start with `prefix` and come after `after`.
@@ -43,11 +45,11 @@ impl Search {
     /// Creates a search for a resuming stream. It includes tombstones, and may skip names that have neither a message
     /// nor a gap after the cursor.
     ///
-    /// It isn't known in advance whether scanning by name or by [`Activity`] is cheaper. The search scans by name until
-    /// it has spent the estimated cost of scanning by activity, and then switches. This takes at most twice the work of
-    /// the better strategy. After the switch, names are no longer visited in order.
+    /// It isn't known in advance whether scanning by name or by [`ActiveTopicScan`] is cheaper. The search scans by
+    /// name until it has spent the estimated cost of scanning by activity, and then switches. This takes at most twice
+    /// the work of the better strategy. After the switch, names are no longer visited in order.
     pub(super) fn resuming(patterns: impl IntoIterator<Item = Pattern>, cursor: Position) -> Self {
-        Self { activity: Some(Activity::after(cursor)), ..Self::new(patterns) }
+        Self { activity: Some(ActiveTopicScan::after(cursor)), ..Self::new(patterns) }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -59,12 +61,12 @@ impl Search {
         let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::STEP_NAMES, visit) };
         let budget = activity.expected_work(machine, self.patterns.len());
 
-        if let Some(spent) = self.work_by_name.take()
+        if let Some(spent) = self.name_scan_work.take()
             && spent <= budget
         {
             let names_max = (budget - spent).clamp(Self::FREE_NAMES, Self::STEP_NAMES);
             let work = self.step_by_name(machine, names_max, visit);
-            self.work_by_name = Some(spent + work);
+            self.name_scan_work = Some(spent + work);
             return work;
         }
 
@@ -111,7 +113,7 @@ impl Search {
         self.is_done = loop {
             let Some(Reverse(((name, matches), at))) = heads.pop() else { break true };
 
-            // The next step continues after `last`, so this step may end only between two different names.
+            // The next call continues after the name `last`, so stop only when all scans have passed that name.
             if last != Some(name) && work >= work_max {
                 break false;
             }

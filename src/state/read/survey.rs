@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::gap::Mark;
+use super::gap::LossCounters;
 use super::history::before;
 use crate::domain::{Position, Selection, Timestamp, TopicName};
 use crate::state::topics::topic::{Topic, TopicId};
@@ -14,84 +14,86 @@ use crate::state::{Gap, Machine, Missed, Search, Unread};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wanted {
     After(Position),
-    /// Like `After`, but starts at the first message published at this time or later, even if it was evicted or
-    /// deleted.
+    /// The messages from the first one published at this time or later. If that message was evicted or deleted, the
+    /// stream has a gap.
     Since(Timestamp),
     /// All retained messages.
     Retained,
     /// This many of each topic's newest messages.
     Tail(u64),
-    /// The messages that an earlier survey [left out](Unread::left_out). Only losses since that survey began count as
-    /// gaps.
+    /// The messages that an earlier scan of the topics [left out](Unread::left_out) to save memory. Only losses since
+    /// that scan began count as gaps.
     Rest(Position, SurveyContext),
 }
 
-/// The context that a survey passes to its follow-up survey. See [`Wanted::Rest`].
+/// What a scan of a stream's topics passes to the later scan that finds its [remaining messages](Wanted::Rest): when it
+/// began, and how many messages per topic are wanted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SurveyContext {
-    started_at: Mark,
-    tail: Option<u64>,
+    started_at: LossCounters,
+    tail_messages: Option<u64>,
 }
 
-/// One pass over the topics of a selection. Entries may be applied between its steps, and may remove messages from a
-/// topic that was already visited. Such a loss is noticed when the topic's [`Unread`] message turns out to be missing,
-/// or by the follow-up survey.
+/// An incremental scan of a stream's topics that finds their unread messages and gaps. Log entries may be applied
+/// between its steps, and may remove messages from a topic that was already visited. Such a loss is noticed when the
+/// topic's [`Unread`] message turns out to be missing, or by the next scan.
 #[derive(Debug)]
 pub(crate) struct Survey {
     selection: Arc<Selection>,
     wanted: Wanted,
     up_to: Position,
-    /// The search for the selection's patterns. The first step creates it, and visits the topics that are selected by
-    /// name.
+    /// The search for topics that match the selection's patterns, or `None` before the first call of [`Self::step`].
     search: Option<Search>,
-    /// How many patterns have been compared with the deletions that have no tombstone.
-    patterns_compared: usize,
+    /// How many of the selection's patterns have been checked for gaps in deleted topics whose tombstones were dropped.
+    patterns_checked_for_gaps: usize,
     /// The result so far. It grows with the number of topics, unless the caller truncates it between steps.
     pub(crate) found: Found,
 }
 
-/// The result of a [`Survey`].
+/// What a [scan](Survey) of a stream's topics has found: where the stream starts, its unread messages and its gaps.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     /// The stream starts after this position.
     pub(crate) after: Position,
-    /// The position of the first wanted message that can be read, even if it lies beyond the surveyed range.
+    /// The position of the first wanted message that can be read, even if it lies beyond the scan's upper bound.
     pub(crate) first: Option<Position>,
     pub(crate) unread: Unread,
-    pub(crate) gaps: ByCreation<(TopicName, Gap)>,
+    pub(crate) gaps: InTopicCreationOrder<(TopicName, Gap)>,
     /// Whether a pattern may have matched a deleted topic with missed messages, whose name is forgotten.
     pub(crate) has_unnamed_gap: bool,
-    /// For [`Wanted::Retained`]: the topics that have evicted messages, or are gone.
-    pub(crate) truncated: ByCreation<TopicName>,
+    /// The topics whose history is incomplete, because they have evicted messages, or have ended and expired. Only
+    /// [`Wanted::Retained`] fills this.
+    pub(crate) truncated: InTopicCreationOrder<TopicName>,
     pub(crate) surveyed: SurveyContext,
-    /// For [`Wanted::Since`]: the last message that is known to be too old.
-    last_unwanted: Position,
+    /// For a stream that starts at a time, the highest position that is known to have been published before that time.
+    last_position_before_start_time: Position,
     /// An upper bound for the positions of messages in selected topics that were deleted. It covers the topics whose
     /// tombstones were dropped and, for [`Wanted::Since`], all other deleted topics too.
-    last_deleted: Position,
+    last_deleted_position: Position,
 }
 
 /// Per-topic values, sorted with deleted topics first, and then existing topics in the order of their creation.
 #[derive(Debug)]
-pub(crate) struct ByCreation<T> {
+pub(crate) struct InTopicCreationOrder<T> {
     items: BTreeMap<(Option<TopicId>, usize), T>,
-    inserted: usize,
+    insertion_count: usize,
 }
 
 impl Survey {
-    /// Creates a survey of the wanted messages up to the position `up_to`.
+    /// Prepares a scan of the selected topics for the wanted messages up to the position `up_to`.
     pub(crate) fn new(selection: Arc<Selection>, wanted: Wanted, up_to: Position) -> Self {
-        let (after, tail) = match wanted {
+        let (after, tail_messages) = match wanted {
             Wanted::After(cursor) => (cursor, None),
-            Wanted::Rest(cursor, earlier) => (cursor, earlier.tail),
+            Wanted::Rest(cursor, earlier) => (cursor, earlier.tail_messages),
             Wanted::Tail(count) => (up_to, Some(count)),
             Wanted::Since(_) | Wanted::Retained => (up_to, None),
         };
-        let found = Found { after, surveyed: SurveyContext { tail, ..SurveyContext::default() }, ..Found::default() };
-        Self { selection, wanted, up_to, search: None, patterns_compared: 0, found }
+        let found =
+            Found { after, surveyed: SurveyContext { tail_messages, ..SurveyContext::default() }, ..Found::default() };
+        Self { selection, wanted, up_to, search: None, patterns_checked_for_gaps: 0, found }
     }
 
-    /// Takes all steps at once, for a selection that is known to be small.
+    /// Runs the whole scan without pausing, for a selection that is known to have few topics.
     pub(crate) fn finish(mut self, machine: &Machine) -> Found {
         loop {
             if let ControlFlow::Break(found) = self.step(machine) {
@@ -100,15 +102,16 @@ impl Survey {
         }
     }
 
-    /// Returns the result after the last step, and the work done after any other.
+    /// Scans a bounded number of topics. Returns the result if the scan is complete, and otherwise the work done, in
+    /// names examined.
     pub(crate) fn step(&mut self, machine: &Machine) -> ControlFlow<Found, usize> {
-        let Self { selection, wanted, up_to, search, patterns_compared, found } = self;
-        let search = search.get_or_insert_with(|| found.begin(machine, selection, *wanted, *up_to));
+        let Self { selection, wanted, up_to, search, patterns_checked_for_gaps, found } = self;
+        let search = search.get_or_insert_with(|| found.visit_named_topics(machine, selection, *wanted, *up_to));
 
         if !search.is_done() {
             let work = search.step(machine, |name| {
                 if !selection.topics.contains(name) {
-                    found.add(machine, name, *wanted, *up_to);
+                    found.visit_topic(machine, name, *wanted, *up_to);
                 }
                 ControlFlow::Continue(())
             });
@@ -119,31 +122,32 @@ impl Survey {
 
         let checks_forgotten = match *wanted {
             Wanted::After(_) | Wanted::Since(_) => true,
-            Wanted::Rest(_, earlier) => machine.has_forgotten_since(earlier.started_at),
+            Wanted::Rest(_, earlier) => machine.may_have_dropped_tombstones_since(earlier.started_at),
             Wanted::Retained | Wanted::Tail(_) => false,
         };
         if checks_forgotten {
-            // This check follows the search, because tombstones may have been merged into summaries before the search
-            // reached them.
+            // Look for gaps in deleted topics whose tombstones were dropped. This follows the search for topics,
+            // because more tombstones may be dropped while it runs.
             let mut work = 0;
-            for pattern in selection.patterns.iter().skip(*patterns_compared) {
+            for pattern in selection.patterns.iter().skip(*patterns_checked_for_gaps) {
                 if work >= Search::STEP_NAMES {
                     return ControlFlow::Continue(work);
                 }
-                let last = machine.tombstones.forgotten.last_for_pattern(pattern, &mut work);
-                found.last_deleted = found.last_deleted.max(last);
-                *patterns_compared += 1;
+                let last = machine.tombstones.forgotten.last_position_for_pattern(pattern, &mut work);
+                found.last_deleted_position = found.last_deleted_position.max(last);
+                *patterns_checked_for_gaps += 1;
             }
         }
 
-        // So far, a survey by time has only found its start position. It now starts over from that position.
+        // For a stream that starts at a time, the first pass only converts the time into a position. A second pass
+        // finds the messages after that position.
         if let Wanted::Since(time) = *wanted {
-            let work = found.include_deleted(machine, time);
+            let work = found.move_start_before_deleted_messages(machine, time);
             *self = Self::new(Arc::clone(selection), Wanted::After(found.after), *up_to);
             return ControlFlow::Continue(work);
         }
 
-        found.has_unnamed_gap = found.after < found.last_deleted;
+        found.has_unnamed_gap = found.after < found.last_deleted_position;
         ControlFlow::Break(std::mem::take(found))
     }
 }
@@ -176,29 +180,37 @@ impl Found {
     }
 
     /// Visits the topics that are selected by name. Returns the search for the selection's patterns.
-    fn begin(&mut self, machine: &Machine, selection: &Selection, wanted: Wanted, up_to: Position) -> Search {
-        self.surveyed.started_at = machine.mark();
+    fn visit_named_topics(
+        &mut self,
+        machine: &Machine,
+        selection: &Selection,
+        wanted: Wanted,
+        up_to: Position,
+    ) -> Search {
+        self.surveyed.started_at = machine.loss_counters();
         let patterns = selection.patterns.iter().cloned();
         let search = match wanted {
             Wanted::After(cursor) | Wanted::Rest(cursor, _) => Search::resuming(patterns, cursor),
             Wanted::Since(time) => {
-                self.last_unwanted = machine.timeline.last_before(time).max(machine.deleted_messages.last_before(time));
-                Search::resuming(patterns, self.last_unwanted)
+                self.last_position_before_start_time =
+                    machine.timeline.last_before(time).max(machine.deleted_messages.last_before(time));
+                Search::resuming(patterns, self.last_position_before_start_time)
             }
             Wanted::Retained | Wanted::Tail(_) => Search::new(patterns),
         };
 
         for name in &selection.topics {
-            self.add(machine, name, wanted, up_to);
+            self.visit_topic(machine, name, wanted, up_to);
         }
         search
     }
 
-    fn add(&mut self, machine: &Machine, name: &TopicName, wanted: Wanted, up_to: Position) {
+    fn visit_topic(&mut self, machine: &Machine, name: &TopicName, wanted: Wanted, up_to: Position) {
         let topic = machine.topics.get(name);
         let id = topic.map(|topic| topic.id);
-        let tail = self.surveyed.tail;
-        let first_of_tail = |topic: &Topic| tail.map_or(0, |count| topic.seq_after(up_to).saturating_sub(count));
+        let tail_messages = self.surveyed.tail_messages;
+        let first_of_tail =
+            |topic: &Topic| tail_messages.map_or(0, |count| topic.seq_after(up_to).saturating_sub(count));
 
         let (cursor, gap) = match wanted {
             Wanted::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
@@ -209,10 +221,11 @@ impl Found {
                         Missed::Evicted { .. } => !has_whole_tail,
                         Missed::Deleted { .. } => true,
                     });
-                // The stream learns of the deletion itself from the broker.
+                // Report only the missed messages. If the topic was deleted, the open stream gets that event from the
+                // broker.
                 (cursor, missed.map(|missed| Gap { deleted: false, missed: Some(missed) }))
             }
-            Wanted::Since(time) => return self.add_times(machine, name, topic, time),
+            Wanted::Since(time) => return self.narrow_start_by_time(machine, name, topic, time),
             Wanted::Retained => {
                 if topic.map_or_else(|| machine.is_gone(name), |topic| topic.evicted.position > Position::ZERO) {
                     self.truncated.insert(id, name.clone());
@@ -234,46 +247,50 @@ impl Found {
         }
     }
 
-    fn add_times(&mut self, machine: &Machine, name: &TopicName, topic: Option<&Topic>, time: Timestamp) {
-        self.last_deleted = self.last_deleted.max(machine.deleted_offsets(name, topic).last_position);
+    fn narrow_start_by_time(&mut self, machine: &Machine, name: &TopicName, topic: Option<&Topic>, time: Timestamp) {
+        self.last_deleted_position = self.last_deleted_position.max(machine.deleted_offsets(name, topic).last_position);
         let Some(topic) = topic else { return };
-        self.last_unwanted = self.last_unwanted.max(topic.last_before(time));
+        self.last_position_before_start_time = self.last_position_before_start_time.max(topic.last_before(time));
         self.after = topic.first_since(time).map_or(self.after, |first| self.after.min(before(first)));
     }
 
-    /// Moves the start before the deleted messages that may be from this time or later. Returns the work done.
-    fn include_deleted(&mut self, machine: &Machine, time: Timestamp) -> usize {
+    /// Moves the stream's start back before any deleted messages that may date from `time` or later, so that they are
+    /// reported as a gap. Returns the number of topics examined.
+    fn move_start_before_deleted_messages(&mut self, machine: &Machine, time: Timestamp) -> usize {
         let mut work = 0;
 
-        // For topics that were deleted before the last restore, publish times are unknown. The messages of other topics
-        // can narrow them down, and the oldest topics tend to have the most messages.
-        if self.last_unwanted < self.last_deleted && time <= machine.deleted_messages.unknown_up_to {
+        // The publish times of topics that were deleted before the last restore are unknown. Positions are ordered by
+        // time, so other topics' messages can bound them. The oldest topics tend to have the most messages.
+        if self.last_position_before_start_time < self.last_deleted_position
+            && time <= machine.deleted_messages.unknown_up_to
+        {
             for topic in machine.topics.all().take(Search::STEP_NAMES) {
-                self.last_unwanted = self.last_unwanted.max(topic.last_before(time));
+                self.last_position_before_start_time =
+                    self.last_position_before_start_time.max(topic.last_before(time));
                 work += 1;
             }
         }
 
-        if self.last_unwanted < self.last_deleted {
-            self.after = self.after.min(self.last_unwanted);
+        if self.last_position_before_start_time < self.last_deleted_position {
+            self.after = self.after.min(self.last_position_before_start_time);
         }
         work
     }
 }
 
-impl<T> Default for ByCreation<T> {
+impl<T> Default for InTopicCreationOrder<T> {
     fn default() -> Self {
-        Self { items: BTreeMap::new(), inserted: 0 }
+        Self { items: BTreeMap::new(), insertion_count: 0 }
     }
 }
 
-impl<T> ByCreation<T> {
+impl<T> InTopicCreationOrder<T> {
     pub(crate) fn into_vec(self) -> Vec<T> {
         self.items.into_values().collect()
     }
 
     fn insert(&mut self, topic: Option<TopicId>, item: T) {
-        self.items.insert((topic, self.inserted), item);
-        self.inserted += 1;
+        self.items.insert((topic, self.insertion_count), item);
+        self.insertion_count += 1;
     }
 }

@@ -8,10 +8,11 @@ use crate::domain::{Position, Timestamp};
 /// The samples are thinned out when there are this many. Fewer than 400 remain, even if they span all positions.
 const SAMPLES_MAX: usize = 512;
 
-/// Bounds the error from thinning: a result may be too early by one position for every this many newer messages.
-const MESSAGES_PER_ERROR: u64 = 4;
+/// Limits the precision lost by dropping samples: the position found for a time may be too low by one for every this
+/// many newer messages.
+const NEWER_MESSAGES_PER_SKIPPED_POSITION: u64 = 4;
 
-/// Samples of the total order, sorted by position. They become sparser with age.
+/// Maps times to message positions, using samples that are sorted by position and become sparser with age.
 #[derive(Debug, Default)]
 pub(in crate::state) struct Timeline {
     samples: Vec<Sample>,
@@ -49,7 +50,7 @@ impl Timeline {
             let previous = kept.last().map_or(Position::ZERO, |previous| previous.position);
             let error = next.position.get() - previous.get();
             let later_messages = newest.position.get() - next.position.get();
-            if error > later_messages / MESSAGES_PER_ERROR {
+            if error > later_messages / NEWER_MESSAGES_PER_SKIPPED_POSITION {
                 kept.push(*sample);
             }
         }

@@ -7,7 +7,7 @@ use crate::domain::{Position, TopicName};
 use crate::state::{Machine, MessageRef};
 
 /// The maximum number of messages that one call of [`Unread::locate`] returns.
-const LOCATED_MAX: usize = 256;
+const MESSAGES_PER_LOOKUP_MAX: usize = 256;
 
 /// The next unread message of each topic, at 16 bytes per topic. The set can be [truncated](Self::keep_first) at any
 /// time.
@@ -17,11 +17,12 @@ pub(crate) struct Unread {
     left_out: Option<LeftOut>,
 }
 
-/// The messages that another survey has to find.
+/// Describes the unread messages that were dropped from the set to save memory. A later scan of the topics has to find
+/// them again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeftOut {
     pub(crate) after: Position,
-    /// The number of topics that have such messages.
+    /// The number of topics whose unread messages were left out.
     pub(crate) topics: usize,
 }
 
@@ -30,7 +31,7 @@ impl Unread {
     /// no longer retained, but its other lost messages are not.
     pub(crate) fn locate(&mut self, machine: &Machine, up_to: Position) -> VecDeque<MessageRef> {
         let mut located = VecDeque::new();
-        while located.len() < LOCATED_MAX
+        while located.len() < MESSAGES_PER_LOOKUP_MAX
             && let Some(Reverse((position, name))) = self.next.pop()
         {
             located.push_back(MessageRef { topic: name.clone(), position });
@@ -40,7 +41,7 @@ impl Unread {
             let later = topic.retained.range(topic.seq_after(position)..u64::MAX).map(|meta| meta.position);
             let other = self.next.peek().map(|Reverse((other, _))| *other).or(self.left_out.map(|rest| rest.after));
             for position in later.take_while(|position| *position <= up_to) {
-                if located.len() == LOCATED_MAX || other.is_some_and(|other| other < position) {
+                if located.len() == MESSAGES_PER_LOOKUP_MAX || other.is_some_and(|other| other < position) {
                     self.push(position, name);
                     break;
                 }
@@ -50,7 +51,7 @@ impl Unread {
         located
     }
 
-    /// No unread message comes before this position.
+    /// A lower bound for the positions of the unread messages, or `None` if there are none.
     pub(crate) fn first(&self) -> Option<Position> {
         self.next.peek().map(|Reverse((position, _))| *position).or(self.left_out.map(|rest| rest.after.next()))
     }
@@ -59,7 +60,8 @@ impl Unread {
         self.left_out
     }
 
-    /// Keeps the topics whose messages come first, and leaves out all messages after the last of those.
+    /// Limits memory use by keeping only the `topics` topics whose next messages come first. All later messages are
+    /// left for another scan to find.
     pub(crate) fn keep_first(&mut self, topics: usize) {
         if self.next.len() <= topics {
             return self.next.shrink_to_fit();

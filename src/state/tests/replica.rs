@@ -21,7 +21,9 @@ pub(super) fn restore(rows: Rows) -> Result<Machine, RestoreError<Infallible>> {
 /// As when a snapshot is installed.
 pub(super) fn restore_over(machine: &mut Machine, rows: &Rows) {
     let mut builder = MachineBuilder::reusing(machine.take_topics());
-    rows.iter().try_for_each(|(key, value)| builder.row::<Infallible>(key, value)).expect("the rows of a checkpoint");
+    rows.iter()
+        .try_for_each(|(key, value)| builder.add_row::<Infallible>(key, value))
+        .expect("the rows of a checkpoint");
     *machine = builder.finish().expect("the rows of a checkpoint");
 }
 

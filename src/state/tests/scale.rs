@@ -14,7 +14,7 @@ use crate::domain::{
     TopicName,
 };
 use crate::state::log::Command;
-use crate::state::topics::forgotten::Forgotten;
+use crate::state::topics::forgotten::DroppedTombstones;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::{DedupWindow, FormatVersion, Found, Machine, Search, Survey, TOMBSTONES_MAX, Wanted};
 
@@ -289,7 +289,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
 
 #[test]
 fn summaries_are_few_and_hide_no_loss() {
-    let (mut forgotten, mut all, mut rng) = (Forgotten::default(), Vec::new(), fastrand::Rng::with_seed(1));
+    let (mut forgotten, mut all, mut rng) = (DroppedTombstones::default(), Vec::new(), fastrand::Rng::with_seed(1));
     let long = "x".repeat(249);
     for _ in 0..8 {
         let mut new = Vec::new();
@@ -306,11 +306,11 @@ fn summaries_are_few_and_hide_no_loss() {
         assert!(forgotten.summaries.len() <= 4_000, "{}", forgotten.summaries.len());
     }
     for (name, last) in all.iter().step_by(7) {
-        assert!(forgotten.last_for_name(name) >= *last, "{name}");
+        assert!(forgotten.last_position_for_name(name) >= *last, "{name}");
         let levels =
             name.levels().map(|level| if level.contains('*') || rng.bool() && !level.is_empty() { "*" } else { level });
         let around = pattern(&levels.collect::<Vec<_>>().join(":"));
-        assert!(forgotten.last_for_pattern(&around, &mut 0) >= *last, "{around} for {name}");
+        assert!(forgotten.last_position_for_pattern(&around, &mut 0) >= *last, "{around} for {name}");
     }
 }
 

@@ -11,19 +11,20 @@ use crate::state::TOMBSTONES_MAX;
 
 /// Beyond this many entries, the older half is thinned out. Times thus stay exact for all tombstones, and get coarser
 /// with age.
-const TIMES_MAX: usize = 3 * TOMBSTONES_MAX;
+const PUBLISH_TIMES_MAX: usize = 3 * TOMBSTONES_MAX;
 
 #[derive(Debug, Default)]
-pub(in crate::state) struct DeletedMessages {
-    /// The messages up to each position were published at its time or before.
+pub(in crate::state) struct DeletedMessageTimes {
+    /// Maps the publish time of each deleted topic's last message to that message's position.
     times: BTreeMap<Timestamp, Position>,
     /// The time of the last restore. For topics that were deleted earlier, it is the only known bound on their publish
     /// times.
     pub(in crate::state) unknown_up_to: Timestamp,
 }
 
-impl DeletedMessages {
-    /// Creates the record for a state that is restored at this time and position.
+impl DeletedMessageTimes {
+    /// Starts tracking after a restore at this time and position. The publish times of topics that were deleted earlier
+    /// are unknown.
     pub(in crate::state) fn unknown_up_to(time: Timestamp, position: Position) -> Self {
         Self { times: BTreeMap::from([(time, position)]), unknown_up_to: time }
     }
@@ -31,11 +32,11 @@ impl DeletedMessages {
     pub(in crate::state) fn add(&mut self, published_at: Timestamp, position: Position) {
         let known = self.times.entry(published_at).or_default();
         *known = position.max(*known);
-        if self.times.len() > TIMES_MAX {
+        if self.times.len() > PUBLISH_TIMES_MAX {
             let mut rank = 0;
             self.times.retain(|_, _| {
                 rank += 1;
-                rank % 2 == 0 || rank > TIMES_MAX / 2
+                rank % 2 == 0 || rank > PUBLISH_TIMES_MAX / 2
             });
         }
     }
@@ -53,12 +54,15 @@ mod tests {
 
     #[test]
     fn times_are_few_exact_for_the_last_deletions_and_never_too_early() {
-        let (mut deleted, count) = (DeletedMessages::default(), 4 * TIMES_MAX as u64);
+        let (mut deleted, count) = (DeletedMessageTimes::default(), 4 * PUBLISH_TIMES_MAX as u64);
         (1..=count).for_each(|at| deleted.add(Timestamp::from_millis(at), Position::new(at)));
-        assert!(deleted.times.len() <= TIMES_MAX);
+        assert!(deleted.times.len() <= PUBLISH_TIMES_MAX);
         for at in 1..=count {
             let last = deleted.last_before(Timestamp::from_millis(at)).get();
-            assert!(if count - at <= TIMES_MAX as u64 / 3 { last == at - 1 } else { last < at }, "{last} before {at}");
+            assert!(
+                if count - at <= PUBLISH_TIMES_MAX as u64 / 3 { last == at - 1 } else { last < at },
+                "{last} before {at}"
+            );
         }
     }
 }

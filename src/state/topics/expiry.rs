@@ -6,37 +6,37 @@ use crate::domain::Timestamp;
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 
-/// Bounds the expiry work of one log entry: messages evicted, keys forgotten, topics checked and deleted. Thousands of topics may be
-/// due at once; the next entries continue. Each step takes well under a microsecond, so an entry is delayed by a few
-/// milliseconds at most.
+/// Bounds the expiry work of one log entry: messages evicted, keys forgotten, topics checked and deleted. Thousands of
+/// topics may be due at once; the next entries continue. Each step takes well under a microsecond, so an entry is
+/// delayed by a few milliseconds at most.
 pub const EXPIRY_STEPS_PER_ENTRY_MAX: usize = 10_000;
 
-/// From this many topics on, the cluster upgrades to the format that paces expiry. Otherwise, more topics could be due
-/// at once than checkpoints can write without stalling publishes.
-pub(in crate::state) const PACED_TOPICS_MIN: usize = 20_000;
+/// From this many topics on, the cluster upgrades to the data format that limits the expiry checks per log entry.
+/// Otherwise, more topics could expire at once than checkpoints can write without stalling publishes.
+pub(in crate::state) const EXPIRY_THROTTLING_TOPICS_MIN: usize = 20_000;
 
-/// Up to this many topics, expiry isn't paced even if the format supports pacing.
-const UNPACED_TOPICS_MAX: usize = 2 * TOPICS_PER_TICK;
+/// With up to this many topics, the number of topics that one log entry checks for expiry has no limit of its own.
+const UNTHROTTLED_EXPIRY_TOPICS_MAX: usize = 2 * EXPIRY_CHECKS_PER_TICK;
 
-/// How many due topics a tick may check. Deleting this many takes about 5 ms.
-const TOPICS_PER_TICK: usize = 500;
+/// How many topics one `Tick` command may check for expiry. Deleting this many takes about 5 ms.
+const EXPIRY_CHECKS_PER_TICK: usize = 500;
 
-/// How many due topics a publish may check. Each publish causes two checks: when its idempotency key expires, and when
-/// its message does.
-const TOPICS_PER_PUBLISH: usize = 2;
+/// How many topics one publish may check for expiry. This matches the checks that it causes later: one when its
+/// idempotency key expires, and one when its message does.
+const EXPIRY_CHECKS_PER_PUBLISH: usize = 2;
 
 impl Machine {
-    /// How many due topics an entry may check. Among many topics, publishes do only their own share, and leave the rest to
-    /// ticks, which the leader proposes as fast as its checkpoints allow.
+    /// How many topics a log entry may check for expiry. With many topics, a publish checks only a few, and leaves the
+    /// rest to `Tick` commands, which the leader proposes as fast as its checkpoints allow.
     pub(in crate::state) fn expiry_checks_max(&self, commands: &[Command]) -> usize {
-        if self.topics.len() <= UNPACED_TOPICS_MAX || self.format < FormatVersion::MISSING_TOPICS {
+        if self.topics.len() <= UNTHROTTLED_EXPIRY_TOPICS_MAX || self.format < FormatVersion::MISSING_TOPICS {
             return usize::MAX;
         }
         let share = |command: &Command| match command {
-            Command::Tick => TOPICS_PER_TICK,
-            Command::PublishItems(items) => TOPICS_PER_PUBLISH * items.len(),
-            Command::Feed { rows, .. } => TOPICS_PER_PUBLISH * rows.len(),
-            _ => TOPICS_PER_PUBLISH,
+            Command::Tick => EXPIRY_CHECKS_PER_TICK,
+            Command::PublishItems(items) => EXPIRY_CHECKS_PER_PUBLISH * items.len(),
+            Command::Feed { rows, .. } => EXPIRY_CHECKS_PER_PUBLISH * rows.len(),
+            _ => EXPIRY_CHECKS_PER_PUBLISH,
         };
         commands.iter().map(share).sum()
     }

@@ -8,31 +8,35 @@ use crate::domain::{Pattern, Position, TopicName};
 /// How many summaries [`merge`] aims for. It may leave up to twice as many.
 const SUMMARIES_TARGET: usize = 2_000;
 
-/// Deeper levels are summarized as `**`, which bounds the work of merging.
-const LEVELS_MAX: usize = 8;
+/// How many colon-separated levels of a deleted topic's name are kept. Deeper levels become `**`, which bounds the work
+/// of merging patterns.
+const PATTERN_LEVELS_MAX: usize = 8;
 
-/// A pattern, and an upper bound for the positions of messages in the forgotten topics that it stands for.
+/// A pattern that replaces dropped tombstones, and an upper bound for the positions of their topics' messages.
 pub(in crate::state) type Summary = (Pattern, Position);
 
 /// Upper bounds for the positions in forgotten topics. A bound that is too high causes a false gap, so the summaries
 /// are as specific as their number allows. The part of the namespace with the most deletions loses precision first, so
 /// that one tenant's deletions don't cause false gaps for another.
 #[derive(Debug, Default)]
-pub(in crate::state) struct Forgotten {
-    /// The bound that applies to all names. Before [`crate::state::FormatVersion::V9`], it is the only bound.
+pub(in crate::state) struct DroppedTombstones {
+    /// An upper bound for the positions of deleted messages that applies to every topic name. Before
+    /// [`crate::state::FormatVersion::V9`], it is the only bound.
     pub(in crate::state) up_to: Position,
-    /// The bounds for parts of the namespace, sorted by pattern.
+    /// Upper bounds for the positions of deleted messages, per pattern of topic names, sorted by pattern.
     pub(in crate::state) summaries: Arc<Vec<Summary>>,
 }
 
 /// A [`Summary`] whose pattern is split into levels.
 type SplitSummary<'a> = (Vec<&'a str>, Position);
 
-impl Forgotten {
-    /// Adds topics, each with the position of its last message.
+impl DroppedTombstones {
+    /// Merges topics whose tombstones were dropped into the summaries. Each topic comes with the position of its last
+    /// message.
     pub(in crate::state) fn add(&mut self, topics: &[(TopicName, Position)]) {
         let old = self.summaries.iter().map(|(pattern, last)| (pattern.as_str().split(':').collect(), *last));
-        let new = topics.iter().filter(|(_, last)| *last > self.up_to).map(|(name, last)| (levels(name), *last));
+        let new =
+            topics.iter().filter(|(_, last)| *last > self.up_to).map(|(name, last)| (pattern_levels(name), *last));
 
         let mut summaries = BTreeMap::new();
         for (levels, last) in merge(old.chain(new).collect(), 0, SUMMARIES_TARGET) {
@@ -42,24 +46,29 @@ impl Forgotten {
         self.summaries = Arc::new(summaries.into_iter().collect());
     }
 
-    /// The bound for forgotten topics of this name.
-    pub(in crate::state) fn last_for_name(&self, name: &TopicName) -> Position {
+    /// An upper bound for the message positions of deleted topics with this name whose tombstones were dropped.
+    pub(in crate::state) fn last_position_for_name(&self, name: &TopicName) -> Position {
         if self.summaries.is_empty() {
             return self.up_to;
         }
-        self.bound(self.candidates(name.as_str()).filter(|(pattern, _)| pattern.matches(name)))
+        self.position_bound(self.candidates(name.as_str()).filter(|(pattern, _)| pattern.matches(name)))
     }
 
-    /// The bound for the forgotten topics that match `pattern`. Adds the number of examined summaries to `work`.
-    pub(in crate::state) fn last_for_pattern(&self, pattern: &Pattern, work: &mut usize) -> Position {
+    /// An upper bound for the message positions of deleted topics that match `pattern` and whose tombstones were
+    /// dropped. Adds the number of examined summaries to `summaries_examined`.
+    pub(in crate::state) fn last_position_for_pattern(
+        &self,
+        pattern: &Pattern,
+        summaries_examined: &mut usize,
+    ) -> Position {
         if self.summaries.is_empty() {
             return self.up_to;
         }
-        let candidates = self.candidates(pattern.literal_prefix()).inspect(|_| *work += 1);
-        self.bound(candidates.filter(|(other, _)| other.intersection(pattern).is_some()))
+        let candidates = self.candidates(pattern.literal_prefix()).inspect(|_| *summaries_examined += 1);
+        self.position_bound(candidates.filter(|(other, _)| other.intersection(pattern).is_some()))
     }
 
-    fn bound<'a>(&self, summaries: impl Iterator<Item = &'a Summary>) -> Position {
+    fn position_bound<'a>(&self, summaries: impl Iterator<Item = &'a Summary>) -> Position {
         summaries.map(|(_, last)| *last).fold(self.up_to, Position::max)
     }
 
@@ -81,9 +90,10 @@ impl Forgotten {
     }
 }
 
-/// Generalizes patterns whose first `depth` levels are equal, until at most `budget` patterns are left, or at most two.
-fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut budget: usize) -> Vec<SplitSummary<'_>> {
-    if all.len() <= budget {
+/// Generalizes patterns whose first `depth` levels are equal, until at most `patterns_max` patterns are left, or at
+/// most two.
+fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut patterns_max: usize) -> Vec<SplitSummary<'_>> {
+    if all.len() <= patterns_max {
         return all;
     }
 
@@ -93,11 +103,11 @@ fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut budget: usize) -> Vec<Spl
     }
 
     // If this level has too many distinct values, replace the oldest values with `*`.
-    if groups.len() > budget {
+    if groups.len() > patterns_max {
         let literal = groups.iter().filter(|(level, _)| !matches!(level, None | Some("*" | "**")));
-        let mut by_age: Vec<_> = literal.map(|(level, group)| (last(group), *level)).collect();
+        let mut by_age: Vec<_> = literal.map(|(level, group)| (highest_position(group), *level)).collect();
         by_age.sort_unstable();
-        for (_, level) in by_age.into_iter().rev().skip(budget / 2) {
+        for (_, level) in by_age.into_iter().rev().skip(patterns_max / 2) {
             let mut group = groups.remove(&level).unwrap_or_default();
             for level in group.iter_mut().filter_map(|(levels, _)| levels.get_mut(depth)) {
                 *level = "*";
@@ -106,21 +116,26 @@ fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut budget: usize) -> Vec<Spl
         }
     }
 
-    // If that isn't enough, keep one pattern for the names that end here, and one for all longer names.
-    if groups.len() > budget {
-        let ended = groups.remove(&None).and_then(|group| join(group, depth, None));
-        return ended.into_iter().chain(join(groups.into_values().flatten().collect(), depth, Some("**"))).collect();
+    // If there are still too many groups, keep one pattern for the names that end at this level, and one for all longer
+    // names.
+    if groups.len() > patterns_max {
+        let ended = groups.remove(&None).and_then(|group| merge_into_one_pattern(group, depth, None));
+        return ended
+            .into_iter()
+            .chain(merge_into_one_pattern(groups.into_values().flatten().collect(), depth, Some("**")))
+            .collect();
     }
 
-    // Divide the budget fairly. Small groups come first, so that larger groups get what they leave unused.
+    // Divide the allowed number of patterns among the groups. Small groups come first, so that larger groups get what
+    // they leave unused.
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, group)| group.len());
     let mut merged = Vec::new();
     for (groups_left, (level, group)) in (1..=groups.len()).rev().zip(groups) {
-        let share = group.len().min(budget / groups_left);
-        budget -= share;
+        let share = group.len().min(patterns_max / groups_left);
+        patterns_max -= share;
         match level {
-            None | Some("**") => merged.extend(join(group, depth, level)),
+            None | Some("**") => merged.extend(merge_into_one_pattern(group, depth, level)),
             Some(_) => merged.extend(merge(group, depth + 1, share)),
         }
     }
@@ -128,20 +143,24 @@ fn merge(all: Vec<SplitSummary<'_>>, depth: usize, mut budget: usize) -> Vec<Spl
 }
 
 /// Merges a group into one pattern, which consists of the first `depth` levels followed by `rest`.
-fn join<'a>(group: Vec<SplitSummary<'a>>, depth: usize, rest: Option<&'a str>) -> Option<SplitSummary<'a>> {
-    let last = last(&group);
+fn merge_into_one_pattern<'a>(
+    group: Vec<SplitSummary<'a>>,
+    depth: usize,
+    rest: Option<&'a str>,
+) -> Option<SplitSummary<'a>> {
+    let last = highest_position(&group);
     let (levels, _) = group.into_iter().next()?;
     Some((levels.into_iter().take(depth).chain(rest).collect(), last))
 }
 
-fn last(group: &[SplitSummary<'_>]) -> Position {
+fn highest_position(group: &[SplitSummary<'_>]) -> Position {
     group.iter().map(|(_, last)| *last).max().unwrap_or_default()
 }
 
 /// The levels of a pattern that matches the name.
-fn levels(name: &TopicName) -> Vec<&str> {
+fn pattern_levels(name: &TopicName) -> Vec<&str> {
     let mut levels = name.levels().map(|level| if level.contains('*') { "*" } else { level });
-    let first: Vec<_> = levels.by_ref().take(LEVELS_MAX).collect();
+    let first: Vec<_> = levels.by_ref().take(PATTERN_LEVELS_MAX).collect();
     first.into_iter().chain(levels.next().map(|_| "**")).collect()
 }
 

@@ -26,7 +26,7 @@ impl IdHints {
 
     /// Resizes the cache to two to eight slots per topic. The size is a power of two, so that hints stay valid when the
     /// cache grows.
-    pub(super) fn fit(&mut self, topics: usize) {
+    pub(super) fn resize_for_topics(&mut self, topics: usize) {
         let wanted = (2 * topics).next_power_of_two().min(SLOTS_MAX);
         if !(wanted..=2 * wanted).contains(&self.0.len()) {
             let old = self.0.iter().map(|slot| slot.load(Ordering::Relaxed)).cycle();
@@ -65,11 +65,11 @@ mod tests {
     fn a_hint_outlasts_growth_and_its_slots_go_with_the_topics() {
         let (mut hints, name) = (IdHints::default(), TopicName::hub());
         let [id, highest] = [(5 << 32) - 3, (5 << 32) + 9].map(TopicId::new);
-        hints.fit(1);
+        hints.resize_for_topics(1);
         hints.of(&name).expect("it has slots").set(id);
-        hints.fit(1_000);
+        hints.resize_for_topics(1_000);
         assert_eq!(hints.of(&name).map(|hint| hint.get(highest)), Some(id));
-        hints.fit(10);
+        hints.resize_for_topics(10);
         assert_eq!(hints.0.len(), 32);
     }
 }

@@ -13,7 +13,7 @@ pub(in crate::state) struct KeyCounts {
 }
 
 impl KeyCounts {
-    pub(in crate::state) fn change(&mut self, topic: TopicId, from: u64, to: u64) {
+    pub(in crate::state) fn update_count(&mut self, topic: TopicId, from: u64, to: u64) {
         if from != to {
             self.total = self.total - from + to;
             self.by_count.remove(&(from, topic));
@@ -28,7 +28,7 @@ impl KeyCounts {
     }
 
     /// The topic with the most keys, if the total number of keys exceeds `total_max`.
-    pub(in crate::state) fn next_to_forget(&self, total_max: u64) -> Option<TopicId> {
+    pub(in crate::state) fn topic_to_evict_key_from(&self, total_max: u64) -> Option<TopicId> {
         if self.total <= total_max {
             return None;
         }

@@ -10,10 +10,10 @@ use crate::domain::{Fingerprint, IdempotencyKey, Message, Position, Seq, Timesta
 use crate::state::DedupWindow;
 use crate::state::log::Published;
 use crate::state::persist::digest::Digest;
-use crate::state::persist::rows::Deletion;
+use crate::state::persist::rows::PackedRowDeletion;
 
 /// A topic with fewer keys than this is searched linearly, because an index would take more memory than the keys.
-const INDEXED_MIN: u64 = 32;
+const INDEXED_KEYS_MIN: u64 = 32;
 
 /// A key, and the first message that was published with it.
 #[derive(Clone, Debug)]
@@ -44,7 +44,8 @@ impl IdempotencyRecord {
         Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])
     }
 
-    /// This record's entry in [`Records::index`].
+    /// The entry under which [`Records::index`] lists this idempotency key: the low 32 bits of its hash and of its
+    /// number.
     fn index_entry(&self, number: u64) -> (u32, u32) {
         (low_bits(lookup_hash(&self.key)), low_bits(number))
     }
@@ -61,36 +62,37 @@ pub(in crate::state) struct IdempotencyKeys {
     /// The records are allocated only while the topic has keys in memory or in the store. Idle topics have none.
     records: Option<Box<Records>>,
     /// The number of the next key.
-    next: u64,
-    /// See [`crate::state::persist::rows::TopicAdditions`].
+    next_key_number: u64,
+    /// The publish time of the newest idempotency key that the cluster-wide limit has evicted from this topic.
     pub(in crate::state) forgotten_up_to: Timestamp,
 }
 
 #[derive(Debug)]
 struct Records {
     queue: Queue<IdempotencyRecord>,
-    /// The low bits of each key's hash and number. Empty below [`INDEXED_MIN`].
+    /// A lookup index that holds the low 32 bits of each key's hash and number. It is empty with fewer than
+    /// [`INDEXED_KEYS_MIN`] keys.
     index: BTreeSet<(u32, u32)>,
     digest: Digest,
     /// The numbers of the keys that are in the store or in the checkpoint in progress.
     stored: Range<u64>,
 }
 
-/// The changes for the next checkpoint.
+/// The idempotency keys of one topic that the next checkpoint deletes and writes.
 #[derive(Debug)]
 pub(in crate::state) struct KeyChanges {
-    pub(in crate::state) pruned: Option<Deletion>,
+    pub(in crate::state) pruned: Option<PackedRowDeletion>,
     pub(in crate::state) new: Vec<(u64, IdempotencyRecord)>,
 }
 
 impl IdempotencyKeys {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self { records: None, next: first, forgotten_up_to: Timestamp::default() }
+        Self { records: None, next_key_number: first, forgotten_up_to: Timestamp::default() }
     }
 
     /// The numbers of the retained keys.
     pub(in crate::state) fn retained(&self) -> Range<u64> {
-        self.next - self.len()..self.next
+        self.next_key_number - self.len()..self.next_key_number
     }
 
     pub(in crate::state) fn len(&self) -> u64 {
@@ -101,7 +103,8 @@ impl IdempotencyKeys {
         self.records.as_ref().map(|records| records.digest).unwrap_or_default()
     }
 
-    /// The effective deduplication window: shorter than the maximum age while a limit on their number evicts keys early.
+    /// The effective deduplication window: shorter than the maximum age while a limit on their number evicts keys
+    /// early.
     pub(in crate::state) fn effective_window(&self, window: DedupWindow, now: Timestamp) -> Duration {
         if self.len() < window.max_keys {
             let has_forgotten = self.forgotten_up_to > Timestamp::default();
@@ -111,8 +114,8 @@ impl IdempotencyKeys {
         kept.min(window.max_age())
     }
 
-    /// The record of a key, unless it has expired. Expired records may still exist, since the work per log entry is bounded;
-    /// whether a publish counts as a duplicate must not depend on that.
+    /// The record of a key, unless it has expired. Expired records may still exist, since the work per log entry is
+    /// bounded; whether a publish counts as a duplicate must not depend on that.
     pub(in crate::state) fn get(
         &self,
         key: &IdempotencyKey,
@@ -130,8 +133,8 @@ impl IdempotencyKeys {
     }
 
     pub(in crate::state) fn insert(&mut self, record: IdempotencyRecord) {
-        self.records.get_or_insert_with(|| Box::new(Records::starting_at(self.next))).push(record);
-        self.next += 1;
+        self.records.get_or_insert_with(|| Box::new(Records::starting_at(self.next_key_number))).push(record);
+        self.next_key_number += 1;
     }
 
     fn oldest(&self) -> Option<&IdempotencyRecord> {
@@ -178,11 +181,15 @@ impl IdempotencyKeys {
         let stored = self.stored_numbers();
 
         let has_pruned = stored.start < stored.end.min(retained.start);
-        let deletion = if retained.start < stored.end { Deletion::Before(retained.start) } else { Deletion::All };
+        let deletion = if retained.start < stored.end {
+            PackedRowDeletion::Before(retained.start)
+        } else {
+            PackedRowDeletion::All
+        };
         let pruned = has_pruned.then_some(deletion);
         let new = self.records_in(stored.end.max(retained.start)..retained.end);
 
-        self.set_stored();
+        self.mark_retained_keys_stored();
         KeyChanges { pruned, new }
     }
 
@@ -192,11 +199,11 @@ impl IdempotencyKeys {
     }
 
     fn stored_numbers(&self) -> Range<u64> {
-        self.records.as_ref().map_or(self.next..self.next, |records| records.stored.clone())
+        self.records.as_ref().map_or(self.next_key_number..self.next_key_number, |records| records.stored.clone())
     }
 
     /// Notes that the store has the retained keys, and no others.
-    fn set_stored(&mut self) {
+    fn mark_retained_keys_stored(&mut self) {
         self.records.take_if(|records| records.queue.len() == 0);
         if let Some(records) = &mut self.records {
             records.stored = records.queue.numbers();
@@ -211,7 +218,7 @@ impl IdempotencyKeys {
     /// Adds a record from the store.
     pub(in crate::state) fn restore(&mut self, record: IdempotencyRecord) {
         self.insert(record);
-        self.set_stored();
+        self.mark_retained_keys_stored();
     }
 }
 
@@ -245,7 +252,7 @@ impl Records {
         self.queue.push(record);
 
         // On reaching the threshold, this indexes all records. After that, it indexes only the new record.
-        if self.queue.len() >= INDEXED_MIN {
+        if self.queue.len() >= INDEXED_KEYS_MIN {
             let new = self.queue.numbers().start + self.index.len() as u64..self.queue.numbers().end;
             self.index
                 .extend(new.clone().zip(self.queue.range(new)).map(|(number, record)| record.index_entry(number)));
@@ -256,7 +263,7 @@ impl Records {
         let number = self.queue.numbers().start;
         let Some(record) = self.queue.pop() else { return };
         self.digest.remove(record.digest());
-        if self.queue.len() < INDEXED_MIN {
+        if self.queue.len() < INDEXED_KEYS_MIN {
             self.index = BTreeSet::new();
         } else {
             self.index.remove(&record.index_entry(number));

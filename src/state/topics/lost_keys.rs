@@ -10,14 +10,14 @@ use crate::domain::{Timestamp, TopicName};
 use crate::state::TOMBSTONES_MAX;
 
 #[derive(Debug, Default)]
-pub(in crate::state) struct LostKeys {
+pub(in crate::state) struct KeyDeletionTimes {
     by_name: BTreeMap<TopicName, Timestamp>,
     by_time: BTreeSet<(Timestamp, TopicName)>,
     /// The names of topics that were deleted up to this time are no longer known.
     unknown_up_to: Timestamp,
 }
 
-impl LostKeys {
+impl KeyDeletionTimes {
     pub(in crate::state) fn unknown_up_to(time: Timestamp) -> Self {
         Self { unknown_up_to: time, ..Self::default() }
     }
@@ -36,7 +36,7 @@ impl LostKeys {
     }
 
     /// The latest time at which a topic of this name may have been deleted with idempotency keys.
-    pub(in crate::state) fn last(&self, name: &TopicName) -> Timestamp {
+    pub(in crate::state) fn last_deletion_time(&self, name: &TopicName) -> Timestamp {
         self.by_name.get(name).copied().unwrap_or(self.unknown_up_to)
     }
 }

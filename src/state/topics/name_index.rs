@@ -7,11 +7,11 @@ use std::{array, iter};
 use crate::domain::{Pattern, SortedSet, TopicName, lookup_hash};
 
 /// Deeper levels are not indexed, so that a name takes little memory whatever its form.
-const LEVELS_MAX: usize = 8;
+const INDEXED_NAME_LEVELS_MAX: usize = 8;
 
-/// A rebuild sorts level keys in buckets, selected by this many leading bits. Each bucket fits into a CPU cache, and
-/// the index can reuse its memory afterwards.
-const BUCKET_BITS: u32 = 8;
+/// A rebuild sorts the hashes of the names' levels in buckets, selected by this many leading bits. Each bucket fits
+/// into a CPU cache, and the index can reuse its memory afterwards.
+const SORT_BUCKET_BITS: u32 = 8;
 
 /// Names, each with the id of its topic or tombstone.
 #[derive(Debug, Default)]
@@ -22,11 +22,11 @@ pub(in crate::state) struct NameIndex {
     /// collision only adds candidates.
     by_level: SortedSet<(u32, TopicName)>,
     /// The names with each number of levels.
-    by_length: BTreeMap<usize, SortedSet<TopicName>>,
+    by_level_count: BTreeMap<usize, SortedSet<TopicName>>,
 }
 
 /// A sorted subset of the names.
-type List<'a> = Box<dyn Iterator<Item = &'a TopicName> + 'a>;
+type SortedNames<'a> = Box<dyn Iterator<Item = &'a TopicName> + 'a>;
 
 impl NameIndex {
     /// Rebuilds the index in bulk, which avoids a search for each name.
@@ -36,23 +36,24 @@ impl NameIndex {
     pub(super) fn refill(&mut self, count: usize, ids: impl Iterator<Item = (TopicName, u64)>) -> Result<(), u64> {
         let mut sorted = Vec::with_capacity(count);
         sorted.extend(ids.map(|named| (0, named)));
-        sort_from(0, &mut sorted)?;
+        sort_names_from_byte(0, &mut sorted)?;
         self.ids.refill(sorted.into_iter().map(|(_, named)| named));
 
         // Each entry carries its name's rank, so that sorting needn't read the names. Reading them in hash order would
         // miss the CPU cache every time.
-        let mut buckets = vec![Vec::new(); 1 << BUCKET_BITS];
-        let mut lengths: BTreeMap<_, Vec<_>> = self.by_length.keys().map(|length| (*length, Vec::new())).collect();
+        let mut buckets = vec![Vec::new(); 1 << SORT_BUCKET_BITS];
+        let mut lengths: BTreeMap<_, Vec<_>> = self.by_level_count.keys().map(|length| (*length, Vec::new())).collect();
         for (rank, (name, _)) in (0_u32..).zip(self.from(Bound::Unbounded)) {
             for key in level_keys(name) {
-                let bucket = buckets.get_mut((key >> (u32::BITS - BUCKET_BITS)) as usize).expect("one for each prefix");
+                let bucket =
+                    buckets.get_mut((key >> (u32::BITS - SORT_BUCKET_BITS)) as usize).expect("one for each prefix");
                 bucket.push((key, rank, name.clone()));
             }
-            lengths.entry(length(name)).or_default().push(name.clone());
+            lengths.entry(level_count(name)).or_default().push(name.clone());
         }
 
         for (length, names) in lengths {
-            self.by_length.entry(length).or_default().refill(names.into_iter());
+            self.by_level_count.entry(length).or_default().refill(names.into_iter());
         }
 
         self.by_level.refill(buckets.into_iter().flat_map(|mut bucket| {
@@ -82,7 +83,7 @@ impl NameIndex {
         for key in level_keys(name) {
             self.by_level.insert((key, name.clone()));
         }
-        self.by_length.entry(length(name)).or_default().insert(name.clone());
+        self.by_level_count.entry(level_count(name)).or_default().insert(name.clone());
     }
 
     pub(super) fn remove(&mut self, name: &TopicName) -> Option<u64> {
@@ -91,7 +92,7 @@ impl NameIndex {
         for key in level_keys(name) {
             self.by_level.remove(&(key, name.clone()));
         }
-        self.by_length.entry(length(name)).or_default().remove(name);
+        self.by_level_count.entry(level_count(name)).or_default().remove(name);
         Some(id)
     }
 
@@ -124,16 +125,17 @@ impl NameIndex {
             }
 
             let matches = pattern.matches(name);
-            if !matches && let Some(next) = self.list_without(name, pattern) {
+            if !matches && let Some(next) = self.candidates_after_mismatch(name, pattern) {
                 list = Some(next);
             }
             Some((name, matches))
         })
     }
 
-    /// Finds an index list that contains all matches of `pattern` but not `name`, and returns its names after `name`.
-    fn list_without(&self, name: &TopicName, pattern: &Pattern) -> Option<List<'_>> {
-        let mut indexed = pattern.literal_levels().filter(|(depth, _)| (1..LEVELS_MAX).contains(depth));
+    /// Skips ahead after a mismatch: finds an indexed subset of the names that contains all matches of `pattern` but
+    /// not `name`, and returns its names after `name`.
+    fn candidates_after_mismatch(&self, name: &TopicName, pattern: &Pattern) -> Option<SortedNames<'_>> {
+        let mut indexed = pattern.literal_levels().filter(|(depth, _)| (1..INDEXED_NAME_LEVELS_MAX).contains(depth));
         if let Some(list) = indexed.find(|(depth, text)| name.levels().nth(*depth) != Some(text)).map(level_key) {
             let start = self.by_level.partition_point(|(key, other)| (*key, other) <= (list, name));
             let later = self.by_level.range(start..self.by_level.all().end);
@@ -142,10 +144,10 @@ impl NameIndex {
 
         // All indexed levels agree, so only the number of levels can rule the name out.
         let wanted_length = pattern.length()?;
-        if wanted_length == length(name) {
+        if wanted_length == level_count(name) {
             return None;
         }
-        let names = self.by_length.get(&wanted_length);
+        let names = self.by_level_count.get(&wanted_length);
         let later = names.map(|names| names.range(names.partition_point(|other| other <= name)..names.all().end));
         Some(Box::new(later.into_iter().flatten()))
     }
@@ -157,7 +159,7 @@ impl NameIndex {
 ///
 /// # Errors
 /// If a name occurs twice, returns the higher of its two ids.
-fn sort_from(offset: usize, names: &mut [(u64, (TopicName, u64))]) -> Result<(), u64> {
+fn sort_names_from_byte(offset: usize, names: &mut [(u64, (TopicName, u64))]) -> Result<(), u64> {
     for (word, (name, _)) in names.iter_mut() {
         // Padding with zeros is unambiguous, because no name contains a zero byte.
         let mut bytes = name.as_str().bytes().skip(offset);
@@ -168,12 +170,12 @@ fn sort_from(offset: usize, names: &mut [(u64, (TopicName, u64))]) -> Result<(),
     names.chunk_by_mut(|(word, _), (next, _)| word == next).try_for_each(|alike| match alike {
         [_] => Ok(()),
         [(0, (_, one)), (_, (_, other)), ..] => Err(*one.max(other)),
-        _ => sort_from(offset + size_of::<u64>(), alike),
+        _ => sort_names_from_byte(offset + size_of::<u64>(), alike),
     })
 }
 
 fn level_keys(name: &TopicName) -> impl Iterator<Item = u32> {
-    name.levels().enumerate().take(LEVELS_MAX).skip(1).map(level_key)
+    name.levels().enumerate().take(INDEXED_NAME_LEVELS_MAX).skip(1).map(level_key)
 }
 
 fn level_key(depth_and_text: (usize, &str)) -> u32 {
@@ -181,7 +183,7 @@ fn level_key(depth_and_text: (usize, &str)) -> u32 {
 }
 
 /// The number of levels in a name.
-fn length(name: &TopicName) -> usize {
+fn level_count(name: &TopicName) -> usize {
     1 + name.as_str().bytes().filter(|byte| *byte == b':').count()
 }
 
@@ -189,8 +191,8 @@ fn length(name: &TopicName) -> usize {
 impl NameIndex {
     /// The contents, for tests to compare. The lists that have become empty are left out.
     pub(super) fn indexes(&self) -> impl std::fmt::Debug {
-        let Self { ids, by_level, by_length } = self;
-        (ids, by_level, Vec::from_iter(by_length.iter().filter(|(_, names)| names.count(&names.all()) > 0)))
+        let Self { ids, by_level, by_level_count } = self;
+        (ids, by_level, Vec::from_iter(by_level_count.iter().filter(|(_, names)| names.count(&names.all()) > 0)))
     }
 }
 

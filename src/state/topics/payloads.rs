@@ -18,7 +18,7 @@ pub(in crate::state) struct Memtable {
     bytes: u64,
     /// For each topic, the position up to which messages were evicted in bulk. These messages remain in `by_position`.
     bulk_evicted_up_to: BTreeMap<TopicId, Position>,
-    /// The size of the messages that were evicted in bulk.
+    /// The size of the messages that are marked as evicted, but stay in memory until the next checkpoint.
     bulk_evicted_bytes: u64,
 }
 
@@ -85,7 +85,7 @@ pub(in crate::state) struct Payloads {
 
 /// The changes for a checkpoint to write.
 #[derive(Debug)]
-pub(in crate::state) struct Frozen {
+pub(in crate::state) struct FrozenPayloads {
     /// The new messages that were still retained when the memtable was frozen.
     pub(in crate::state) messages: Arc<Memtable>,
     /// Topics with evicted messages that are in the store.
@@ -112,8 +112,8 @@ impl Payloads {
         }
     }
 
-    /// Evicts a topic's messages from [`Self::first_unstored`] up to a position. There may be millions, so they are only marked.
-    /// The next checkpoint skips them, and frees them.
+    /// Evicts a topic's messages that are only in memory, up to a position. There may be millions, so they are only
+    /// marked. The next checkpoint skips them, and frees them.
     pub(super) fn evict_unstored(&mut self, topic: TopicId, up_to: Position, messages: u64, bytes: u64) {
         self.evictions += messages;
         self.retained_bytes -= bytes;
@@ -125,7 +125,8 @@ impl Payloads {
         }
     }
 
-    /// Evicts messages from before [`Self::first_unstored`].
+    /// Accounts for evicted messages that are in the store or being written to it, so that the next checkpoint deletes
+    /// them.
     pub(super) fn evict_stored(&mut self, topic: TopicId, messages: u64, bytes: u64) {
         self.evictions += messages;
         self.retained_bytes -= bytes;
@@ -158,7 +159,7 @@ impl Payloads {
     }
 
     /// Starts a new memtable and returns what to write. `None` if the last frozen one isn't written yet.
-    pub(in crate::state) fn freeze(&mut self, position: Position) -> Option<Frozen> {
+    pub(in crate::state) fn freeze(&mut self, position: Position) -> Option<FrozenPayloads> {
         if self.frozen.is_some() {
             return None;
         }
@@ -166,7 +167,7 @@ impl Payloads {
         let messages = Arc::new(std::mem::replace(&mut self.current, Memtable::starting_after(position)));
         self.frozen = Some(Arc::clone(&messages));
         self.freed_bytes = 0;
-        Some(Frozen { messages, evicted: std::mem::take(&mut self.evicted) })
+        Some(FrozenPayloads { messages, evicted: std::mem::take(&mut self.evicted) })
     }
 
     /// Releases the frozen memtable, which must be in the store by now.

@@ -18,8 +18,8 @@ pub(crate) struct PolicyRow {
 pub(in crate::state) struct Policies(pub(in crate::state) RowSet<PolicyRow>);
 
 impl Policies {
-    pub(in crate::state) fn starting_at(next: u64) -> Self {
-        Self(RowSet::starting_at(next))
+    pub(in crate::state) fn starting_at(next_row_id: u64) -> Self {
+        Self(RowSet::starting_at(next_row_id))
     }
 
     fn row_id(&self, pattern: &Pattern) -> Option<u64> {
@@ -63,7 +63,7 @@ impl Machine {
     /// The policy for topics of this name: the most specific one that matches.
     pub(crate) fn policy_for(&self, topic: &TopicName) -> Option<&TopicPolicy> {
         let matching = self.policies.0.values().filter(|row| row.pattern.matches(topic));
-        matching.min_by(|one, other| specific_first(&one.pattern, &other.pattern)).map(|row| &row.policy)
+        matching.min_by(|one, other| compare_specificity(&one.pattern, &other.pattern)).map(|row| &row.policy)
     }
 
     /// Whether exactly this pattern has a policy that is equivalent to `policy`.
@@ -78,7 +78,8 @@ impl Machine {
         rows
     }
 
-    /// How a topic may end. If it doesn't exist, the policy decides.
+    /// The settings for who may end a topic, and after how long it ends when idle. For a topic that doesn't exist, they
+    /// come from its policy.
     pub(crate) fn ending(&self, name: &TopicName) -> Ending {
         let of_topic = self.topics.get(name).map(|topic| topic.settings.end);
         of_topic.unwrap_or_else(|| self.new_topic_settings(name, DefaultSettings::default()).end)
@@ -92,7 +93,7 @@ impl Machine {
 }
 
 /// Compares patterns that match the same topic: the first level that differs decides, text before `*` before `**`.
-fn specific_first(one: &Pattern, other: &Pattern) -> Ordering {
+fn compare_specificity(one: &Pattern, other: &Pattern) -> Ordering {
     let wildcards = |pattern: &Pattern| {
         let levels = pattern.as_str().split(':');
         levels.map(|level| if matches!(level, "*" | "**") { level.len() } else { 0 }).collect::<Vec<_>>()

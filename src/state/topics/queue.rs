@@ -13,17 +13,17 @@ pub(in crate::state) struct Queue<T, const BLOCK_ITEMS: usize = 32_768> {
     first: u64,
     /// The blocks before `newest`. All but the first are full, and none is empty. Boxed, since most queues have none.
     #[expect(clippy::box_collection, reason = "there may be a queue for each of a million topics")]
-    older: Option<Box<VecDeque<VecDeque<T>>>>,
+    older_blocks: Option<Box<VecDeque<VecDeque<T>>>>,
     newest: VecDeque<T>,
 }
 
 impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     pub(in crate::state) fn starting_at(first: u64) -> Self {
-        Self { first, older: None, newest: VecDeque::new() }
+        Self { first, older_blocks: None, newest: VecDeque::new() }
     }
 
     /// Reuses the allocation of the newest block of `other`. This queue must be empty.
-    pub(super) fn reuse(&mut self, other: Self) {
+    pub(super) fn reuse_allocation(&mut self, other: Self) {
         self.newest = other.newest;
         self.newest.clear();
     }
@@ -34,8 +34,8 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     }
 
     pub(in crate::state) fn len(&self) -> u64 {
-        let blocks = self.older.as_ref().map_or(0, |older| older.len());
-        (blocks * BLOCK_ITEMS + self.newest.len() - self.removed_from_older()) as u64
+        let blocks = self.older_blocks.as_ref().map_or(0, |older_blocks| older_blocks.len());
+        (blocks * BLOCK_ITEMS + self.newest.len() - self.removed_from_first_block()) as u64
     }
 
     pub(in crate::state) fn oldest(&self) -> Option<&T> {
@@ -57,7 +57,7 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     /// Appends an item, and returns its number.
     pub(in crate::state) fn push(&mut self, item: T) -> u64 {
         if self.newest.len() == BLOCK_ITEMS {
-            self.older.get_or_insert_default().push_back(std::mem::take(&mut self.newest));
+            self.older_blocks.get_or_insert_default().push_back(std::mem::take(&mut self.newest));
         }
 
         // Grow by an eighth. A ring buffer eventually touches its whole capacity, so doubling would double its resident
@@ -73,7 +73,7 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     /// Sorts the items, which renumbers them. Each block is sorted and the blocks are then merged, which needs little
     /// extra memory.
     pub(in crate::state) fn sort_by_key<K: Ord>(&mut self, key: impl Fn(&T) -> K) {
-        let Some(mut blocks) = self.older.take() else {
+        let Some(mut blocks) = self.older_blocks.take() else {
             return self.newest.make_contiguous().sort_unstable_by_key(key);
         };
         blocks.push_back(std::mem::take(&mut self.newest));
@@ -122,9 +122,9 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     /// unused, at an amortised constant cost.
     pub(in crate::state) fn shrink(&mut self) {
         let len = self.newest.len();
-        if let Some(older) = &mut self.older {
-            older.pop_front_if(|first| first.is_empty());
-            self.older.take_if(|older| older.is_empty());
+        if let Some(older_blocks) = &mut self.older_blocks {
+            older_blocks.pop_front_if(|first| first.is_empty());
+            self.older_blocks.take_if(|older_blocks| older_blocks.is_empty());
         } else if self.newest.capacity() > (len + len / 4).max(1) {
             self.newest.shrink_to((len + len / 8).max(1));
         }
@@ -150,8 +150,8 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     /// The number of the first item for which `is_before` doesn't hold; it must hold for all items before that one.
     pub(in crate::state) fn partition_point(&self, mut is_before: impl FnMut(&T) -> bool) -> u64 {
         let is_block_before = |block: &VecDeque<T>| block.back().is_some_and(&mut is_before);
-        let block = self.older.as_ref().map_or(0, |older| older.partition_point(is_block_before));
-        let before = (block * BLOCK_ITEMS).saturating_sub(self.removed_from_older());
+        let block = self.older_blocks.as_ref().map_or(0, |older_blocks| older_blocks.partition_point(is_block_before));
+        let before = (block * BLOCK_ITEMS).saturating_sub(self.removed_from_first_block());
         self.first + (before + self.block(block).partition_point(is_before)) as u64
     }
 
@@ -159,28 +159,31 @@ impl<T, const BLOCK_ITEMS: usize> Queue<T, BLOCK_ITEMS> {
     /// be pushed.
     fn locate(&self, number: u64) -> (usize, usize) {
         let index = usize::try_from(number - self.first).expect("the queue is in memory");
-        let Some(older) = &self.older else { return (0, index) };
+        let Some(older_blocks) = &self.older_blocks else { return (0, index) };
         if index < self.block(0).len() {
             return (0, index);
         }
 
         // Count as if the first block were still full, so that all older blocks have the same length.
-        let index = index + self.removed_from_older();
-        let block = (index / BLOCK_ITEMS).min(older.len());
+        let index = index + self.removed_from_first_block();
+        let block = (index / BLOCK_ITEMS).min(older_blocks.len());
         (block, index - block * BLOCK_ITEMS)
     }
 
     fn block(&self, number: usize) -> &VecDeque<T> {
-        self.older.as_ref().and_then(|older| older.get(number)).unwrap_or(&self.newest)
+        self.older_blocks.as_ref().and_then(|older_blocks| older_blocks.get(number)).unwrap_or(&self.newest)
     }
 
     fn first_block_mut(&mut self) -> &mut VecDeque<T> {
-        self.older.as_mut().and_then(|older| older.front_mut()).unwrap_or(&mut self.newest)
+        self.older_blocks.as_mut().and_then(|older_blocks| older_blocks.front_mut()).unwrap_or(&mut self.newest)
     }
 
     /// How many items have been removed from the first block of `older`.
-    fn removed_from_older(&self) -> usize {
-        self.older.as_ref().and_then(|older| older.front()).map_or(0, |first| BLOCK_ITEMS - first.len())
+    fn removed_from_first_block(&self) -> usize {
+        self.older_blocks
+            .as_ref()
+            .and_then(|older_blocks| older_blocks.front())
+            .map_or(0, |first| BLOCK_ITEMS - first.len())
     }
 }
 
@@ -221,6 +224,6 @@ mod tests {
         let mut queue = Queue::<_, 1_000>::starting_at(0);
         (0..10_000).for_each(|item| assert_eq!(queue.push(item), item));
         while queue.pop().is_some() {}
-        assert!(queue.older.is_none() && queue.newest.capacity() <= 1);
+        assert!(queue.older_blocks.is_none() && queue.newest.capacity() <= 1);
     }
 }

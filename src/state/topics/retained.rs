@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::queue::Queue;
-use super::sums::{BlockSums, Sums};
+use super::sums::{BlockSums, SizeAndDigest};
 use super::topic::MessageMeta;
 
 /// A [`Queue`] of messages, numbered by seq, with their total size and digest.
@@ -17,13 +17,13 @@ enum Repr {
     /// A single message with its seq, stored without an allocation. This is the usual case when each user has a topic.
     /// The seq has 32 bits so that it shares a word with the enum's tag. A message with a higher seq uses `Queued`.
     One(u32, MessageMeta),
-    Queued(Box<Queued>),
+    Queued(Box<MessageQueue>),
 }
 
 #[derive(Debug)]
-struct Queued {
+struct MessageQueue {
     queue: Queue<MessageMeta>,
-    sums: Sums,
+    sums: SizeAndDigest,
     blocks: BlockSums,
 }
 
@@ -33,10 +33,10 @@ impl Retained {
     }
 
     /// Reuses the allocations of `other`. This index must be empty.
-    pub(super) fn reuse(&mut self, other: Self) {
+    pub(super) fn reuse_allocation(&mut self, other: Self) {
         if let Repr::Queued(mut queued) = other.0 {
-            let old = std::mem::replace(&mut *queued, Queued::starting_at(self.numbers().start));
-            queued.queue.reuse(old.queue);
+            let old = std::mem::replace(&mut *queued, MessageQueue::starting_at(self.numbers().start));
+            queued.queue.reuse_allocation(old.queue);
             self.0 = Repr::Queued(queued);
         }
     }
@@ -55,10 +55,10 @@ impl Retained {
         seqs.end - seqs.start
     }
 
-    pub(in crate::state) fn sums(&self) -> Sums {
+    pub(in crate::state) fn sums(&self) -> SizeAndDigest {
         match &self.0 {
-            Repr::Empty(_) => Sums::default(),
-            Repr::One(_, only) => Sums::of(only),
+            Repr::Empty(_) => SizeAndDigest::default(),
+            Repr::One(_, only) => SizeAndDigest::of(only),
             Repr::Queued(queued) => queued.sums,
         }
     }
@@ -87,7 +87,7 @@ impl Retained {
         }
     }
 
-    /// See [`Queue::range`].
+    /// The index entries of the messages with these seqs, oldest first. Seqs that aren't retained are ignored.
     pub(in crate::state) fn range(&self, seqs: Range<u64>) -> impl DoubleEndedIterator<Item = &MessageMeta> + use<'_> {
         let (inline, queued) = match &self.0 {
             Repr::Empty(_) => (None, None),
@@ -97,7 +97,7 @@ impl Retained {
         queued.into_iter().flatten().chain(inline)
     }
 
-    /// See [`Queue::partition_point`].
+    /// Finds by binary search the seq of the first message for which `is_before` is false.
     pub(in crate::state) fn partition_point(&self, mut is_before: impl FnMut(&MessageMeta) -> bool) -> u64 {
         match &self.0 {
             Repr::Empty(next) => *next,
@@ -106,17 +106,18 @@ impl Retained {
         }
     }
 
-    /// See [`BlockSums::shortest_prefix`].
-    pub(super) fn shortest_prefix(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, Sums) {
+    /// Takes the oldest messages until `is_enough` accepts the seq after them and their total size, or none is left.
+    /// Returns that seq, and their size and digest.
+    pub(super) fn shortest_prefix(&self, is_enough: impl Fn(u64, u64) -> bool) -> (u64, SizeAndDigest) {
         match &self.0 {
-            Repr::One(seq, _) if is_enough(u64::from(*seq), 0) => (u64::from(*seq), Sums::default()),
+            Repr::One(seq, _) if is_enough(u64::from(*seq), 0) => (u64::from(*seq), SizeAndDigest::default()),
             Repr::Empty(_) | Repr::One(..) => (self.numbers().end, self.sums()),
             Repr::Queued(queued) => queued.blocks.shortest_prefix(&queued.queue, is_enough),
         }
     }
 
-    /// Appends a message. The caller must then call [`Self::sum_blocks`], or [`Self::sort`] if it has pushed messages
-    /// out of order.
+    /// Appends a message. The caller must then call [`Self::update_block_sums`], or [`Self::sort`] if it has pushed
+    /// messages out of order.
     pub(in crate::state) fn push(&mut self, meta: MessageMeta) {
         if let Repr::Queued(queued) = &mut self.0 {
             queued.push(meta);
@@ -125,7 +126,7 @@ impl Retained {
         {
             self.0 = Repr::One(seq, meta);
         } else {
-            let mut queued = Box::new(Queued::starting_at(self.numbers().start));
+            let mut queued = Box::new(MessageQueue::starting_at(self.numbers().start));
             if let Some(only) = self.oldest() {
                 queued.push(*only);
             }
@@ -134,7 +135,7 @@ impl Retained {
         }
     }
 
-    pub(super) fn sum_blocks(&mut self) {
+    pub(super) fn update_block_sums(&mut self) {
         if let Repr::Queued(queued) = &mut self.0 {
             queued.blocks.update(&queued.queue);
         }
@@ -147,20 +148,20 @@ impl Retained {
             queued.queue.shrink();
             queued.queue.sort_by_key(|meta| meta.position);
         }
-        self.sum_blocks();
+        self.update_block_sums();
     }
 
     /// Removes the oldest message.
     pub(super) fn pop(&mut self) -> Option<MessageMeta> {
         let oldest = self.oldest().copied()?;
         let next = self.numbers().start + 1;
-        self.remove_before(next, Sums::of(&oldest));
+        self.remove_before(next, SizeAndDigest::of(&oldest));
         Some(oldest)
     }
 
     /// Removes the messages before `seq`, of which there must be at least one. `removed` must be their total size and
     /// digest.
-    pub(super) fn remove_before(&mut self, seq: u64, removed: Sums) {
+    pub(super) fn remove_before(&mut self, seq: u64, removed: SizeAndDigest) {
         match &mut self.0 {
             Repr::Empty(_) | Repr::One(..) => *self = Self::starting_at(seq),
             Repr::Queued(queued) => {
@@ -182,13 +183,13 @@ impl Retained {
     }
 }
 
-impl Queued {
+impl MessageQueue {
     fn starting_at(first: u64) -> Self {
-        Self { queue: Queue::starting_at(first), sums: Sums::default(), blocks: BlockSums::default() }
+        Self { queue: Queue::starting_at(first), sums: SizeAndDigest::default(), blocks: BlockSums::default() }
     }
 
     fn push(&mut self, meta: MessageMeta) {
-        self.sums = self.sums.plus(Sums::of(&meta));
+        self.sums = self.sums.plus(SizeAndDigest::of(&meta));
         self.queue.push(meta);
     }
 }
@@ -222,7 +223,7 @@ mod tests {
                     }
                     3 => {
                         let mut restored = Retained::starting_at(retained.numbers().start);
-                        restored.reuse(retained);
+                        restored.reuse_allocation(retained);
                         model.iter().rev().for_each(|meta| restored.push(*meta));
                         restored.sort();
                         retained = restored;
@@ -230,14 +231,15 @@ mod tests {
                     _ => {
                         model.push_back(MessageMeta::of_size(Position::new(retained.numbers().end), kind.into()));
                         retained.push(*model.back().expect("just pushed"));
-                        retained.sum_blocks();
+                        retained.update_block_sums();
                     }
                 }
                 let within = model.iter().filter(|meta| (from..to).contains(&meta.position.get()));
                 prop_assert!(retained.range(from..to).rev().eq(within.rev()));
                 prop_assert_eq!(retained.get(from), model.iter().find(|meta| meta.position.get() == from));
                 prop_assert_eq!((retained.oldest(), retained.newest()), (model.front(), model.back()));
-                prop_assert_eq!(retained.sums(), model.iter().map(Sums::of).fold(Sums::default(), Sums::plus));
+                let sums = model.iter().map(SizeAndDigest::of).fold(SizeAndDigest::default(), SizeAndDigest::plus);
+                prop_assert_eq!(retained.sums(), sums);
                 let Range { start, end } = retained.numbers();
                 prop_assert_eq!(retained.partition_point(|meta| meta.position.get() < from), from.clamp(start, end));
                 prop_assert_eq!(matches!(retained.0, Repr::Queued(_)), model.len() > usize::from(u32::try_from(start).is_ok()));

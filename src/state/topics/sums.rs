@@ -10,12 +10,12 @@ const BLOCK_MESSAGES: u64 = if cfg!(test) { 3 } else { 2_048 };
 
 /// The size and the digest of some messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct Sums {
+pub(in crate::state) struct SizeAndDigest {
     pub(in crate::state) bytes: u64,
     pub(in crate::state) digest: Digest,
 }
 
-impl Sums {
+impl SizeAndDigest {
     pub(super) fn of(meta: &MessageMeta) -> Self {
         Self { bytes: meta.size_bytes(), digest: meta.digest() }
     }
@@ -33,10 +33,10 @@ impl Sums {
     }
 }
 
-/// The sums of consecutive blocks, by block number. They are not replicated. The queue is boxed, because most topics
-/// retain less than a block.
+/// The total size and digest of each fixed-size block of a topic's messages, so that eviction can skip whole blocks.
+/// They are not replicated. The queue is boxed, because most topics retain less than a block.
 #[derive(Debug, Default)]
-pub(in crate::state) struct BlockSums(Option<Box<Queue<Sums>>>);
+pub(in crate::state) struct BlockSums(Option<Box<Queue<SizeAndDigest>>>);
 
 impl BlockSums {
     /// Adds the sums of newly completed blocks, and drops those of blocks from which messages were evicted.
@@ -53,7 +53,7 @@ impl BlockSums {
         blocks.remove_before(complete.start);
         for block in blocks.numbers().end..complete.end {
             let metas = retained.range(block * BLOCK_MESSAGES..(block + 1) * BLOCK_MESSAGES);
-            blocks.push(metas.map(Sums::of).fold(Sums::default(), Sums::plus));
+            blocks.push(metas.map(SizeAndDigest::of).fold(SizeAndDigest::default(), SizeAndDigest::plus));
         }
     }
 
@@ -64,13 +64,14 @@ impl BlockSums {
         &self,
         retained: &Queue<MessageMeta>,
         is_enough: impl Fn(u64, u64) -> bool,
-    ) -> (u64, Sums) {
+    ) -> (u64, SizeAndDigest) {
         let mut end = retained.numbers().start;
-        let mut sums = Sums::default();
+        let mut sums = SizeAndDigest::default();
         while let Some(next) = retained.get(end)
             && !is_enough(end, sums.bytes)
         {
-            // Take a whole block at once if even that isn't enough.
+            // If the prefix must extend beyond the next block, add that block's precomputed sums instead of visiting
+            // its messages.
             if end.is_multiple_of(BLOCK_MESSAGES)
                 && let Some(blocks) = &self.0
                 && let Some(block) = blocks.get(end / BLOCK_MESSAGES)
@@ -80,7 +81,7 @@ impl BlockSums {
                 sums = sums.plus(*block);
             } else {
                 end += 1;
-                sums = sums.plus(Sums::of(next));
+                sums = sums.plus(SizeAndDigest::of(next));
             }
         }
         (end, sums)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::forgotten::Forgotten;
+use super::forgotten::DroppedTombstones;
 use super::name_index::NameIndex;
 use crate::domain::{Position, TopicName};
 use crate::state::FormatVersion;
@@ -13,21 +13,23 @@ use crate::state::persist::row_set::RowSet;
 /// their positions are known.
 pub const TOMBSTONES_MAX: usize = 10_000;
 
-/// Tombstones are dropped in batches of this size, because each drop merges all summaries again.
-const DROPPED_AT_ONCE: usize = 1_000;
+/// Tombstones are dropped in batches of this size, because each drop recomputes all the patterns that summarize dropped
+/// tombstones.
+const TOMBSTONE_DROP_BATCH: usize = 1_000;
 
 /// The last positions of one or more deleted topics of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct LastOffsets {
     /// An upper bound for the positions of the deleted messages, or zero if there were none.
     pub(in crate::state) last_position: Position,
-    /// The last position assigned before the last deletion. `None` if there was none, or its tombstone was dropped.
+    /// The cluster's newest position when a topic of this name was last deleted. It is `None` if no such topic was
+    /// deleted, or its tombstone was dropped.
     pub(in crate::state) deleted_at: Option<Position>,
 }
 
 impl LastOffsets {
-    /// See [`super::topic::Topic::inactive_from`].
-    pub(in crate::state) fn inactive_from(self) -> Position {
+    /// The lowest cursor at which a client has missed neither a message of the deleted topics nor their deletion.
+    pub(in crate::state) fn caught_up_position(self) -> Position {
         self.last_position.max(self.deleted_at.map_or(Position::ZERO, |at| Position::new(at.get().saturating_add(1))))
     }
 }
@@ -55,12 +57,12 @@ impl Tombstone {
 pub(in crate::state) struct Tombstones {
     pub(in crate::state) rows: RowSet<Tombstone>,
     names: NameIndex,
-    pub(in crate::state) forgotten: Forgotten,
+    pub(in crate::state) forgotten: DroppedTombstones,
 }
 
 impl Tombstones {
-    pub(in crate::state) fn new(next: u64, forgotten: Forgotten) -> Self {
-        Self { rows: RowSet::starting_at(next), names: NameIndex::default(), forgotten }
+    pub(in crate::state) fn new(next_row_id: u64, forgotten: DroppedTombstones) -> Self {
+        Self { rows: RowSet::starting_at(next_row_id), names: NameIndex::default(), forgotten }
     }
 
     pub(in crate::state) fn names(&self) -> &NameIndex {
@@ -69,7 +71,7 @@ impl Tombstones {
 
     /// The last positions of earlier topics of this name, if there were any. If unknown, an upper bound.
     pub(in crate::state) fn last_offsets(&self, name: &TopicName) -> LastOffsets {
-        let unknown = || LastOffsets { last_position: self.forgotten.last_for_name(name), deleted_at: None };
+        let unknown = || LastOffsets { last_position: self.forgotten.last_position_for_name(name), deleted_at: None };
         self.get(name).map_or_else(unknown, |tombstone| tombstone.offsets)
     }
 
@@ -91,7 +93,7 @@ impl Tombstones {
             for (_, last) in self.drop_oldest(excess) {
                 self.forgotten.up_to = self.forgotten.up_to.max(last);
             }
-        } else if excess >= DROPPED_AT_ONCE {
+        } else if excess >= TOMBSTONE_DROP_BATCH {
             let dropped = self.drop_oldest(excess);
             self.forgotten.add(&dropped);
         }

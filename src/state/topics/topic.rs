@@ -16,11 +16,12 @@ use crate::domain::{
     Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, WriterSeq,
 };
 use crate::state::DedupWindow;
-use crate::state::log::encoding::{Settings9, settings_in_outcome};
+use crate::state::log::encoding::{Format9Settings, settings_in_outcome};
 use crate::state::persist::digest::{self, Digest};
 use crate::state::persist::rows::{TopicAdditions, TopicLifetime};
 
-/// Identifies a topic in the store. Never reused, so leftovers of a deleted topic can't appear in a new one of its name.
+/// Identifies a topic in the store. Never reused, so leftovers of a deleted topic can't appear in a new one of its
+/// name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicId(u64);
@@ -87,7 +88,8 @@ impl MessageMeta {
         Self { position, created_at, size_bytes: 0, checksum: 0 }
     }
 
-    /// Whether this entry is a placeholder. A real message's value has at least one byte.
+    /// Whether this entry stands in for a message lost to disk damage. Size zero marks that, because a real message has
+    /// at least one byte.
     pub(in crate::state) fn is_placeholder(&self) -> bool {
         self.size_bytes == 0
     }
@@ -97,7 +99,7 @@ impl MessageMeta {
         Self { position, created_at: Timestamp::default(), size_bytes, checksum: 0 }
     }
 
-    /// See [`Message::size_bytes`].
+    /// The message's size, as [`Message::size_bytes`] counts it.
     pub(in crate::state) fn size_bytes(&self) -> u64 {
         self.size_bytes.into()
     }
@@ -126,12 +128,13 @@ pub(in crate::state) struct Topic {
     /// Whether a final message has closed the topic.
     pub(in crate::state) closed: bool,
     pub(in crate::state) created_at: Timestamp,
-    /// See [`Self::predecessor_offsets`].
+    /// An upper bound for the message positions of deleted topics with the same name, used to report gaps.
     predecessor_position: Position,
     rare: Option<Box<RareFields>>,
     pub(in crate::state) evicted: Evicted,
-    /// The value of [`Payloads::evictions`] after this topic's last eviction. It is not replicated.
-    pub(in crate::state) last_eviction: u64,
+    /// The count of all topics' evictions as of this topic's last eviction, which tells whether it has evicted since a
+    /// given moment. It is not replicated.
+    pub(in crate::state) eviction_count_at_last_eviction: u64,
     pub(in crate::state) retained: Retained,
     pub(in crate::state) keys: IdempotencyKeys,
     pub(in crate::state) expiry_check: ExpiryCheck,
@@ -149,7 +152,7 @@ pub(in crate::state) struct RareFields {
     /// When [`crate::domain::Ending::after_seconds`] was set. Idle time counts from then at the earliest.
     pub(in crate::state) end_set_at: Timestamp,
     predecessor_deleted_at: Option<Position>,
-    /// See [`Topic::writer_seq`].
+    /// The highest writer seq that the topic has accepted, or zero if there was none.
     pub(in crate::state) writer_seq: WriterSeq,
 }
 
@@ -172,7 +175,7 @@ impl Topic {
             predecessor_position: predecessor_offsets.last_position,
             rare: None,
             evicted: Evicted::default(),
-            last_eviction: 0,
+            eviction_count_at_last_eviction: 0,
             retained: Retained::starting_at(Self::SEQ_FIRST),
             keys: IdempotencyKeys::starting_at(0),
             expiry_check: ExpiryCheck::NEVER,
@@ -182,20 +185,20 @@ impl Topic {
         topic
     }
 
-    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
+    /// The last positions of deleted topics with the same name, used to tell resuming clients what they missed.
     pub(in crate::state) fn predecessor_offsets(&self) -> LastOffsets {
-        LastOffsets { last_position: self.predecessor_position, deleted_at: self.rare().predecessor_deleted_at }
+        LastOffsets { last_position: self.predecessor_position, deleted_at: self.rare_fields().predecessor_deleted_at }
     }
 
     pub(in crate::state) fn update_rare_fields(&mut self, change: impl FnOnce(&mut RareFields)) {
-        let mut rare = self.rare();
+        let mut rare = self.rare_fields();
         change(&mut rare);
-        if rare != self.rare() {
+        if rare != self.rare_fields() {
             self.rare = Some(Box::new(rare));
         }
     }
 
-    fn rare(&self) -> RareFields {
+    fn rare_fields(&self) -> RareFields {
         let usual = RareFields {
             expiry_set_at: self.created_at,
             end_set_at: self.created_at,
@@ -207,20 +210,20 @@ impl Topic {
 
     /// The highest writer seq that the topic has accepted, even if its message was evicted, or zero if there was none.
     pub(in crate::state) fn writer_seq(&self) -> WriterSeq {
-        self.rare().writer_seq
+        self.rare_fields().writer_seq
     }
 
-    /// See [`TopicInfo::last_position`].
+    /// The position of the topic's newest message, even if it was evicted, or zero if there was none.
     pub(in crate::state) fn last_position(&self) -> Position {
         self.retained.newest().map_or(self.evicted.position, |meta| meta.position)
     }
 
     /// The lowest cursor after which the topic has neither a message nor a gap.
-    pub(in crate::state) fn inactive_from(&self) -> Position {
-        self.last_position().max(self.predecessor_offsets().inactive_from())
+    pub(in crate::state) fn caught_up_position(&self) -> Position {
+        self.last_position().max(self.predecessor_offsets().caught_up_position())
     }
 
-    /// See [`TopicInfo::bytes`].
+    /// The total size of the retained messages.
     pub(in crate::state) fn bytes(&self) -> u64 {
         self.retained.sums().bytes
     }
@@ -242,14 +245,15 @@ impl Topic {
 
     pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
         let expiry = self.settings.expiry;
-        let expiry_set_at = if expiry == Expiry::Never { Timestamp::default() } else { self.rare().expiry_set_at };
+        let expiry_set_at =
+            if expiry == Expiry::Never { Timestamp::default() } else { self.rare_fields().expiry_set_at };
         TopicLifetime { expiry, expiry_set_at, closed: self.closed }
     }
 
     pub(in crate::state) fn additions(&self) -> TopicAdditions {
         let ends_when_idle = self.settings.end.after_seconds.is_some();
-        let end_set_at = if ends_when_idle { self.rare().end_set_at } else { Timestamp::default() };
-        let settings = Settings9 { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
+        let end_set_at = if ends_when_idle { self.rare_fields().end_set_at } else { Timestamp::default() };
+        let settings = Format9Settings { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
         TopicAdditions {
             settings,
             end_set_at,
@@ -284,7 +288,7 @@ impl Topic {
         self.retained.push(MessageMeta::of(&message));
         payloads.push(self.id, Arc::clone(&message));
         self.evict_excess(payloads);
-        self.retained.sum_blocks();
+        self.retained.update_block_sums();
         message
     }
 
@@ -305,7 +309,8 @@ impl Topic {
         self.evict_until(|first, evicted_bytes| first >= first_allowed && evicted_bytes >= excess_bytes, payloads);
     }
 
-    /// Evicts the oldest messages, in blocks. `is_enough` gets the first seq that would be left, and the bytes before it.
+    /// Evicts the oldest messages, in blocks. `is_enough` gets the first seq that would be left, and the bytes before
+    /// it.
     fn evict_until(&mut self, is_enough: impl Fn(u64, u64) -> bool, payloads: &mut Payloads) {
         let start = self.retained.numbers().start;
         let (end, evicted) = self.retained.shortest_prefix(is_enough);
@@ -318,9 +323,9 @@ impl Topic {
         payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
 
         self.evicted = Evicted { position: last.position, created_at: last.created_at };
-        self.last_eviction = payloads.evictions();
+        self.eviction_count_at_last_eviction = payloads.evictions();
         self.retained.remove_before(end, evicted);
-        self.retained.sum_blocks();
+        self.retained.update_block_sums();
     }
 
     /// Evicts the oldest messages until number and bytes are within their limits.
@@ -376,7 +381,7 @@ impl Topic {
         let Some(meta) = self.retained.pop() else { return };
         self.evicted = Evicted { position: meta.position, created_at: meta.created_at };
         payloads.evict(self.id, &meta);
-        self.last_eviction = payloads.evictions();
+        self.eviction_count_at_last_eviction = payloads.evictions();
     }
 
     /// The earliest time at which a message, an idempotency key or the topic itself expires, or at which the idle topic
@@ -396,7 +401,7 @@ impl Topic {
         if !self.keys.retained().is_empty() || self.ends_at().is_some() {
             return None;
         }
-        expires_at(self.published_at().max(self.rare().expiry_set_at), Duration::from_secs(after))
+        expires_at(self.published_at().max(self.rare_fields().expiry_set_at), Duration::from_secs(after))
     }
 
     /// When the topic ends automatically, unless something is published first.
@@ -405,7 +410,7 @@ impl Topic {
             return None;
         }
         let after = self.settings.end.after_seconds?;
-        expires_at(self.published_at().max(self.rare().end_set_at), Duration::from_secs(after.into()))
+        expires_at(self.published_at().max(self.rare_fields().end_set_at), Duration::from_secs(after.into()))
     }
 
     /// Ends a topic that has been idle for too long, by appending a final message.
@@ -419,8 +424,8 @@ impl Topic {
         self.append(message.closing_topic(), position, now, payloads)
     }
 
-    /// Whether the topic has ended and has an expiry, so that it will become
-    /// [gone](super::tombstones::Tombstone::is_gone).
+    /// Whether the topic has ended and has an expiry. Its tombstone will then have to [keep publishes from recreating
+    /// it](super::tombstones::Tombstone::is_gone).
     pub(super) fn has_ended_and_expires(&self) -> bool {
         self.closed && self.settings.expiry != Expiry::Never
     }
@@ -452,7 +457,8 @@ impl Topic {
         retained.max(evicted).max(deleted).unwrap_or_default()
     }
 
-    /// See [`Machine::was_displaced`](crate::state::Machine::was_displaced).
+    /// Whether an evicted message that was published at `created_at` made room for newer messages. Otherwise it has
+    /// expired, or the topic was emptied.
     pub(in crate::state) fn was_displaced(&self, created_at: Timestamp, now: Timestamp) -> bool {
         self.retained.oldest().is_some() && !is_expired(created_at, self.max_age(), now)
     }

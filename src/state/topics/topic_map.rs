@@ -21,13 +21,13 @@ use crate::state::persist::topic_digests::TopicDigests;
 use crate::state::persist::{checkpoint, rows};
 
 /// How many expiry steps ending a topic counts for, since its final message has to be stored and delivered.
-const END_STEPS: usize = 10;
+const EXPIRY_STEPS_PER_TOPIC_END: usize = 10;
 
 /// The approximate disk space of an idempotency key that is alone in its row.
 const KEY_DISK_BYTES: u64 = 100;
 
-/// The topics, with the bookkeeping that must stay consistent with them: which are due for an expiry check, and which have
-/// changed since the last checkpoint.
+/// The topics, with the bookkeeping that must stay consistent with them: which are due for an expiry check, and which
+/// have changed since the last checkpoint.
 #[derive(Debug)]
 pub(in crate::state) struct TopicMap {
     by_id: TopicTable,
@@ -47,8 +47,8 @@ pub(in crate::state) struct TopicMap {
     /// The topics that have gained or lost idempotency keys since the last checkpoint.
     changed_keys: BTreeSet<TopicId>,
     deleted: Vec<TopicId>,
-    /// Whether any topic has been seen that [has ended and expires](Topic::has_ended_and_expires). This flag is not
-    /// replicated.
+    /// Whether any topic has been seen that has ended and will expire. Its tombstone needs data format 9, so this flag
+    /// triggers an upgrade. It is not replicated.
     pub(in crate::state) has_ended_expiring_topic: bool,
 }
 
@@ -62,7 +62,7 @@ pub(in crate::state) struct TopicChanges {
 
 /// The action that is due for an idle topic.
 #[derive(Debug)]
-pub(in crate::state) enum Due {
+pub(in crate::state) enum IdleTopicAction {
     End(TopicId),
     Deletion(TopicName),
 }
@@ -95,10 +95,10 @@ impl TopicMap {
         let mut map = Self { names, ..Self::new(next_id) };
         for topic in by_id.all() {
             map.digests.insert(topic);
-            map.keys.change(topic.id, 0, topic.keys.len());
+            map.keys.update_count(topic.id, 0, topic.keys.len());
             map.has_ended_expiring_topic |= topic.has_ended_and_expires();
         }
-        map.hints.fit(by_id.len());
+        map.hints.resize_for_topics(by_id.len());
         Ok(Self { by_id, ..map })
     }
 
@@ -179,7 +179,7 @@ impl TopicMap {
 
         self.names.insert(&topic.name, id.get());
         self.digests.insert(&topic);
-        self.hints.fit(self.by_id.len() + 1);
+        self.hints.resize_for_topics(self.by_id.len() + 1);
         if let Some(hint) = self.hints.of(&topic.name) {
             hint.set(id);
         }
@@ -191,9 +191,9 @@ impl TopicMap {
 
     pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
         let topic = self.by_id.remove(TopicId::new(self.names.remove(name)?))?;
-        self.hints.fit(self.by_id.len());
+        self.hints.resize_for_topics(self.by_id.len());
         self.digests.remove(&topic);
-        self.keys.change(topic.id, topic.keys.len(), 0);
+        self.keys.update_count(topic.id, topic.keys.len(), 0);
 
         self.changed_bytes -= self.changed.remove(&topic.id).map_or(0, |row| rows::metadata_disk_bytes(row.len()));
         self.changed_keys.remove(&topic.id);
@@ -218,15 +218,15 @@ impl TopicMap {
         })
     }
 
-    /// Removes expired messages and keys, within the limit for one entry. Returns the topics that the caller has to end or
-    /// delete.
+    /// Removes expired messages and keys, within the limit for one entry. Returns the topics that the caller has to end
+    /// or delete.
     pub(in crate::state) fn expire(
         &mut self,
         now: Timestamp,
         window: DedupWindow,
         mut checks_left: usize,
         payloads: &mut Payloads,
-    ) -> Vec<Due> {
+    ) -> Vec<IdleTopicAction> {
         let mut expired = Vec::new();
         let mut steps_left = EXPIRY_STEPS_PER_ENTRY_MAX;
         while steps_left > 0
@@ -243,10 +243,10 @@ impl TopicMap {
                 let has_ended = topic.ends_at().is_some_and(|at| at <= now);
                 let has_expired = topic.expires_at().is_some_and(|at| at <= now);
                 if has_ended {
-                    expired.push(Due::End(id));
-                    steps_left = steps_left.saturating_sub(END_STEPS);
+                    expired.push(IdleTopicAction::End(id));
+                    steps_left = steps_left.saturating_sub(EXPIRY_STEPS_PER_TOPIC_END);
                 } else if has_expired {
-                    expired.push(Due::Deletion(topic.name.clone()));
+                    expired.push(IdleTopicAction::Deletion(topic.name.clone()));
                     steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
                 }
 
@@ -266,7 +266,7 @@ impl TopicMap {
     /// Evicts the oldest idempotency keys of the topics with the most keys, within the work limit for one entry.
     pub(in crate::state) fn forget_keys(&mut self, total_max: u64, window: DedupWindow) {
         for _ in 0..EXPIRY_STEPS_PER_ENTRY_MAX {
-            let Some(id) = self.keys.next_to_forget(total_max) else { return };
+            let Some(id) = self.keys.topic_to_evict_key_from(total_max) else { return };
             self.update(id, window, |topic| topic.keys.forget_oldest());
         }
     }
@@ -301,14 +301,14 @@ impl TopicMap {
         }
     }
 
-    /// Changes a topic, with all bookkeeping.
+    /// Changes a topic, updates the key counts and digests, and queues the topic's row for the next checkpoint.
     fn change<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
         self.by_id.update(id, |topic| {
             let keys = topic.keys.retained();
             let result = change(topic);
 
             if topic.keys.retained() != keys {
-                self.keys.change(id, keys.end - keys.start, topic.keys.len());
+                self.keys.update_count(id, keys.end - keys.start, topic.keys.len());
                 self.changed_keys.insert(id);
                 self.changed_bytes += (topic.keys.retained().end - keys.end) * KEY_DISK_BYTES;
             }

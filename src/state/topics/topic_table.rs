@@ -6,9 +6,9 @@ use super::topic::{Topic, TopicId};
 use crate::domain::{Position, Timestamp};
 
 /// The number of ids per page, chosen so that a full page fills the allocator's 8 KiB size class.
-const PAGE_IDS: usize = 8 * 1024 / size_of::<Topic>();
+const TOPIC_IDS_PER_PAGE: usize = 8 * 1024 / size_of::<Topic>();
 
-const _: () = assert!(PAGE_IDS <= u64::BITS as usize, "a page has a bit for each id");
+const _: () = assert!(TOPIC_IDS_PER_PAGE <= u64::BITS as usize, "a page has a bit for each id");
 
 /// A sparse array. Topics with neighbouring ids share a page, so a topic needs no allocation and no entry of its own.
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ pub(in crate::state) struct TopicTable {
     pages: BTreeMap<u64, Page>,
     len: usize,
     /// The earliest expiry check of each page.
-    due: BTreeSet<DueTopic>,
+    expiry_checks: BTreeSet<DueTopic>,
 }
 
 /// The time of a topic's expiry check, and its id.
@@ -25,12 +25,13 @@ type DueTopic = (Timestamp, TopicId);
 #[derive(Debug)]
 struct Page {
     /// A bit for each id that has a topic.
-    occupied: u64,
+    occupied_bitmap: u64,
     /// The page's topics, sorted by id. An empty page is removed.
     topics: Vec<Topic>,
     first_due: Option<DueTopic>,
-    /// An upper bound for [`Topic::inactive_from`].
-    inactive_from: Position,
+    /// No topic of this page has a message or a gap after this position, so streams that resume from here on can skip
+    /// the page.
+    caught_up_position: Position,
 }
 
 impl TopicTable {
@@ -45,28 +46,28 @@ impl TopicTable {
 
     /// The topic whose expiry check comes first.
     pub(super) fn first_due(&self) -> Option<DueTopic> {
-        self.due.first().copied()
+        self.expiry_checks.first().copied()
     }
 
-    /// Changes a topic, and updates its page's `inactive_from` and `first_due`.
+    /// Changes a topic, and updates its page's newest position and earliest expiry check.
     pub(super) fn update<R>(&mut self, id: TopicId, change: impl FnOnce(&mut Topic) -> R) -> Option<R> {
         let page = self.pages.get_mut(&page_of(id))?;
         let topic = page.find(id).and_then(|index| page.topics.get_mut(index))?;
         let check = topic.expiry_check;
         let result = change(topic);
 
-        page.inactive_from = page.inactive_from.max(topic.inactive_from());
+        page.caught_up_position = page.caught_up_position.max(topic.caught_up_position());
         if topic.expiry_check != check {
-            page.reschedule(&mut self.due);
+            page.update_first_expiry_check(&mut self.expiry_checks);
         }
         Some(result)
     }
 
-    /// Recomputes `inactive_from` and `first_due` of all pages after a restore, which bypasses [`Self::update`].
+    /// Recomputes `caught_up_position` and `first_due` of all pages after a restore, which bypasses [`Self::update`].
     pub(super) fn reindex(&mut self) {
         for page in self.pages.values_mut() {
-            page.inactive_from = page.topics.iter().map(Topic::inactive_from).max().unwrap_or_default();
-            page.reschedule(&mut self.due);
+            page.caught_up_position = page.topics.iter().map(Topic::caught_up_position).max().unwrap_or_default();
+            page.update_first_expiry_check(&mut self.expiry_checks);
         }
     }
 
@@ -97,7 +98,7 @@ impl TopicTable {
         }
 
         let page = self.pages.entry(page_of(id)).or_insert_with(Page::new);
-        page.occupied |= bit_of(id);
+        page.occupied_bitmap |= bit_of(id);
         self.len += 1;
         page.topics.insert(page.rank(id), topic);
     }
@@ -105,11 +106,11 @@ impl TopicTable {
     pub(in crate::state) fn remove(&mut self, id: TopicId) -> Option<Topic> {
         let page = self.pages.get_mut(&page_of(id))?;
         let topic = page.topics.remove(page.find(id)?);
-        page.occupied &= !bit_of(id);
+        page.occupied_bitmap &= !bit_of(id);
         self.len -= 1;
 
         if page.first_due.is_some_and(|(_, first)| first == id) {
-            page.reschedule(&mut self.due);
+            page.update_first_expiry_check(&mut self.expiry_checks);
         }
         if page.topics.is_empty() {
             self.pages.remove(&page_of(id));
@@ -128,7 +129,7 @@ impl TopicTable {
     ) -> impl Iterator<Item = (u64, Option<&[Topic]>)> {
         self.pages
             .range(first..)
-            .map(move |(number, page)| (*number, (cursor < page.inactive_from).then_some(&*page.topics)))
+            .map(move |(number, page)| (*number, (cursor < page.caught_up_position).then_some(&*page.topics)))
     }
 
     pub(in crate::state) fn page_count(&self) -> usize {
@@ -144,45 +145,52 @@ impl TopicTable {
 
 impl Page {
     fn new() -> Self {
-        Self { occupied: 0, topics: Vec::with_capacity(PAGE_IDS), first_due: None, inactive_from: Position::ZERO }
+        Self {
+            occupied_bitmap: 0,
+            topics: Vec::with_capacity(TOPIC_IDS_PER_PAGE),
+            first_due: None,
+            caught_up_position: Position::ZERO,
+        }
     }
 
-    fn reschedule(&mut self, due: &mut BTreeSet<DueTopic>) {
+    fn update_first_expiry_check(&mut self, expiry_checks: &mut BTreeSet<DueTopic>) {
         let first = self.topics.iter().filter_map(|topic| Some((topic.expiry_check.at()?, topic.id))).min();
         if first != self.first_due {
             if let Some(earlier) = std::mem::replace(&mut self.first_due, first) {
-                due.remove(&earlier);
+                expiry_checks.remove(&earlier);
             }
-            due.extend(first);
+            expiry_checks.extend(first);
         }
     }
 
     fn find(&self, id: TopicId) -> Option<usize> {
-        if self.occupied & bit_of(id) == 0 { None } else { Some(self.rank(id)) }
+        if self.occupied_bitmap & bit_of(id) == 0 { None } else { Some(self.rank(id)) }
     }
 
     /// The number of topics in this page that have a lower id.
     fn rank(&self, id: TopicId) -> usize {
-        (self.occupied & (bit_of(id) - 1)).count_ones() as usize
+        (self.occupied_bitmap & (bit_of(id) - 1)).count_ones() as usize
     }
 }
 
 fn page_of(id: TopicId) -> u64 {
-    id.get() / PAGE_IDS as u64
+    id.get() / TOPIC_IDS_PER_PAGE as u64
 }
 
 fn bit_of(id: TopicId) -> u64 {
-    1 << (id.get() % PAGE_IDS as u64)
+    1 << (id.get() % TOPIC_IDS_PER_PAGE as u64)
 }
 
 #[cfg(test)]
 impl TopicTable {
     /// The indexes that a restore rebuilds, for tests to compare.
     pub(in crate::state) fn indexes(&self) -> impl std::fmt::Debug {
-        // Each page has its own upper bound for `inactive_from`, which a restore may lower.
-        let covers = |page: &Page| page.topics.iter().all(|topic| topic.inactive_from() <= page.inactive_from);
-        let pages: Vec<_> = self.pages.values().map(|page| (page.occupied, page.first_due, covers(page))).collect();
-        (self.len, &self.due, pages)
+        // Each page has its own upper bound for `caught_up_position`, which a restore may lower.
+        let covers =
+            |page: &Page| page.topics.iter().all(|topic| topic.caught_up_position() <= page.caught_up_position);
+        let pages: Vec<_> =
+            self.pages.values().map(|page| (page.occupied_bitmap, page.first_due, covers(page))).collect();
+        (self.len, &self.expiry_checks, pages)
     }
 }
 

@@ -17,13 +17,13 @@ pub(crate) struct UnindexedTopics {
     /// The name index. New names are added only at the end, because until then a topic of the earlier state may still
     /// have the same name.
     names: NameIndex,
-    /// The first topic that `names` lacks, and how many it lacks.
-    new: Option<(TopicId, usize)>,
+    /// The id of the first restored topic that is not in the name index yet, and the number of such topics.
+    first_unindexed_and_count: Option<(TopicId, usize)>,
 }
 
 impl UnindexedTopics {
     pub(super) fn new(by_id: TopicTable, names: NameIndex) -> Self {
-        Self { by_id, names, new: None }
+        Self { by_id, names, first_unindexed_and_count: None }
     }
 
     /// Inserts a topic that has no messages yet. If an earlier topic has the same id, its memory is reused.
@@ -31,7 +31,7 @@ impl UnindexedTopics {
         let id = topic.id;
         if let Some(slot) = self.by_id.get_mut(id) {
             let old = std::mem::replace(slot, topic);
-            slot.retained.reuse(old.retained);
+            slot.retained.reuse_allocation(old.retained);
             if old.name == slot.name {
                 slot.name = old.name;
                 return;
@@ -41,11 +41,11 @@ impl UnindexedTopics {
             self.by_id.insert(topic);
         }
 
-        let (_, new_count) = self.new.get_or_insert((id, 0));
+        let (_, new_count) = self.first_unindexed_and_count.get_or_insert((id, 0));
         *new_count += 1;
     }
 
-    /// Removes the earlier state's topics with these ids.
+    /// Removes the topics with these ids, which are left over from the state that the restore replaces.
     pub(in crate::state) fn remove_range(&mut self, ids: &Range<TopicId>) {
         let first =
             |table: &TopicTable| table.from(ids.start).next().map(|topic| topic.id).filter(|id| ids.contains(id));
@@ -62,10 +62,10 @@ impl UnindexedTopics {
     /// # Errors
     /// If two topics have the same name, returns the higher of their ids.
     pub(super) fn index(self) -> Result<(TopicTable, NameIndex), TopicId> {
-        let Self { mut by_id, mut names, new } = self;
+        let Self { mut by_id, mut names, first_unindexed_and_count } = self;
         by_id.reindex();
 
-        let Some((first, count)) = new else { return Ok((by_id, names)) };
+        let Some((first, count)) = first_unindexed_and_count else { return Ok((by_id, names)) };
         if count > by_id.len() / 2 {
             let ids = by_id.all().map(|topic| (topic.name.clone(), topic.id.get()));
             names.refill(by_id.len(), ids).map_err(TopicId::new)?;

@@ -150,8 +150,8 @@ impl Store {
         Self { inner: Arc::new(Inner { contents: contents.into(), writer: writer.into(), directory }) }
     }
 
-    /// Renames a damaged store to `<dir>-damaged-<n>`, so that [`Self::open`] creates an empty one. Returns the new path. The
-    /// operator can delete it.
+    /// Renames a damaged store to `<dir>-damaged-<n>`, so that [`Self::open`] creates an empty one. Returns the new
+    /// path. The operator can delete it.
     ///
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::Io`].
@@ -222,8 +222,8 @@ impl Store {
         Rows::new(self.clone(), layout::all_keys(), false)
     }
 
-    /// Calls `each` with the key and the [summary](crate::state::rows::summarize) of every packed row, in no particular
-    /// order. It reads only the segments' tables of contents, and blocks commits meanwhile.
+    /// Calls `each` with the key and the [summary](crate::state::rows::encode_message_index) of every packed row, in no
+    /// particular order. It reads only the segments' tables of contents, and blocks commits meanwhile.
     ///
     /// # Errors
     /// An error of `each`, or a [`StoreError::Damaged`] or [`StoreError::Io`] that `map_error` has converted.

@@ -63,7 +63,7 @@ pub(super) struct TableEntry<'a> {
     pub(super) key: Key,
     /// The length of the stored row, including its checksum.
     len: u32,
-    /// The [summary](rows::summarize) of a packed row. It is empty for a metadata row.
+    /// The [summary](rows::encode_message_index) of a packed row. It is empty for a metadata row.
     pub(super) summary: &'a [u8],
 }
 
@@ -77,7 +77,7 @@ impl<'a> TableEntry<'a> {
 
     fn append(table: &mut Vec<u8>, key: Key, value: &[u8]) {
         table.extend_from_slice(&key);
-        let summary = key.packed().map(|key| rows::summarize(key, value)).unwrap_or_default();
+        let summary = key.packed().map(|key| rows::encode_message_index(key, value)).unwrap_or_default();
         postcard::to_io(&(CRC_BYTES + value.len(), summary.as_slice()), table).expect("a vector can grow");
     }
 }
