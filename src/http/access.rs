@@ -22,7 +22,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 
-use super::refusal::Attribution;
+use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, credentials, origin, path, query, session, ticket};
@@ -39,7 +39,8 @@ pub(super) enum Caller {
     Unrestricted,
     /// No token was sent.
     Anonymous(Arc<Credential>),
-    /// The request's cookies can't be used. The caller gets this problem wherever an anonymous client would be refused, or shown less.
+    /// The request's cookies couldn't be verified or aren't allowed, so it has only anonymous rights. The `Problem`
+    /// explains why, and is returned if those rights don't cover the whole request.
     Unidentified(Arc<Credential>, Arc<Problem>),
     /// A valid token, ticket or session was sent.
     Authenticated(Arc<Credential>),
@@ -54,12 +55,14 @@ impl FromRequestParts<Arc<App>> for Caller {
             return Ok(known.clone());
         }
 
-        let caller = Self::identify(app, verifier, parts).await.map_err(|problem| retry_if_stream(problem, parts))?;
+        let caller = Self::identify(app, verifier, parts)
+            .await
+            .map_err(|problem| to_reconnect_response_if_stream(problem, parts))?;
         if let Self::Authenticated(credential) = &caller
             && (credential.is_service || credential.is_publisher())
             && let Some(connection) = parts.extensions.get::<ConnectionAdmission>()
         {
-            connection.recognize_backend(credential.is_service);
+            connection.exempt_backend_from_ip_limits(credential.is_service);
         }
 
         parts.extensions.insert(caller.clone());
@@ -71,9 +74,10 @@ impl Caller {
     async fn identify(app: &App, verifier: &TokenVerifier, parts: &Parts) -> Result<Self, Problem> {
         let mut rejections = Vec::new();
         if let Some(token) = credentials::bearer(&parts.headers)? {
-            match verify(app, verifier, parts, token) {
+            match verify_token(app, verifier, parts, token) {
                 Ok(credential) => return Ok(Self::Authenticated(credential)),
-                // A gateway may have added the token for another application.
+                // A gateway may have added this token for another application, so a ticket or cookie may still identify
+                // the caller.
                 Err(error) if error.may_be_for_another_service() => rejections.push(error),
                 Err(error) => return Err(error.reject(app)),
             }
@@ -86,7 +90,7 @@ impl Caller {
         let has_token = !rejections.is_empty();
         match Self::identify_by_cookies(app, verifier, parts, rejections).await {
             Err(problem) if !has_token => {
-                let problem = Arc::new(retry_if_stream(problem, parts));
+                let problem = Arc::new(to_reconnect_response_if_stream(problem, parts));
                 Ok(Self::Unidentified(verifier.anonymous_credential(), problem))
             }
             caller => caller,
@@ -108,7 +112,7 @@ impl Caller {
         // Another host of the same site, or an earlier visit, may have left another cookie beside the valid one.
         let mut valid = Vec::new();
         for token in cookies {
-            match verify(app, verifier, parts, token) {
+            match verify_token(app, verifier, parts, token) {
                 Ok(credential) => valid.push(credential),
                 Err(error) => rejections.push(error),
             }
@@ -119,7 +123,8 @@ impl Caller {
                 check_revocation(app, parts, &user.principal.bearer).map_err(|revoked| revoked.reject(app))?;
                 return Ok(Self::Authenticated(user));
             }
-            // Prefer the error of a token that may still turn out to be valid.
+            // If a token failed only because its key is still being fetched, report that error, since a retry may
+            // succeed.
             return match rejections.into_iter().max_by_key(TokenRejection::is_temporary) {
                 Some(error) => Err(error.reject(app)),
                 None => Ok(Self::Anonymous(verifier.anonymous_credential())),
@@ -130,15 +135,16 @@ impl Caller {
             let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::of(ErrorCode::InvalidToken, detail));
         }
-        Attribution::set(parts, newest.principal.bearer.subject.as_deref(), None);
+        RefusalAttribution::set(parts, newest.principal.bearer.subject.as_deref(), None);
         Ok(Self::Authenticated(Arc::clone(newest)))
     }
 
-    /// Whether the caller may do this with a topic. Without an action, this checks whether they may inspect the topic.
+    /// Checks that the caller may perform `action` on the topic. Without an action, checks that they may inspect the
+    /// topic.
     pub(super) fn check(&self, action: Option<Action>, topic: &TopicName) -> Result<(), Problem> {
         let allows = |principal: &Principal| match action {
             Some(action) => principal.rights.allow(action, topic),
-            None => self.visible().any(|pattern| pattern.matches(topic)),
+            None => self.visible_patterns().any(|pattern| pattern.matches(topic)),
         };
         match self {
             Self::Authenticated(known) if !allows(&known.principal) && !known.principal.rights.may_see(topic) => {
@@ -149,10 +155,10 @@ impl Caller {
     }
 
     /// Records that the token has no permission for a topic, since the client may only be told that there is no such topic.
-    pub(super) fn attribute_denial(&self, parts: &Parts, topic: TopicName) {
+    pub(super) fn record_topic_denial(&self, parts: &Parts, topic: TopicName) {
         if let Self::Authenticated(credential) = self {
             let reason = RefusalReason::Forbidden(Name::Topic(topic));
-            Attribution::set(parts, credential.principal.bearer.subject.as_deref(), Some(reason));
+            RefusalAttribution::set(parts, credential.principal.bearer.subject.as_deref(), Some(reason));
         }
     }
 
@@ -167,15 +173,17 @@ impl Caller {
         self.require(|principal| !principal.rights.publish.is_empty(), "Publishing isn't allowed")
     }
 
-    /// Checks whether the caller may make `log` the presence log of the `logged` topics.
-    pub(super) fn check_presence_log(&self, log: &TopicName, logged: &Selection) -> Result<(), Problem> {
-        // The setting outlasts the caller's token, so ordinary users may not change it.
+    /// Checks that the caller may have the joins and leaves of the `logged_topics` topics published to the topic `log`.
+    pub(super) fn check_presence_log(&self, log: &TopicName, logged_topics: &Selection) -> Result<(), Problem> {
+        // The `presenceLog` setting keeps publishing after the caller's token has expired, so ordinary users may not
+        // set it.
         self.require(
             |_| matches!(self, Self::Authenticated(credential) if credential.is_operator_or_backend()),
             "`presenceLog` is for operators and backends (`admin` or `service`), and isn't allowed",
         )?;
 
-        // Messages in an inbox are expected to name their sender. Any topic with such a name becomes an inbox with `--inboxes`.
+        // Readers of an inbox (`inbox:USER`) expect each message to name its sender, so only admins may direct joins
+        // and leaves there. Only the name is checked, because `--inboxes` may be turned on later.
         let may_name = |principal: &Principal| principal.rights.admin || !log.is_inbox();
         self.require(may_name, "An inbox as `presenceLog` needs the `admin` permission, and isn't allowed")?;
 
@@ -187,10 +195,13 @@ impl Caller {
             "An inbox as `presenceLog` needs `publish` for it in the token, and isn't allowed",
         )?;
 
-        // The log must not show the caller members whom they couldn't see before.
+        // A caller who may read `log` must also be allowed to read the logged topics, since `log` reveals their
+        // members.
         let learns_nothing = |Principal { rights, .. }: &Principal| {
             !rights.allow(Action::Subscribe, log)
-                || rights.readable(logged.clone()).is_ok_and(|readable| readable.patterns == logged.patterns)
+                || rights
+                    .readable(logged_topics.clone())
+                    .is_ok_and(|readable| readable.patterns == logged_topics.patterns)
         };
         self.require(
             learns_nothing,
@@ -198,15 +209,16 @@ impl Caller {
         )
     }
 
-    /// Whether the caller may end a topic that only managers may end.
+    /// Checks that the caller has the `manage` permission, which some topics require for publishing their final
+    /// message.
     pub(super) fn check_end(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
         self.require(may_manage, "`end` needs the `manage` permission for this topic, and isn't allowed")
     }
 
     /// Patterns for the topics that the caller may list, among those that match a pattern.
-    pub(super) fn visible_within(&self, pattern: &Pattern) -> Result<BTreeSet<Pattern>, Problem> {
-        let parts: BTreeSet<_> = self.visible().filter_map(|right| right.intersection(pattern)).collect();
+    pub(super) fn visible_patterns_within(&self, pattern: &Pattern) -> Result<BTreeSet<Pattern>, Problem> {
+        let parts: BTreeSet<_> = self.visible_patterns().filter_map(|right| right.intersection(pattern)).collect();
         if self.principal().is_none() || parts.contains(pattern) {
             return Ok(BTreeSet::from([pattern.clone()]));
         }
@@ -218,7 +230,7 @@ impl Caller {
         if let Self::Unidentified(_, problem) = self { Err(Problem::clone(problem)) } else { Ok(()) }
     }
 
-    fn visible(&self) -> impl Iterator<Item = &Pattern> {
+    fn visible_patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.credential().into_iter().flat_map(Credential::visible)
     }
 
@@ -256,8 +268,8 @@ impl Caller {
         self.principal().is_none_or(|principal| principal.rights.admin)
     }
 
-    /// Whether the caller may lift revocations, besides being an [`Admin`].
-    pub(super) fn check_lift(&self) -> Result<(), Problem> {
+    /// Checks the `lift` permission, which an [`Admin`] also needs in order to undo a token revocation.
+    pub(super) fn check_may_lift_revocation(&self) -> Result<(), Problem> {
         let may_lift = |_: &Principal| self.credential().is_some_and(|credential| credential.may_lift);
         self.require(may_lift, "Lifting a revocation needs the `lift` permission beside `admin`, and isn't allowed")
     }
@@ -316,19 +328,19 @@ impl Caller {
         self.credential().map(|credential| &*credential.principal)
     }
 
-    fn require(&self, is_allowed: impl Fn(&Principal) -> bool, what: &str) -> Result<(), Problem> {
-        if self.principal().is_none_or(is_allowed) { Ok(()) } else { Err(self.refuse(what)) }
+    fn require(&self, is_allowed: impl Fn(&Principal) -> bool, denial_text: &str) -> Result<(), Problem> {
+        if self.principal().is_none_or(is_allowed) { Ok(()) } else { Err(self.refuse(denial_text)) }
     }
 
-    fn refuse(&self, what: &str) -> Problem {
+    fn refuse(&self, denial_text: &str) -> Problem {
         match self {
             Self::Unrestricted | Self::Anonymous(_) => Problem::of(
                 ErrorCode::Unauthenticated,
-                format!("{what} without a token. Send one that allows it: `Authorization: Bearer …`."),
+                format!("{denial_text} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
             Self::Unidentified(_, problem) => Problem::clone(problem),
             Self::Authenticated(_) => {
-                Problem::of(ErrorCode::Forbidden, format!("{what} with this token. Get one that allows it."))
+                Problem::of(ErrorCode::Forbidden, format!("{denial_text} with this token. Get one that allows it."))
             }
         }
     }
@@ -371,7 +383,7 @@ impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
         let name = path::parameter(parts, TopicName::parse, ErrorCode::InvalidTopicName).await?;
         let caller = Caller::from_request_parts(parts, app).await?;
-        caller.check(R::ACTION, &name).inspect_err(|_| caller.attribute_denial(parts, name.clone()))?;
+        caller.check(R::ACTION, &name).inspect_err(|_| caller.record_topic_denial(parts, name.clone()))?;
         Ok(Self { name, permission: PhantomData })
     }
 }
@@ -457,17 +469,23 @@ impl FromRequestParts<Arc<App>> for Admin {
     }
 }
 
-/// A stream whose credentials may be accepted in a moment is told to reconnect.
-fn retry_if_stream(problem: Problem, parts: &Parts) -> Problem {
+/// Turns a temporary authentication failure of a stream into a "reconnect later" response, because an `EventSource`
+/// never retries after an error status.
+fn to_reconnect_response_if_stream(problem: Problem, parts: &Parts) -> Problem {
     let kind = RequestKind::of(parts);
     if problem.error_code() == ErrorCode::NotReady && kind.is_stream() { problem.into_retry(kind) } else { problem }
 }
 
-fn verify(app: &App, verifier: &TokenVerifier, parts: &Parts, token: &str) -> Result<Arc<Credential>, TokenRejection> {
+fn verify_token(
+    app: &App,
+    verifier: &TokenVerifier,
+    parts: &Parts,
+    token: &str,
+) -> Result<Arc<Credential>, TokenRejection> {
     let credential = verifier.credential(token, Timestamp::now()).map_err(|refused| {
         if matches!(refused, RefusedToken::Claims(_) | RefusedToken::Token(TokenError::Claim(_))) {
             let reason = (*refused.error() == TokenError::Claim(ClaimError::Expired)).then_some(RefusalReason::Expired);
-            Attribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
+            RefusalAttribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
         }
         TokenRejection::Token(refused)
     })?;
@@ -490,12 +508,13 @@ pub(super) fn recheck_credential(app: &App, parts: &Parts) -> Result<(), Problem
 /// Rejects a verified credential if it was revoked. In either case, the request is attributed to its subject.
 pub(super) fn check_revocation(app: &App, parts: &Parts, identity: &TokenIdentity) -> Result<(), TokenRejection> {
     let is_revoked = app.node.is_revoked(identity);
-    Attribution::set(parts, identity.subject.as_deref(), is_revoked.then_some(RefusalReason::Revoked));
+    RefusalAttribution::set(parts, identity.subject.as_deref(), is_revoked.then_some(RefusalReason::Revoked));
     if !is_revoked {
         return Ok(());
     }
 
-    // If a newer token would be accepted, the error should point out a missing `iat`.
+    // Revoking a user rejects their older tokens, and also tokens without an issue time (`iat`). Detect the second
+    // case, so that the error can explain it.
     let newer_token = TokenIdentity { issued_at: Some(Timestamp::MAX), ..identity.clone() };
     let lacks_iat = identity.issued_at.is_none() && !app.node.is_revoked(&newer_token);
     Err(if lacks_iat { TokenRejection::RevokedWithoutIat } else { TokenRejection::Revoked })
@@ -515,7 +534,7 @@ impl TokenRejection {
         matches!(self, Self::Token(refused) if refused.error().may_be_for_another_service())
     }
 
-    /// Whether the token may be accepted in a moment.
+    /// Whether the rejection is temporary, so that a retry with the same token may succeed.
     fn is_temporary(&self) -> bool {
         // The token's verification key is still being fetched from the issuer.
         matches!(self, Self::Token(RefusedToken::Token(TokenError::NewKey)))

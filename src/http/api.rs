@@ -23,7 +23,7 @@ use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
 use super::metrics::StreamResult;
-use super::refusal::Attribution;
+use super::refusal::RefusalAttribution;
 use super::refused_origins::RefusedOrigins;
 use super::request_kind::{Classifier, RequestKind};
 use super::retry_later::RetryLater;
@@ -38,7 +38,7 @@ use crate::domain::TraceContext;
 pub struct Api {
     app: Arc<App>,
     pub(super) classifier: Classifier,
-    router: Cors<Entrance>,
+    router: Cors<AdmissionRouter>,
     refused_origins: Arc<RefusedOrigins>,
 }
 
@@ -68,7 +68,7 @@ impl Api {
             .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See /openapi.json for the routes of this API."))
             .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
             .with_state(Arc::clone(&app));
-        let router = origin::cors(&app.options).layer(Entrance { app: Arc::clone(&app), router });
+        let router = origin::cors(&app.options).layer(AdmissionRouter { app: Arc::clone(&app), router });
         Self { app, classifier: Classifier::new(&paths), router, refused_origins: Arc::default() }
     }
 
@@ -81,7 +81,8 @@ impl Api {
         self.handle_streaming(request).await.into_response()
     }
 
-    /// Like [`Self::handle`], but an SSE stream is not turned into a body.
+    /// Handles a request. An SSE stream is returned as a stream instead of a body, so that the server can write it
+    /// directly to the socket.
     pub(super) async fn handle_streaming(&self, mut request: Request) -> ServiceResponse<Events> {
         let target = self.classifier.classify(&mut request);
         let route = target.route;
@@ -89,11 +90,11 @@ impl Api {
         let method = timer.method();
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
 
-        // A proxied request to the hub doesn't show that the API is exposed: the hub has its own keys, and the proxy may
-        // forward only the hub's paths.
+        // Operators are warned if a proxy exposes an API that requires no tokens. Requests to the Mercure hub don't
+        // count: the hub has its own keys, and the proxy may forward only its paths.
         let is_for_hub = route.starts_with("/.well-known/");
         if self.app.options.auth.is_none() && !is_for_hub && limits::is_forwarded(request.headers()) {
-            self.app.metrics.forwarded_without_auth();
+            self.app.metrics.record_forwarded_without_auth();
         }
 
         // The router consumes the request, so keep what is needed to finish the response.
@@ -101,15 +102,16 @@ impl Api {
         let uri = request.uri().clone();
         let page = origin::credentialed_origin(&self.app.options.cors_origins, request.headers());
         let foreign_origin = origin::foreign_origin(&uri, request.headers());
-        let attribution = Attribution::default();
+        let attribution = RefusalAttribution::default();
         request.extensions_mut().insert(attribution.clone());
 
         let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
-        let response = response.map(|response| response.unwrap_or_else(panicked).into_response());
+        let response = response.map(|response| response.unwrap_or_else(panic_response).into_response());
         let response = response.inspect(|response| self.app.note_refusal(method, target, &uri, &attribution, response));
         let mut response = span.scope(response).await;
 
-        // The client will fetch another token at once, and give up if that is refused too.
+        // After a 401, a client fetches a new token at once, and gives up if that is refused too. If the user has just
+        // been revoked, the 401 is therefore delayed until a new token would be accepted.
         if response.status() == StatusCode::UNAUTHORIZED
             && let Some(user) = attribution.user()
         {
@@ -137,7 +139,7 @@ impl Api {
         let Some(events) = response.extensions_mut().remove::<PendingEvents>() else {
             return ServiceResponse::Complete(response);
         };
-        // The router has set the length of the empty placeholder body.
+        // A stream's handler returns an empty placeholder body, for which the router has set `Content-Length: 0`.
         response.headers_mut().remove(CONTENT_LENGTH);
         if method == "HEAD" {
             return ServiceResponse::Complete(response);
@@ -166,18 +168,19 @@ fn trace_context(headers: &HeaderMap) -> Option<TraceContext> {
 }
 
 /// The response after a handler has panicked. The panic hook has logged where and why.
-fn panicked(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallible> {
+fn panic_response(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallible> {
     Ok(Problem::failed().into_response())
 }
 
-/// Validates `Host`, and makes streams wait for admission before their tokens cost anything. Then calls the router.
+/// Wraps the router. It validates `Host`, and makes stream requests pass overload control before any CPU time is spent
+/// on verifying their tokens.
 #[derive(Clone, Debug)]
-struct Entrance {
+struct AdmissionRouter {
     app: Arc<App>,
     router: Router,
 }
 
-impl Service<Request> for Entrance {
+impl Service<Request> for AdmissionRouter {
     type Response = Response;
     type Error = Infallible;
     type Future = Either<RouteFuture<Infallible>, BoxFuture<'static, Result<Response, Infallible>>>;
@@ -199,10 +202,10 @@ impl Service<Request> for Entrance {
     }
 }
 
-impl Entrance {
+impl AdmissionRouter {
     async fn admit_and_route(mut self, kind: RequestKind, request: Request) -> Result<Response, Infallible> {
         let app = Arc::clone(&self.app);
-        let bytes = memory_while_waiting(&request);
+        let bytes = queued_request_bytes(&request);
         match app.node.overload().admit_stream(bytes).await {
             Ok(permit) => permit.run_future(self.route(request)).await,
             Err(wait) => {
@@ -223,7 +226,7 @@ impl Entrance {
 }
 
 /// Estimates the bytes that a request occupies in the admission queue: its task, its URL and its headers.
-fn memory_while_waiting(request: &Request) -> usize {
+fn queued_request_bytes(request: &Request) -> usize {
     const TASK_BYTES: usize = 4 * 1024;
     const HEADER_ENTRY_BYTES: usize = 100;
 

@@ -11,7 +11,7 @@ use super::Problem;
 #[derive(Clone, Copy)]
 pub(super) struct Asset(pub(super) &'static str);
 
-/// Like an [`Asset`], for a file that need not be text. Made by [`picture!`].
+/// An image file of the repository, which may be binary. It is created by [`picture!`].
 #[derive(Clone, Copy)]
 pub(super) struct Picture {
     /// The file's path from the root of the repository.
@@ -25,7 +25,7 @@ impl Asset {
         if !cfg!(debug_assertions) {
             return Ok(Cow::Borrowed(self.0));
         }
-        fs::read_to_string(self.0).map(Cow::Owned).map_err(|error| unreadable(self.0, &error))
+        fs::read_to_string(self.0).map(Cow::Owned).map_err(|error| unreadable_file_problem(self.0, &error))
     }
 }
 
@@ -35,11 +35,11 @@ impl Picture {
             return Ok(Cow::Borrowed(self.embedded));
         }
         let path = format!("{}/{}", env!("CARGO_MANIFEST_DIR"), self.file);
-        fs::read(&path).map(Cow::Owned).map_err(|error| unreadable(&path, &error))
+        fs::read(&path).map(Cow::Owned).map_err(|error| unreadable_file_problem(&path, &error))
     }
 }
 
-fn unreadable(path: &str, error: &io::Error) -> Problem {
+fn unreadable_file_problem(path: &str, error: &io::Error) -> Problem {
     Problem::internal(&io::Error::other(format!("a debug build needs {path}: {error}")))
 }
 

@@ -18,12 +18,12 @@ use super::{ErrorCode, Problem};
 use crate::api::Object;
 use crate::text;
 
-/// The time allowed for each [`READ_STEP_BYTES`] of a request body. A slow link can thus upload a body of any size, while a
+/// The time allowed for each [`BYTES_PER_READ_TIMEOUT`] of a request body. A slow link can thus upload a body of any size, while a
 /// slowloris attack has to keep sending data to hold its connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-const READ_STEP_BYTES: usize = 16 * 1024;
+const BYTES_PER_READ_TIMEOUT: usize = 16 * 1024;
 
-/// The largest body that holds no messages: a topic's settings take a few hundred bytes.
+/// The size limit for JSON request bodies other than publishes. A topic's settings take only a few hundred bytes.
 const SETTINGS_BYTES_MAX: usize = 16 * 1024;
 
 pub(super) const JSON: &str = "application/json";
@@ -103,8 +103,8 @@ pub(super) async fn read(
     let mut buffer = BodyBuffer::default();
     let first_deadline = Instant::now() + READ_TIMEOUT;
     let mut deadline = first_deadline;
-    let mut step_end = READ_STEP_BYTES;
-    while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| too_slow())? {
+    let mut step_end = BYTES_PER_READ_TIMEOUT;
+    while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout_problem())? {
         let chunk = match frame {
             Ok(frame) => frame.into_data().unwrap_or_default(),
             Err(error) if error.is::<LengthLimitError>() => return Err(too_large(bytes_max)),
@@ -115,7 +115,7 @@ pub(super) async fn read(
         let bytes = buffer.len();
         if bytes > step_end {
             deadline = Instant::now() + READ_TIMEOUT;
-            step_end = bytes.next_multiple_of(READ_STEP_BYTES);
+            step_end = bytes.next_multiple_of(BYTES_PER_READ_TIMEOUT);
         }
     }
 
@@ -136,32 +136,32 @@ pub(super) async fn read(
 #[derive(Default)]
 pub(super) struct BodyBuffer {
     /// The first chunk, until a second one arrives.
-    single: Bytes,
-    joined: Vec<u8>,
+    first_chunk: Bytes,
+    joined_chunks: Vec<u8>,
 }
 
 impl BodyBuffer {
     pub(super) fn push(&mut self, chunk: Bytes) {
         if self.len() == 0 {
-            self.single = chunk;
+            self.first_chunk = chunk;
         } else if !chunk.is_empty() {
-            self.joined.reserve(self.single.len() + chunk.len());
-            self.joined.extend_from_slice(&mem::take(&mut self.single));
-            self.joined.extend_from_slice(&chunk);
+            self.joined_chunks.reserve(self.first_chunk.len() + chunk.len());
+            self.joined_chunks.extend_from_slice(&mem::take(&mut self.first_chunk));
+            self.joined_chunks.extend_from_slice(&chunk);
         }
     }
 
     fn len(&self) -> usize {
-        self.single.len() + self.joined.len()
+        self.first_chunk.len() + self.joined_chunks.len()
     }
 
     pub(super) fn into_bytes(self) -> Bytes {
-        if self.joined.is_empty() { self.single } else { self.joined.into() }
+        if self.joined_chunks.is_empty() { self.first_chunk } else { self.joined_chunks.into() }
     }
 }
 
-fn too_slow() -> Problem {
-    let kibibytes = READ_STEP_BYTES / 1024;
+fn body_timeout_problem() -> Problem {
+    let kibibytes = BYTES_PER_READ_TIMEOUT / 1024;
     let seconds = READ_TIMEOUT.as_secs();
     Problem::of(ErrorCode::BodyTimeout, format!("Send each {kibibytes} KiB of the body within {seconds} seconds."))
 }

@@ -21,7 +21,7 @@ const COOKIES_MAX: usize = 8;
 /// The query parameter for tickets.
 pub(super) const TICKET: &str = "ticket";
 
-/// The ticket in the URL of a stream. For other routes it is an unknown parameter.
+/// Returns the `ticket` query parameter of a stream request. Other requests can't authenticate with a ticket.
 pub(super) fn ticket(parts: &Parts) -> Option<String> {
     if !RequestKind::of(parts).is_stream() {
         return None;

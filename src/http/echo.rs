@@ -10,27 +10,28 @@ use axum::response::Response;
 /// Enough for a scheme, the longest host name and a port.
 pub(super) const ORIGIN_BYTES_MAX: usize = 300;
 
-/// The list of header names in a preflight. This is enough for 100 names of 40 characters.
+/// The size limit for the header names that a CORS preflight response echoes. It fits 100 names of 40 characters.
 const HEADER_NAMES_BYTES_MAX: usize = 4 * 1024;
 
 /// How much of a parameter's name an error quotes.
-const NAME_BYTES_MAX: usize = 255;
+const PARAMETER_NAME_BYTES_MAX: usize = 255;
 
-/// How much of a text an error keeps. This is enough for any advice with two topic names.
-const TEXT_BYTES_MAX: usize = 1024;
+/// The size limit for the text of an error response. It fits any explanation that quotes two topic names.
+const ERROR_TEXT_BYTES_MAX: usize = 1024;
 
-/// The start of a parameter's name.
+/// Truncates the name of a query parameter, so that an error response can quote it.
 pub(super) fn truncate_name(name: &str) -> &str {
-    name.split_at(name.floor_char_boundary(NAME_BYTES_MAX)).0
+    name.split_at(name.floor_char_boundary(PARAMETER_NAME_BYTES_MAX)).0
 }
 
-/// Cuts the middle out of a long text. In a parser's message, the advice and the position follow the quoted input.
+/// Shortens a long error text by removing its middle. The end is kept, because parsers put their explanation after the
+/// quoted input.
 pub(super) fn abbreviate(text: String) -> String {
-    if text.len() <= TEXT_BYTES_MAX {
+    if text.len() <= ERROR_TEXT_BYTES_MAX {
         return text;
     }
-    let (start, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX / 2));
-    let (_, end) = text.split_at(text.ceil_char_boundary(text.len() - TEXT_BYTES_MAX / 2));
+    let (start, _) = text.split_at(text.floor_char_boundary(ERROR_TEXT_BYTES_MAX / 2));
+    let (_, end) = text.split_at(text.ceil_char_boundary(text.len() - ERROR_TEXT_BYTES_MAX / 2));
     format!("{start}…{end}")
 }
 

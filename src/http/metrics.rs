@@ -59,7 +59,7 @@ struct RouteLabels {
     method: &'static str,
 }
 
-const PUBLISHES: [RouteLabels; 2] =
+const PUBLISH_ROUTES: [RouteLabels; 2] =
     [RouteLabels { route: "/topics/{topic}", method: "POST" }, RouteLabels { route: mercure::PATH, method: "POST" }];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -195,7 +195,7 @@ impl Metrics {
 
     pub(super) fn connection_closed(&self, reason: CloseReason) {
         self.connections.dec();
-        self.connections_closed.get_or_create(&closed_labels(reason)).inc();
+        self.connections_closed.get_or_create(&close_reason_labels(reason)).inc();
     }
 
     /// The number of open connections.
@@ -204,7 +204,7 @@ impl Metrics {
         u64::try_from(self.connections.get()).unwrap_or(0)
     }
 
-    /// The counters that the load is computed from, without the uptime.
+    /// Returns the current counters from which the node's load is computed. `uptime_ms` is left at 0.
     pub(crate) fn counters(&self, counts: &NodeMetrics) -> Counters {
         Counters {
             uptime_ms: 0,
@@ -233,11 +233,12 @@ impl Metrics {
         self.recent_refusals.recent()
     }
 
-    pub(super) fn forwarded_without_auth(&self) {
+    pub(super) fn record_forwarded_without_auth(&self) {
         self.was_forwarded_without_auth.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a proxy has ever passed on a request while the API was open to all.
+    /// Whether a request has arrived through a proxy while authentication was off, which suggests that the API is
+    /// exposed.
     pub(crate) fn was_forwarded_without_auth(&self) -> bool {
         self.was_forwarded_without_auth.load(Ordering::Relaxed)
     }
@@ -248,7 +249,7 @@ impl Metrics {
 
     /// How many connections were closed for this reason.
     pub(super) fn closed(&self, reason: CloseReason) -> u64 {
-        self.connections_closed.get(&closed_labels(reason)).map_or(0, |count| count.get())
+        self.connections_closed.get(&close_reason_labels(reason)).map_or(0, |count| count.get())
     }
 
     /// Counts a token or a stream ticket that was refused.
@@ -279,7 +280,7 @@ impl RequestTimer<'_> {
 
     pub(super) fn finish(self, response: &Response) {
         let took = self.started.elapsed();
-        if PUBLISHES.contains(&self.labels) {
+        if PUBLISH_ROUTES.contains(&self.labels) {
             if response.status().is_success() {
                 self.metrics.publishes.record(took);
             } else {
@@ -292,7 +293,10 @@ impl RequestTimer<'_> {
         }
         self.metrics.durations.get_or_create(&self.labels).observe(took.as_secs_f64());
         let RouteLabels { route, method } = self.labels;
-        self.metrics.requests.get_or_create(&RequestLabels { route, method, status: class(response.status()) }).inc();
+        self.metrics
+            .requests
+            .get_or_create(&RequestLabels { route, method, status: status_class(response.status()) })
+            .inc();
     }
 }
 
@@ -319,7 +323,7 @@ fn method_label(method: &Method) -> &'static str {
     known.into_iter().find(|name| *name == method.as_str()).unwrap_or("other")
 }
 
-fn class(status: StatusCode) -> &'static str {
+fn status_class(status: StatusCode) -> &'static str {
     match status.as_u16() / 100 {
         1 => "1xx",
         2 => "2xx",
@@ -329,7 +333,7 @@ fn class(status: StatusCode) -> &'static str {
     }
 }
 
-fn closed_labels(reason: CloseReason) -> ReasonLabels {
+fn close_reason_labels(reason: CloseReason) -> ReasonLabels {
     let reason = match reason {
         CloseReason::Client => "client",
         CloseReason::TooManyConnections => "full",

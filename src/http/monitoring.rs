@@ -21,7 +21,8 @@ use super::server::{self, Limits, Service, ServiceResponse};
 use super::{App, ErrorCode, Problem, StartupGate};
 use crate::api::cluster::ClusterBody;
 
-/// Monitors are few, and these connections take file descriptors from clients.
+/// The connection limit of the monitoring port. It is low, because these connections use file descriptors that clients
+/// need.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Serves until `stop`. This port has its own connection limit, so it still responds when the clients' port is full.
@@ -43,7 +44,7 @@ impl Service for MonitoringPort {
     async fn handle(&self, request: Request) -> ServiceResponse<Events> {
         let router = match self.gate.api().await {
             Some(api) => self.router.get_or_init(|| routes().with_state(Arc::clone(api.app()))).clone(),
-            None => self.gate.early_routes.clone().fallback(async || Problem::starting()),
+            None => self.gate.startup_probe_routes.clone().fallback(async || Problem::starting()),
         };
         let mut response = router.oneshot(request).await.into_response();
         default_to_no_store(&mut response);

@@ -81,7 +81,7 @@ impl Origin {
     }
 
     /// Whether this is the node's own origin and matches `host`. The port makes no difference to DNS rebinding.
-    fn is_own_at(&self, host: &str) -> bool {
+    fn is_own_origin_with_host(&self, host: &str) -> bool {
         let own = self.as_str().split_once("://");
         self.is_own && own.is_some_and(|(_, own)| without_port(own).eq_ignore_ascii_case(without_port(host)))
     }
@@ -121,7 +121,8 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         .allow_credentials(credentials)
         .allow_methods([Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
         .allow_headers(AllowHeaders::mirror_request())
-        // Only responses to preflights vary with the headers that they ask for, and caches don't keep those.
+        // `Vary` can omit the `Access-Control-Request-*` headers: they affect only preflight responses, which HTTP
+        // caches don't store.
         .vary(vary)
         .expose_headers(exposed)
         .max_age(PREFLIGHT_MAX_AGE)
@@ -167,7 +168,8 @@ fn cookie_origins(options: &Options) -> Vec<Origin> {
 /// HEAD, and with those if the page could read the response.
 pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_allowed = match (parts.headers.get(SEC_FETCH_SITE), parts.headers.get(ORIGIN)) {
-        // The browser knows which URL it used, even if proxies have changed it.
+        // Trust `Sec-Fetch-Site: same-origin`. Unlike comparing `Origin` with `Host`, it works even if a proxy has
+        // rewritten `Host`.
         (Some(site), _) if site == "same-origin" => true,
         (site, Some(origin)) => {
             contains(&cookie_origins(options), origin)
@@ -207,8 +209,9 @@ fn is_same_origin(origin: &HeaderValue, uri: &Uri, headers: &HeaderMap) -> bool 
 
 /// Refuses a request for a host that this node doesn't serve.
 pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Problem> {
-    let is_served =
-        |host: &str| is_loopback_host(host) || options.cors_origins.iter().any(|origin| origin.is_own_at(host));
+    let is_served = |host: &str| {
+        is_loopback_host(host) || options.cors_origins.iter().any(|origin| origin.is_own_origin_with_host(host))
+    };
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
         return Err(Problem::of(
             ErrorCode::HostNotAllowed,

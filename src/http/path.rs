@@ -46,7 +46,8 @@ where
     Ok(parse(text)?)
 }
 
-/// Marks a request whose URL is from [`with_encoded_slashes`]. Its path may also be a misspelt route.
+/// Marks a request whose path matched a route only after its extra slashes were treated as part of a name. Such a path
+/// may really be a misspelt route.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HadUnescapedSlashes;
 

@@ -13,7 +13,8 @@ use crate::domain::TopicName;
 use crate::node::{CreationLock, Stored};
 use crate::state::TopicMessages;
 
-/// What a publish has taken from the limits. If the request is dropped, the write may still happen, so nothing is given back.
+/// Tracks what one publish has charged to rate limits and quotas, so that a failure can be refunded. Dropping it
+/// refunds nothing, because the write of a cancelled request may still happen.
 #[must_use = "settle it with the outcome of the publish"]
 pub(super) struct PublishAdmission<'a> {
     app: &'a App,
@@ -32,7 +33,7 @@ pub(super) struct Creation<'a> {
 }
 
 impl<'a> PublishAdmission<'a> {
-    /// Applies the requester's rate of messages.
+    /// Charges the messages to the requester's publish rate limit, and fails if they exceed it.
     pub(super) fn begin(app: &'a App, requester: &'a Requester, message_count: usize) -> Result<Self, Problem> {
         let rates = &app.options.publish_rates;
         if rates.take(|| requester.limit_key(), message_count) {
@@ -46,7 +47,8 @@ impl<'a> PublishAdmission<'a> {
         Err(Problem::of(ErrorCode::PublishRate, detail).retry_after(rates.wait(requester.limit_key(), message_count)))
     }
 
-    /// Applies the requester's rate of new topics to all of the creations, or to none. An error names the first one over the limit.
+    /// Charges the new topics to the requester's creation rate limit: either all of them, or none. An error includes
+    /// the first topic over the limit.
     pub(super) async fn admit_creations<'t>(
         &mut self,
         mut creations: Vec<Creation<'t>>,
@@ -73,7 +75,8 @@ impl<'a> PublishAdmission<'a> {
 
         for (taken, creation) in creations.iter().enumerate() {
             if let Err(problem) = app.check_creation_rate(requester) {
-                // Otherwise each retry would use up what has been refilled, and none would succeed.
+                // Refund the tokens taken so far. Otherwise each retry would drain the bucket again, and it would never
+                // hold enough for all topics.
                 rates.give_back(requester.limit_key(), taken);
                 return Err((*creation, problem.retry_after(rates.wait(requester.limit_key(), creations.len()))));
             }
@@ -82,18 +85,20 @@ impl<'a> PublishAdmission<'a> {
     }
 
     /// Checks the cluster's free space, and charges the daily quotas. Call it just before the write.
-    pub(super) fn admit_bytes(&mut self, parts: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        self.admit_bytes_without_quota(parts)?;
-        self.charge = Some(self.app.charge(self.requester, parts)?);
+    pub(super) fn admit_bytes(&mut self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
+        self.admit_bytes_without_quota(messages_by_topic)?;
+        self.charge = Some(self.app.charge(self.requester, messages_by_topic)?);
         Ok(())
     }
 
-    /// As [`Self::admit_bytes`], for the Mercure hub, whose publishers have no quotas.
-    pub(super) fn admit_bytes_without_quota(&self, parts: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        Ok(self.app.node.capacity().check_room(parts)?)
+    /// Checks that the cluster has space for the messages, without charging daily quotas. Mercure publishers have no
+    /// quotas.
+    pub(super) fn admit_bytes_without_quota(&self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
+        Ok(self.app.node.capacity().check_room(messages_by_topic)?)
     }
 
-    /// Counts the stored messages. Messages that were certainly not stored leave no debt that their retry would have to wait for.
+    /// Records the outcome of the publish in the metrics. For messages that were certainly not stored, it refunds the
+    /// quotas and any rate-limit debt, so that a retry isn't delayed.
     pub(super) fn settle(self, outcome: Result<&[Stored], &Problem>) {
         if let Some(charge) = self.charge {
             charge.settle_publish(outcome);

@@ -14,7 +14,7 @@ use super::{ErrorCode, Problem, echo};
 #[derive(Debug)]
 pub(super) struct QueryString<T>(pub(super) T);
 
-/// A query, made from its parameters.
+/// A type that can be parsed from query parameters.
 pub(super) trait FromParameters: Sized {
     /// Takes the parameters that it knows out of `parameters`.
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem>;
@@ -102,7 +102,7 @@ pub(super) fn invalid(name: &str, expected: &str) -> Problem {
     invalid_with_advice(name, &format!("{expected}."))
 }
 
-/// Like [`invalid`], for advice that has its own final punctuation.
+/// Builds the error for an invalid query parameter. `advice` must include its final punctuation.
 pub(super) fn invalid_with_advice(name: &str, advice: &str) -> Problem {
     let name = echo::truncate_name(name);
     Problem::of(ErrorCode::InvalidQuery, format!("Parameter `{name}`: {advice}")).with("parameter", name)

@@ -33,13 +33,18 @@ impl App {
         if topics.is_empty() || requester.limit_key().is_none() {
             return None;
         }
-        // Without a leader, the writes would otherwise time out one after the other.
+        // The wait for the lock is bounded. Without a leader, each holder keeps it until its write times out, and these
+        // delays would add up.
         timeout(self.options.write_timeout / 2, self.node.lock_creation(topics)).await.ok()
     }
 
     /// Charges the bytes and topics that a write adds to the requester's daily quotas. Call it just before the write.
-    pub(super) fn charge(&self, requester: &Requester, parts: &[TopicMessages<'_>]) -> Result<Charge<'_>, Problem> {
-        let addition = self.node.growth().addition(parts);
+    pub(super) fn charge(
+        &self,
+        requester: &Requester,
+        messages_by_topic: &[TopicMessages<'_>],
+    ) -> Result<Charge<'_>, Problem> {
+        let addition = self.node.growth().addition(messages_by_topic);
         let user = if has_quotas(&requester.caller) { requester.limit_key() } else { None };
 
         if let Some(user) = &user {
@@ -59,7 +64,8 @@ impl App {
 }
 
 impl Charge<'_> {
-    /// As [`Self::settle`]. It also gives back the bytes of duplicates whose originals were not yet stored when they were charged.
+    /// Refunds the charge if the publish has certainly failed. After a success, refunds the bytes of messages that
+    /// turned out to be duplicates.
     pub(super) fn settle_publish(self, outcome: Result<&[Stored], &Problem>) {
         if let (Some(user), Ok(stored)) = (&self.user, outcome) {
             let new_bytes = stored.iter().filter(|one| !one.repeated).map(|one| one.message.size_bytes()).sum();
@@ -86,7 +92,8 @@ impl Charge<'_> {
 }
 
 impl Problem {
-    /// `wait` is `None` if the request exceeds the whole quota.
+    /// Builds the error for an exhausted daily quota. `wait` is the time until the request fits, or `None` if it
+    /// exceeds the whole quota.
     pub(super) fn quota_exceeded(limit: Limit, wait: Option<Duration>, now: Timestamp) -> Self {
         let problem = |advice: &str| {
             let detail =
@@ -99,7 +106,8 @@ impl Problem {
     }
 }
 
-/// A node that requires no tokens can't tell a user from a backend.
+/// Whether daily quotas apply to the caller. They don't on a node without authentication, which can't tell users from
+/// backends.
 fn has_quotas(caller: &Caller) -> bool {
     match caller {
         Caller::Unrestricted => false,

@@ -1,7 +1,8 @@
-//! Logs each refused request with its user and topics, and records refused streams, tickets and publishes for diagnosis.
+//! Logs each refused request with its user and topics. For diagnosis, it also records the refused streams and tickets
+//! of identified users, and refused publishes other than those to the Mercure hub.
 //!
-//! This module inspects finished responses, so no route can forget to report a refusal. The code that verifies a credential
-//! identifies the user through an [`Attribution`].
+//! This module inspects finished responses, so no route can forget to report a refusal. The code that verifies a
+//! credential identifies the user through an [`RefusalAttribution`].
 
 use std::sync::Arc;
 
@@ -18,14 +19,14 @@ use super::{App, ErrorCode, Limit, Problem};
 use crate::diagnosis::{Event, Name, Names, Refusal, RefusalReason, Source};
 use crate::domain::{Pattern, Timestamp, TopicName, UserId};
 
-/// How much of an error's text is remembered. It may quote the request.
+/// The length limit for an error text that is kept for diagnosis, since the text may quote a long request.
 const DETAIL_CHARS_MAX: usize = 200;
 
 /// A request extension: whose request it is, and a reason to refuse it that the response doesn't reveal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Attribution(Arc<Mutex<(Option<UserId>, Option<RefusalReason>)>>);
+pub(super) struct RefusalAttribution(Arc<Mutex<(Option<UserId>, Option<RefusalReason>)>>);
 
-impl Attribution {
+impl RefusalAttribution {
     /// Replaces the request's attribution. Pass only a subject that a signature, a ticket or the application vouches for.
     pub(super) fn set(parts: &Parts, subject: Option<&str>, reason: Option<RefusalReason>) {
         if let Some(Self(slot)) = parts.extensions.get() {
@@ -41,14 +42,15 @@ impl Attribution {
 /// Whether a request of an authenticated client was refused for lack of a permission, even if it is told "not found".
 pub(super) fn lacks_permission(parts: &Parts, response: &Response) -> bool {
     let Some(problem) = response.extensions().get::<Problem>() else { return false };
-    let is_hidden = |Attribution(slot): &Attribution| matches!(slot.lock().1, Some(RefusalReason::Forbidden(_)));
+    let is_hidden =
+        |RefusalAttribution(slot): &RefusalAttribution| matches!(slot.lock().1, Some(RefusalReason::Forbidden(_)));
     problem.error_code() == ErrorCode::Forbidden || parts.extensions.get().is_some_and(is_hidden)
 }
 
 /// A response extension: the topic of each line of a refused publish to many topics. An entry is `None` if its line has no
 /// valid topic.
 #[derive(Clone, Debug)]
-pub(super) struct RefusedLines(pub(super) Vec<Option<TopicName>>);
+pub(super) struct RefusedBatchTopics(pub(super) Vec<Option<TopicName>>);
 
 impl App {
     /// Logs and records the response, if it is a refusal.
@@ -57,13 +59,13 @@ impl App {
         method: &str,
         target: Target,
         uri: &Uri,
-        attribution: &Attribution,
+        attribution: &RefusalAttribution,
         response: &Response,
     ) {
         let Target { route, kind } = target;
         let stated = match (response.extensions().get(), response.extensions().get::<Problem>()) {
-            (Some(RetryLater { limit, .. }), _) => limit.map_or(RefusalReason::NotServing, limited),
-            (None, Some(problem)) => reason(problem),
+            (Some(RetryLater { limit, .. }), _) => limit.map_or(RefusalReason::NotServing, limit_reason),
+            (None, Some(problem)) => refusal_reason(problem),
             (None, None) => return,
         };
         let (user, hidden_reason) = attribution.0.lock().clone();
@@ -73,12 +75,14 @@ impl App {
 
         let is_stream = kind.is_stream() && method == "GET";
         let trusts_names = self.options.auth.is_none() && is_stream && kind != RequestKind::HubStream;
-        let user = if trusts_names { user.or_else(|| stated_user(uri)) } else { user };
-        // A stale cookie is not the reason if the request was let in without it, and then met a limit.
+        let user = if trusts_names { user.or_else(|| user_from_query(uri)) } else { user };
+        // Prefer the reason that authentication noted, such as an expired cookie. But if a limit refused the request,
+        // then it had passed authentication (perhaps anonymously), so the limit is the real reason.
         let reason = if matches!(stated, RefusalReason::Limit(_)) { stated } else { hidden_reason.unwrap_or(stated) };
 
         let is_for_ticket = (method, route) == ("POST", "/tickets");
-        // The errors of other routes may quote a message.
+        // Error texts are logged only for stream and ticket requests, because those of other routes may quote a private
+        // message.
         let is_for_reading = is_stream || is_for_ticket;
         let asked = requested_names(route, uri);
         debug!(
@@ -102,7 +106,7 @@ impl App {
         let extensions = response.extensions();
         let topics = match route {
             "/topics/{topic}" => topic_in_path(uri).into_iter().map(Some).collect(),
-            "/messages" => extensions.get().map_or_else(|| vec![None], |RefusedLines(topics)| topics.clone()),
+            "/messages" => extensions.get().map_or_else(|| vec![None], |RefusedBatchTopics(topics)| topics.clone()),
             _ => return,
         };
         let Some(problem) = extensions.get::<Problem>() else { return };
@@ -128,17 +132,18 @@ impl App {
     }
 }
 
-fn reason(problem: &Problem) -> RefusalReason {
-    let lacking = ["topic", "match"].into_iter().find_map(|member| name(member, problem.member(member)?));
+fn refusal_reason(problem: &Problem) -> RefusalReason {
+    let lacking =
+        ["topic", "match"].into_iter().find_map(|member| parse_topic_or_pattern(member, problem.member(member)?));
     match (problem.error_code(), lacking) {
         (ErrorCode::Forbidden, Some(name)) => RefusalReason::Forbidden(name),
-        (ErrorCode::CreationRate, _) => limited(Limit::CreationRate),
-        (ErrorCode::SubjectTicketsFull, _) => limited(Limit::TicketsPerSubject),
-        _ => RefusalReason::Other(one_line(problem.detail()).take(DETAIL_CHARS_MAX).collect()),
+        (ErrorCode::CreationRate, _) => limit_reason(Limit::CreationRate),
+        (ErrorCode::SubjectTicketsFull, _) => limit_reason(Limit::TicketsPerSubject),
+        _ => RefusalReason::Other(replace_control_characters(problem.detail()).take(DETAIL_CHARS_MAX).collect()),
     }
 }
 
-fn limited(limit: Limit) -> RefusalReason {
+fn limit_reason(limit: Limit) -> RefusalReason {
     RefusalReason::Limit(limit.setting().into())
 }
 
@@ -149,16 +154,16 @@ fn requested_names(route: &str, uri: &Uri) -> Names {
     }
     if route == StreamRoute::Hub.path() {
         let selectors = parameters(uri).filter(|(parameter, _)| parameter == "topic" || parameter.starts_with("match"));
-        return selectors.map(|(_, text)| Name::Selector(one_line(&text).collect())).collect();
+        return selectors.map(|(_, text)| Name::Selector(replace_control_characters(&text).collect())).collect();
     }
-    parameters(uri).filter_map(|(parameter, text)| name(&parameter, &text)).collect()
+    parameters(uri).filter_map(|(parameter, text)| parse_topic_or_pattern(&parameter, &text)).collect()
 }
 
 fn topic_in_path(uri: &Uri) -> Option<TopicName> {
     TopicName::parse(&percent_decode_str(uri.path().split('/').nth(2)?).decode_utf8_lossy()).ok()
 }
 
-fn name(parameter: &str, text: &str) -> Option<Name> {
+fn parse_topic_or_pattern(parameter: &str, text: &str) -> Option<Name> {
     match parameter {
         "topic" => TopicName::parse(text).ok().map(Name::Topic),
         "match" => Pattern::parse(text).ok().map(Name::Pattern),
@@ -166,8 +171,8 @@ fn name(parameter: &str, text: &str) -> Option<Name> {
     }
 }
 
-/// The user of `?as=`.
-fn stated_user(uri: &Uri) -> Option<UserId> {
+/// The user id that the client claims in the `as` query parameter.
+fn user_from_query(uri: &Uri) -> Option<UserId> {
     parameters(uri).find(|(parameter, _)| parameter == "as").and_then(|(_, user)| UserId::parse(&user).ok())
 }
 
@@ -176,6 +181,6 @@ fn parameters(uri: &Uri) -> form_urlencoded::Parse<'_> {
 }
 
 /// Replaces control characters, so that a client's text can't forge a line of a report.
-fn one_line(text: &str) -> impl Iterator<Item = char> {
+fn replace_control_characters(text: &str) -> impl Iterator<Item = char> {
     text.chars().map(|letter| if letter.is_control() { char::REPLACEMENT_CHARACTER } else { letter })
 }

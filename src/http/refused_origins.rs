@@ -12,9 +12,9 @@ use tracing::warn;
 use super::echo::ORIGIN_BYTES_MAX;
 use super::{ErrorCode, Problem};
 
-/// Within this interval, each origin is logged once, and at most [`ORIGINS_MAX`] are logged, since anybody can invent origins.
-const INTERVAL: Duration = Duration::from_secs(10 * 60);
-const ORIGINS_MAX: usize = 10;
+/// Within this interval, each origin is logged once, and at most [`LOGGED_ORIGINS_MAX`] are logged, since anybody can invent origins.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const LOGGED_ORIGINS_MAX: usize = 10;
 
 /// The origins that were logged lately, and when.
 #[derive(Debug, Default)]
@@ -31,20 +31,20 @@ impl RefusedOrigins {
         if is_refused
             && let Ok(origin) = page.to_str()
             && origin.len() <= ORIGIN_BYTES_MAX
-            && self.is_due(origin)
+            && self.should_warn(origin)
         {
             warn!(origin, "refused a web page: if it is yours, allow its origin with --cors-origin");
         }
     }
 
-    fn is_due(&self, origin: &str) -> bool {
+    fn should_warn(&self, origin: &str) -> bool {
         let mut logged = self.0.lock();
-        logged.retain(|(_, at)| at.elapsed() < INTERVAL);
-        let is_due = logged.len() < ORIGINS_MAX && logged.iter().all(|(known, _)| known != origin);
-        if is_due {
+        logged.retain(|(_, at)| at.elapsed() < WARNING_INTERVAL);
+        let should_warn = logged.len() < LOGGED_ORIGINS_MAX && logged.iter().all(|(known, _)| known != origin);
+        if should_warn {
             logged.push((origin.to_owned(), Instant::now()));
         }
-        is_due
+        should_warn
     }
 }
 
@@ -56,8 +56,8 @@ mod tests {
     async fn strangers_can_not_fill_the_log() {
         let origins = RefusedOrigins::default();
         for _ in 0..2 {
-            assert_eq!((0..100).filter(|number| origins.is_due(&number.to_string())).count(), ORIGINS_MAX);
-            tokio::time::advance(INTERVAL).await;
+            assert_eq!((0..100).filter(|number| origins.should_warn(&number.to_string())).count(), LOGGED_ORIGINS_MAX);
+            tokio::time::advance(WARNING_INTERVAL).await;
         }
     }
 }

@@ -12,26 +12,27 @@ use parking_lot::Mutex;
 
 use super::body::BodyBuffer;
 
-/// Clones share one body. The body is never read ahead, so the limits of its reader also bound the recording.
+/// A request body that can buffer what is read from it, so that the request can be handled again. Clones share the
+/// body. It never reads ahead, so the reader's size limit also bounds the buffer.
 #[derive(Clone)]
-pub(super) struct ReplayableBody(Arc<Mutex<Progress>>);
+pub(super) struct ReplayableBody(Arc<Mutex<ReplayState>>);
 
-struct Progress {
+struct ReplayState {
     unread: Body,
     recorded: Option<BodyBuffer>,
 }
 
 impl ReplayableBody {
     pub(super) fn new(body: Body) -> Self {
-        Self(Arc::new(Mutex::new(Progress { unread: body, recorded: None })))
+        Self(Arc::new(Mutex::new(ReplayState { unread: body, recorded: None })))
     }
 
-    /// Keeps what is read from now on.
+    /// Starts buffering the bytes that are read, so that they can be replayed.
     pub(super) fn record(&self) {
         self.0.lock().recorded.get_or_insert_default();
     }
 
-    /// Takes what was recorded, followed by what is unread.
+    /// Returns a body that yields the buffered bytes again, followed by the bytes that haven't been read yet.
     pub(super) fn replay(&self) -> Body {
         let mut progress = self.0.lock();
         let unread = mem::take(&mut progress.unread);

@@ -22,9 +22,9 @@ pub(crate) enum RequestKind {
     Stream,
     /// A stream with `format=raw`, whose reader doesn't reconnect.
     RawStream,
-    /// `/sse` with a duration as `wait`.
+    /// A long poll: `/sse?wait=DURATION`.
     Poll { wait: Duration },
-    /// `/sse?check=buffering`.
+    /// `/sse?check=buffering`, with which a client tests whether a proxy buffers its responses.
     BufferingCheck,
     /// A subscription to the Mercure hub.
     HubStream,
@@ -52,7 +52,8 @@ impl RequestKind {
         self.is_stream() && method == Method::GET
     }
 
-    /// The route validates the query later, after it has checked the credentials.
+    /// Determines the kind of stream from its query string. Invalid parameters are ignored here, since the handler
+    /// validates them later.
     fn from_query(route: StreamRoute, query: &str) -> Self {
         if route == StreamRoute::Hub {
             return Self::HubStream;
@@ -73,7 +74,8 @@ impl RequestKind {
     }
 }
 
-/// The routes that serve streams. A stream keeps this byte for the log.
+/// The routes that serve streams. Each open stream stores its route for log messages, and this enum is smaller than the
+/// path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamRoute {
     One,
@@ -153,7 +155,8 @@ fn matches_route(path: &str, route: &str) -> bool {
     route.split('/').all(matches_segment) && segments.next().is_none()
 }
 
-/// A number without a unit counts seconds. A value that is no duration, such as `true`, is not meant for the broker.
+/// Parses the `wait` parameter of a poll. A bare number means seconds. Other values, such as `true`, are assumed to be
+/// another tool's, and give `None`.
 fn parse_wait(value: &[u8]) -> Option<Duration> {
     let text = std::str::from_utf8(value).ok()?;
     text.parse().map(Duration::from_secs).ok().or_else(|| text.parse::<SignedDuration>().ok()?.try_into().ok())

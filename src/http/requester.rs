@@ -26,7 +26,8 @@ pub(super) struct Requester {
     pub(super) kind: RequestKind,
     pub(super) is_service: bool,
     pub(super) remote: Option<Remote>,
-    /// This is `None` if the request didn't come from the listener, or needs nothing from its connection.
+    /// The handle to the connection's admission permits. It is `None` if the request didn't come from the listener, or
+    /// doesn't need them.
     pub(super) connection: Option<ConnectionAdmission>,
     missing_check: Option<MissingCheck>,
 }
@@ -61,7 +62,7 @@ impl Requester {
     }
 
     /// A Mercure client: it is limited by IP address, and has no access to any topic.
-    pub(super) fn of_hub(parts: &Parts, grants: Option<&Grants>) -> Self {
+    pub(super) fn for_mercure_client(parts: &Parts, grants: Option<&Grants>) -> Self {
         let nobody = Arc::new(Principal::anonymous(Rights::default()));
         Self::new(Caller::Anonymous(Arc::new(nobody.into())), grants.is_some_and(|grants| grants.is_service), parts)
     }
@@ -86,14 +87,14 @@ impl Requester {
         Subscriber {
             auth,
             key,
-            allowed: self.allowed(),
+            allowed: self.subscribe_permissions(),
             address,
             payer: self.payer(),
             missing_check: self.missing_check,
         }
     }
 
-    fn allowed(&self) -> Option<Allowed> {
+    fn subscribe_permissions(&self) -> Option<Allowed> {
         let Principal { bearer, rights, .. } = &*self.caller.credential()?.principal;
         (bearer.subject.is_some() && bearer.ticket.is_none()).then(|| Allowed::new(&rights.subscribe))
     }
@@ -122,14 +123,14 @@ impl App {
         self.node.topic_defaults().inboxes && topic.is_inbox()
     }
 
-    /// Whether a publish to this topic, if it is missing, counts against the caller's rate of creations.
+    /// Whether a publish that finds this topic missing counts against the caller's rate limit for creating topics.
     pub(super) fn counts_as_creation(&self, caller: &Caller, topic: &TopicName) -> bool {
         self.is_inbox(topic) && caller.credential().is_some_and(|one| one.relies_on_inboxes(topic))
             || self.node.creates_topic(topic)
     }
 
-    /// Applies the creation rate, unless this node already knows the topic.
-    pub(super) fn check_topic_rate(&self, requester: &Requester, topic: &TopicName) -> Result<(), Problem> {
+    /// Charges one topic to the requester's creation rate limit, unless the topic already exists on this node.
+    pub(super) fn check_creation_rate_if_new(&self, requester: &Requester, topic: &TopicName) -> Result<(), Problem> {
         if self.node.knows_topic(topic) { Ok(()) } else { self.check_creation_rate(requester) }
     }
 

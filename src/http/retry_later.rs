@@ -31,7 +31,8 @@ pub(super) const STREAM_HEADERS: [(HeaderName, &str); 3] = [
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
 
-/// The response that tells a stream's client when to try again. It is also an extension of that response, for the log.
+/// A response that tells a stream's client when to reconnect. It also attaches itself as a response extension, so that
+/// the refusal can be logged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RetryLater {
     kind: RequestKind,
@@ -55,12 +56,13 @@ impl RetryLater {
     }
 
     fn delay(self) -> Duration {
-        // An `EventSource` keeps a delay until it gets another, and a hub stream sends none of its own.
+        // Mercure streams never get a longer delay: an `EventSource` would keep it for all later reconnects, because a
+        // successful Mercure stream sends no initial `retry` to reset it.
         if self.kind == RequestKind::HubStream || self.limit.is_none() && self.wait.is_zero() {
-            return usual_delay(self.kind);
+            return default_reconnect_delay(self.kind);
         }
-        // A node that is full or overloaded doesn't want polls back sooner than streams.
-        self.wait + usual_delay(RequestKind::Stream)
+        // The node is full or overloaded, so polls also get a stream's retry delay instead of their usual short one.
+        self.wait + default_reconnect_delay(RequestKind::Stream)
     }
 
     fn to_event_stream(self) -> String {
@@ -95,11 +97,11 @@ impl IntoResponse for RetryLater {
 /// blank line follows: several clients take one for an event.
 pub(super) fn preamble(kind: RequestKind) -> String {
     let mut text = frame::COMMENT.to_owned();
-    frame::retry(usual_delay(kind), &mut text);
+    frame::retry(default_reconnect_delay(kind), &mut text);
     text
 }
 
-fn usual_delay(kind: RequestKind) -> Duration {
+fn default_reconnect_delay(kind: RequestKind) -> Duration {
     let range = if matches!(kind, RequestKind::Poll { .. }) { POLL_RETRY_MS } else { RETRY_MS };
     Duration::from_millis(fastrand::u64(range))
 }

@@ -28,7 +28,7 @@ pub async fn serve(
     serve_behind(Proxies::default(), listener, tls, ClientPort { gate, metrics }, limits, stop, stream_runtime).await;
 }
 
-/// As [`serve`], with trusted proxies.
+/// Serves the API on `listener` until `stop`, and trusts the client addresses that `proxies` forward.
 pub(crate) async fn serve_behind(
     proxies: Proxies,
     listener: TcpListener,

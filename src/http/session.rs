@@ -4,7 +4,7 @@
 //! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
 //! checks permissions before any write that isn't idempotent.
 //!
-//! If a session can't be checked, a stream of public topics is served as a guest's, and is later [asked to reconnect](MissingCheck).
+//! If a session can't be checked, a stream of public topics is served anonymously, and is later [asked to reconnect](MissingCheck).
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::access::Caller;
 use super::limits::Remote;
 use super::metrics::StreamResult;
 use super::query::Parameters;
-use super::refusal::{Attribution, lacks_permission};
+use super::refusal::{RefusalAttribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
@@ -33,18 +33,22 @@ use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
 use crate::node::stream::{MissingCheck, PollToken};
 
-/// A request extension through which [`user`] reports to [`route`].
+/// Per-request state that authentication fills in, so that [`route`] can forward the application's cookies and retry a
+/// denied request.
 struct SessionContext {
     body: ReplayableBody,
     /// The application's `Set-Cookie`, which is added even to an error response.
     cookies: Mutex<Vec<HeaderValue>>,
-    /// The session and its user, if the application's response may be older than the request.
-    cached: OnceLock<(Session, Arc<Credential>)>,
-    /// When to check the session again, if its check was shed.
-    skipped_for: OnceLock<Duration>,
+    /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
+    /// stale, so a denial triggers a fresh check.
+    cached_identity: OnceLock<(Session, Arc<Credential>)>,
+    /// The delay before the session should be checked again. It is set if the forward-auth call was skipped because of
+    /// overload.
+    auth_retry_delay: OnceLock<Duration>,
 }
 
-/// A request extension for the second pass: the user after the refresh, or `None` if they have signed out.
+/// A request extension for a denied request that is retried after a fresh forward-auth check. It holds the user, or
+/// `None` if they have signed out.
 #[derive(Clone)]
 struct RefreshedUser(Option<Arc<Credential>>);
 
@@ -60,8 +64,8 @@ pub(super) async fn route(
     let context = Arc::new(SessionContext {
         body: body.clone(),
         cookies: Mutex::default(),
-        cached: OnceLock::new(),
-        skipped_for: OnceLock::new(),
+        cached_identity: OnceLock::new(),
+        auth_retry_delay: OnceLock::new(),
     });
     let mut request = Request::from_parts(parts.clone(), Body::new(body));
     request.extensions_mut().insert(Arc::clone(&context));
@@ -82,24 +86,24 @@ pub(super) async fn route(
 }
 
 impl SessionContext {
-    /// Asks the application again if a denial rests on a cached response. Returns the request to route again, or `None` if the
-    /// denial stands.
+    /// Repeats the forward-auth check if the request was denied on the basis of cached permissions. Returns the request
+    /// to route again, or `None` if the denial stands.
     async fn refresh(
         &self,
         app: &App,
         forward_auth: &Arc<ForwardAuth>,
         mut parts: Parts,
     ) -> Result<Option<Request>, Problem> {
-        let Some((session, cached)) = self.cached.get() else { return Ok(None) };
+        let Some((session, cached_identity)) = self.cached_identity.get() else { return Ok(None) };
         let _permit = if RequestKind::of(&parts).is_stream() { admit_pending_stream(app, &parts)? } else { None };
         let Identity { user, cookies, .. } = forward_auth.refresh(session).await;
         self.cookies.lock().extend(cookies);
 
         let Ok(user) = user else { return Ok(None) };
-        if user.as_ref().is_some_and(|user| user.has_same_permissions(cached)) {
+        if user.as_ref().is_some_and(|user| user.has_same_permissions(cached_identity)) {
             return Ok(None);
         }
-        Attribution::set(&parts, None, None);
+        RefusalAttribution::set(&parts, None, None);
         parts.extensions.insert(RefreshedUser(user));
         Ok(Some(Request::from_parts(parts, self.body.replay())))
     }
@@ -132,7 +136,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let _pending = overload.map(|overload| overload.pending_users());
 
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
-    let session = forward_auth.session(credentials, arrival, continued_series(parts).as_deref());
+    let session = forward_auth.session(credentials, arrival, poll_series_key(parts).as_deref());
     // The call is boxed, so that it doesn't make the future of every request larger.
     let Identity { user, cookies, is_fresh } = Box::pin(forward_auth.identify(&session, will_retry, is_revoked)).await;
 
@@ -140,7 +144,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     if let Some(context) = context {
         context.cookies.lock().extend(cookies);
         if !is_fresh && let Ok(Some(user)) = &user {
-            context.cached.get_or_init(|| (session, Arc::clone(user)));
+            context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
             context.body.record();
         }
     }
@@ -153,9 +157,10 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
             (None, _) | (_, Unavailable::Failed) => {}
         }
         if let (Some(context), Unavailable::Overloaded) = (context, unavailable) {
-            // Guests are interrupted less often the longer the application hangs.
+            // A stream whose session couldn't be checked may be served anonymously, and must later reconnect for
+            // another check. That delay grows with the time for which the application hasn't responded.
             let backoff = forward_auth.silence().clamp(MissingCheck::BACKOFF_MIN, MissingCheck::BACKOFF_MAX);
-            context.skipped_for.get_or_init(|| wait + backoff);
+            context.auth_retry_delay.get_or_init(|| wait + backoff);
         }
 
         let detail = "The application can't check your session now. Try again in a moment.";
@@ -163,8 +168,9 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     })
 }
 
-/// If a request continues a series of polls, returns a text that identifies the series and what it selects.
-fn continued_series(parts: &Parts) -> Option<String> {
+/// If the request is a long poll that follows an earlier one, returns a key made of the id that those polls share and
+/// of what they subscribe to.
+fn poll_series_key(parts: &Parts) -> Option<String> {
     if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
         return None;
     }
@@ -174,16 +180,19 @@ fn continued_series(parts: &Parts) -> Option<String> {
     Some(format!("{} {selection:?}", token.series))
 }
 
-/// Why a caller is a guest for now, if a later request with the same cookies may identify them.
+/// If the caller is treated as anonymous only because their cookies can't be checked right now, returns whether the
+/// check failed or was skipped.
 pub(super) fn missing_check(caller: &Caller, parts: &Parts) -> Option<MissingCheck> {
     if !matches!(caller, Caller::Unidentified(_, problem) if problem.error_code() == ErrorCode::NotReady) {
         return None;
     }
-    let skipped_for = parts.extensions.get::<Arc<SessionContext>>().and_then(|context| context.skipped_for.get());
-    Some(skipped_for.map_or(MissingCheck::Failed, |&retry_after| MissingCheck::Skipped { retry_after }))
+    let auth_retry_delay =
+        parts.extensions.get::<Arc<SessionContext>>().and_then(|context| context.auth_retry_delay.get());
+    Some(auth_retry_delay.map_or(MissingCheck::Failed, |&retry_after| MissingCheck::Skipped { retry_after }))
 }
 
-/// A full node doesn't call the application for a stream that it would reject anyway.
+/// Reserves a stream connection before the forward-auth call, so that a full node doesn't call the application for a
+/// stream that it would reject anyway.
 fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphorePermit>, Problem> {
     let Some((connection, remote)) =
         parts.extensions.get::<ConnectionAdmission>().zip(parts.extensions.get::<Remote>())

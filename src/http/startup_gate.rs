@@ -27,7 +27,7 @@ pub struct StartupGate {
     origins: Arc<[origin::Origin]>,
     api: Arc<OnceLock<Api>>,
     /// The routes that both the port for clients and the port for monitors serve during the start.
-    pub(super) early_routes: Router,
+    pub(super) startup_probe_routes: Router,
 }
 
 impl StartupGate {
@@ -37,20 +37,21 @@ impl StartupGate {
         Self::for_node(options, false)
     }
 
-    /// An ephemeral node has an empty `/metrics` while it waits to join, since a failed scrape would raise an alert.
+    /// Creates a closed gate. An ephemeral node also serves an empty `/metrics` while it waits to join, since a failed
+    /// scrape would raise an alert.
     pub(crate) fn for_node(options: &Options, is_ephemeral: bool) -> Self {
-        let mut early_routes = Router::new().route("/livez", get(health::live));
+        let mut startup_probe_routes = Router::new().route("/livez", get(health::live));
         if is_ephemeral {
-            early_routes =
-                early_routes.route("/metrics", get(async || metrics_page::encode_page(&Registry::default())));
+            startup_probe_routes =
+                startup_probe_routes.route("/metrics", get(async || metrics_page::encode_page(&Registry::default())));
         }
-        let starting = early_routes.clone().fallback(not_ready).layer(origin::cors(options));
+        let starting = startup_probe_routes.clone().fallback(not_ready).layer(origin::cors(options));
         Self {
             starting,
             classifier: Classifier::for_streams(),
             origins: options.cors_origins.as_slice().into(),
             api: Arc::default(),
-            early_routes,
+            startup_probe_routes,
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 
-use super::refusal::Attribution;
+use super::refusal::RefusalAttribution;
 use super::request_kind::RequestKind;
 use super::{App, ErrorCode, Problem};
 use crate::auth::{Credential, Principal, Rights, TokenError, TokenVerifier};
@@ -40,7 +40,7 @@ pub(super) async fn credential(
     let found = app.node.ticket(id).await.ok_or_else(retry_later)?;
     let is_expired = found.as_ref().is_some_and(|(_, expires_at)| *expires_at <= Timestamp::now());
     let subject = found.as_ref().and_then(|(ticket, _)| ticket.bearer.subject.as_deref());
-    Attribution::set(parts, subject, is_expired.then_some(RefusalReason::Expired));
+    RefusalAttribution::set(parts, subject, is_expired.then_some(RefusalReason::Expired));
     let (ticket, expires_at) = match found {
         Some(found) if !is_expired => found,
         Some(_) | None => return Err(refuse("There is no such ticket, or it has expired")),

@@ -21,23 +21,25 @@ use crate::http::access::Caller;
 use crate::http::retry_later::STREAM_HEADERS;
 use crate::node::{Node, StreamAuth};
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a sample is shared with other consoles.
-const MAX_AGE: Duration = Duration::from_millis(500);
+/// How long a status sample is cached, so that all open consoles can share it.
+const SAMPLE_CACHE_TTL: Duration = Duration::from_millis(500);
 
-/// The most topics in a sample, which has the first ones by name. The page requests others by prefix.
+/// The maximum number of topics in a status sample, which lists the first ones by name. The console fetches others by
+/// prefix.
 const TOPICS_MAX: usize = 200;
 
-/// How much history each sample after the first contains. The samples overlap, so a page that misses a few has no gap.
-const RECENT: Duration = Duration::from_secs(15);
+/// How much load history is included in each status sample after the first. Samples overlap, so a console that misses a
+/// few loses no data.
+const HISTORY_PER_SAMPLE: Duration = Duration::from_secs(15);
 
-/// Takes the samples that all open consoles share.
+/// Samples the cluster's status and load, and caches the result for all open consoles.
 #[derive(Clone, Debug)]
 pub(super) struct Sampler {
     started: Instant,
     /// The newest sample as an event, and when it was taken.
-    newest: Arc<Mutex<Option<(Instant, Bytes)>>>,
+    newest_sample: Arc<Mutex<Option<(Instant, Bytes)>>>,
 }
 
 impl History {
@@ -52,7 +54,7 @@ impl History {
 
 impl Sampler {
     pub(super) fn new() -> Self {
-        Self { started: Instant::now(), newest: Arc::default() }
+        Self { started: Instant::now(), newest_sample: Arc::default() }
     }
 
     /// Sends samples until the server stops or the caller's token expires or is revoked.
@@ -60,8 +62,8 @@ impl Sampler {
     /// The first sample has the whole history, because a separate request for it might reach another node behind a load
     /// balancer.
     pub(super) fn open(self, app: Arc<App>, caller: &Caller) -> Response {
-        let first = event(&Sample::take(&app, self.time_ms(), Timestamp::default()));
-        let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
+        let first = to_sse_event(&Sample::take(&app, self.time_ms(), Timestamp::default()));
+        let mut ticks = interval_at(Instant::now() + SAMPLE_INTERVAL, SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         let events =
@@ -74,21 +76,21 @@ impl Sampler {
                 if auth.as_ref().is_some_and(|auth| is_expired_or_revoked(auth, &app.node)) {
                     return None;
                 }
-                let event = sampler.newest(&app);
+                let event = sampler.newest_sample(&app);
                 Some((Ok::<_, Infallible>(event), (sampler, app, auth, ticks)))
             });
         (STREAM_HEADERS, Body::from_stream(stream::iter([Ok(first)]).chain(events))).into_response()
     }
 
-    /// The newest sample, or a new one if that is too old.
-    fn newest(&self, app: &App) -> Bytes {
-        let newest = || self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, event)) = newest().as_ref().filter(|(at, _)| at.elapsed() < MAX_AGE) {
+    /// Returns the cached status sample as an SSE event, after refreshing it if it is too old.
+    fn newest_sample(&self, app: &App) -> Bytes {
+        let newest_sample = || self.newest_sample.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, event)) = newest_sample().as_ref().filter(|(at, _)| at.elapsed() < SAMPLE_CACHE_TTL) {
             return event.clone();
         }
 
-        let event = event(&Sample::take(app, self.time_ms(), Timestamp::now().minus(RECENT)));
-        *newest() = Some((Instant::now(), event.clone()));
+        let event = to_sse_event(&Sample::take(app, self.time_ms(), Timestamp::now().minus(HISTORY_PER_SAMPLE)));
+        *newest_sample() = Some((Instant::now(), event.clone()));
         event
     }
 
@@ -116,7 +118,7 @@ impl Sample {
     }
 }
 
-fn event(sample: &Sample) -> Bytes {
+fn to_sse_event(sample: &Sample) -> Bytes {
     let data = serde_json::to_string(sample).expect("serialization can't fail: all map keys are strings");
     format!("data: {data}\n\n").into()
 }

@@ -57,7 +57,7 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
 async fn home(headers: HeaderMap) -> Result<Response, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let response = if accept.contains("text/html") {
-        html(HOME.read()?.into_owned(), std::iter::empty())
+        html_response(HOME.read()?.into_owned(), std::iter::empty())
     } else {
         Redirect::to("console").into_response()
     };
@@ -76,12 +76,12 @@ async fn page(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, Problem
     // the user enters must not be sent to them.
     let is_open = app.options.auth.is_none();
     let nodes = is_open.then(|| app.node.cluster().nodes.into_iter().map(|node| node.client_url));
-    Ok(html(text, nodes.into_iter().flatten()))
+    Ok(html_response(text, nodes.into_iter().flatten()))
 }
 
 /// Responds with a page whose content security policy allows connections to these nodes.
-fn html(text: String, nodes: impl Iterator<Item = String>) -> Response {
-    let policy = (CONTENT_SECURITY_POLICY, policy(nodes));
+fn html_response(text: String, nodes: impl Iterator<Item = String>) -> Response {
+    let policy = (CONTENT_SECURITY_POLICY, content_security_policy(nodes));
     (HEADERS, [policy], [(CONTENT_TYPE, "text/html; charset=utf-8")], text).into_response()
 }
 
@@ -95,12 +95,12 @@ async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
 
 /// The Content Security Policy. The page may load its own files, and connect to this node and, in case it fails, to the
 /// others. It can't be framed, and text can't become code or markup.
-fn policy(nodes: impl Iterator<Item = String>) -> HeaderValue {
+fn content_security_policy(nodes: impl Iterator<Item = String>) -> HeaderValue {
     let mut policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'; \
          connect-src 'self'"
         .to_owned();
-    for node in nodes.filter(|node| is_source(node)) {
+    for node in nodes.filter(|node| is_valid_csp_source(node)) {
         policy.push(' ');
         policy.push_str(&node);
     }
@@ -108,7 +108,7 @@ fn policy(nodes: impl Iterator<Item = String>) -> HeaderValue {
 }
 
 /// Whether a URL, as a CSP source, allows exactly this origin.
-fn is_source(url: &str) -> bool {
+fn is_valid_csp_source(url: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b":/.-_".contains(&byte);
     url.bytes().all(is_plain) && Origin::parse(url).is_ok_and(|origin| origin.to_string() != "null")
 }
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_policy_allows_the_nodes_and_nothing_else() {
         let named = |url: &str| {
-            let policy = policy([url.to_owned()].into_iter());
+            let policy = content_security_policy([url.to_owned()].into_iter());
             policy.to_str().expect("ASCII").ends_with(&format!("connect-src 'self' {url}"))
         };
         for url in ["http://127.0.0.1:7375", "https://node-1.example.com"] {

@@ -1,7 +1,7 @@
-//! The fragments that streams have recently compressed.
+//! A cache of compressed chunks (fragments), so that streams that send the same text compress it only once.
 //!
-//! A fragment is found by its dictionary and its text, and both are compared in full. So a stream can't get a fragment that refers to
-//! anything but what it has sent, whatever the broker has batched, merged or replayed.
+//! A lookup compares both the text and its deflate dictionary in full. A stream therefore never gets a fragment that
+//! refers back to bytes that it hasn't sent.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -11,15 +11,16 @@ use flate2::{Compress, Compression, FlushCompress};
 
 use crate::broker::Chunk;
 
-/// The size limit of the cache. If a stream's last fragment was evicted, its next fragment has no dictionary.
-const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The size limit of the cache. An eviction only worsens compression: the evicted text can't be the dictionary for a
+/// stream's next chunk.
+const CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// A dictionary is as long as the previous text, within these bounds. The upper bound is the window of deflate. The lower
-/// bound includes earlier small messages, so streams share a fragment only once they have all sent those messages.
+/// Bounds on the deflate dictionary, which is otherwise as long as the stream's previous chunk. The maximum is
+/// deflate's window. The minimum lets small messages refer back to several earlier ones.
 const DICTIONARY_BYTES_MIN: usize = 4 * 1024;
 const DICTIONARY_BYTES_MAX: usize = 32 * 1024;
 
-/// Fragments depend on nothing but their bytes, so a process needs only one cache.
+/// The process-wide cache of compressed fragments. All nodes in a process can share it, since it is keyed by content.
 static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
 
 thread_local! {
@@ -31,37 +32,41 @@ thread_local! {
 pub(super) struct Fragment {
     pub(super) deflated: Chunk,
     /// The uncompressed dictionary, followed by the text.
-    plain: Vec<u8>,
+    uncompressed: Vec<u8>,
     text_bytes: usize,
     /// The checksum of [`Self::next_dictionary`].
-    next_checksum: u32,
+    next_dictionary_checksum: u32,
 }
 
 /// The checksums of a dictionary and a text, and the size of the text.
-type Key = (u32, u32, usize);
+type CacheKey = (u32, u32, usize);
 
 #[derive(Default)]
 struct Cache {
-    fragments: HashMap<Key, Arc<Fragment>>,
-    oldest_first: VecDeque<Key>,
+    fragments: HashMap<CacheKey, Arc<Fragment>>,
+    oldest_first: VecDeque<CacheKey>,
     bytes: usize,
 }
 
-/// Returns the fragment for a text, and how many bytes had to be compressed for it. With `before`, the result must be sent
-/// directly after that fragment. Without it, the result has no dictionary.
+/// Returns `text` in compressed form, and the number of bytes that had to be compressed (0 on a cache hit). `before`
+/// supplies the dictionary, so the result must be sent directly after that fragment.
 pub(super) fn get(before: Option<&Fragment>, text: &[u8]) -> (Arc<Fragment>, usize) {
     let dictionary = before.map_or(&[][..], Fragment::next_dictionary);
-    let key = (before.map_or(0, |fragment| fragment.next_checksum), crc32fast::hash(text), text.len());
+    let key = (before.map_or(0, |fragment| fragment.next_dictionary_checksum), crc32fast::hash(text), text.len());
     let known = lock().fragments.get(&key).cloned();
-    if let Some(fragment) = known.filter(|fragment| fragment.parts() == (dictionary, text)) {
+    if let Some(fragment) = known.filter(|fragment| fragment.dictionary_and_text() == (dictionary, text)) {
         return (fragment, 0);
     }
 
     let fragment = Arc::new(Fragment::new(dictionary, text));
     let mut cache = lock();
     // If another thread has cached the same fragment meanwhile, that copy stays, since its streams refer to it.
-    let fragment =
-        cache.fragments.get(&key).filter(|known| known.parts() == (dictionary, text)).cloned().unwrap_or(fragment);
+    let fragment = cache
+        .fragments
+        .get(&key)
+        .filter(|known| known.dictionary_and_text() == (dictionary, text))
+        .cloned()
+        .unwrap_or(fragment);
     cache.insert(key, &fragment);
     (fragment, text.len())
 }
@@ -71,14 +76,14 @@ fn lock() -> MutexGuard<'static, Cache> {
 }
 
 impl Cache {
-    fn insert(&mut self, key: Key, fragment: &Arc<Fragment>) {
+    fn insert(&mut self, key: CacheKey, fragment: &Arc<Fragment>) {
         self.bytes += fragment.memory_bytes();
         match self.fragments.insert(key, Arc::clone(fragment)) {
             Some(replaced) => self.bytes -= replaced.memory_bytes(),
             None => self.oldest_first.push_back(key),
         }
 
-        while self.bytes > BYTES_MAX
+        while self.bytes > CACHE_BYTES_MAX
             && let Some(oldest) = self.oldest_first.pop_front().and_then(|key| self.fragments.remove(&key))
         {
             self.bytes -= oldest.memory_bytes();
@@ -89,32 +94,37 @@ impl Cache {
 impl Fragment {
     fn new(dictionary: &[u8], text: &[u8]) -> Self {
         let deflated = COMPRESSOR.with_borrow_mut(|compressor| deflate(compressor, dictionary, text));
-        let plain = [dictionary, text].concat();
-        let fragment = Self { deflated: deflated.as_slice().into(), plain, text_bytes: text.len(), next_checksum: 0 };
-        Self { next_checksum: crc32fast::hash(fragment.next_dictionary()), ..fragment }
+        let uncompressed = [dictionary, text].concat();
+        let fragment = Self {
+            deflated: deflated.as_slice().into(),
+            uncompressed,
+            text_bytes: text.len(),
+            next_dictionary_checksum: 0,
+        };
+        Self { next_dictionary_checksum: crc32fast::hash(fragment.next_dictionary()), ..fragment }
     }
 
     /// Returns the dictionary and the text.
-    fn parts(&self) -> (&[u8], &[u8]) {
-        self.plain.split_at(self.plain.len() - self.text_bytes)
+    fn dictionary_and_text(&self) -> (&[u8], &[u8]) {
+        self.uncompressed.split_at(self.uncompressed.len() - self.text_bytes)
     }
 
     /// The dictionary for the following fragment: the last bytes that a stream has sent, up to the end of this fragment.
     fn next_dictionary(&self) -> &[u8] {
         let bytes = self.text_bytes.clamp(DICTIONARY_BYTES_MIN, DICTIONARY_BYTES_MAX);
-        self.plain.split_at(self.plain.len().saturating_sub(bytes)).1
+        self.uncompressed.split_at(self.uncompressed.len().saturating_sub(bytes)).1
     }
 
     fn memory_bytes(&self) -> usize {
-        self.plain.len() + self.deflated.http_chunk().len() + size_of::<Self>() + 2 * size_of::<Key>()
+        self.uncompressed.len() + self.deflated.http_chunk().len() + size_of::<Self>() + 2 * size_of::<CacheKey>()
     }
 }
 
 fn deflate(compressor: &mut Compress, dictionary: &[u8], text: &[u8]) -> Vec<u8> {
-    const USAGE: &str = "a compressor that was reset takes any bytes";
+    const CANNOT_FAIL_REASON: &str = "a compressor that was reset takes any bytes";
     compressor.reset();
     if !dictionary.is_empty() {
-        compressor.set_dictionary(dictionary).expect(USAGE);
+        compressor.set_dictionary(dictionary).expect(CANNOT_FAIL_REASON);
     }
 
     let mut deflated = Vec::new();
@@ -123,7 +133,7 @@ fn deflate(compressor: &mut Compress, dictionary: &[u8], text: &[u8]) -> Vec<u8>
     while deflated.len() == deflated.capacity() || !rest.is_empty() {
         deflated.reserve(rest.len() + 64);
         let before = compressor.total_in();
-        compressor.compress_vec(rest, &mut deflated, FlushCompress::Sync).expect(USAGE);
+        compressor.compress_vec(rest, &mut deflated, FlushCompress::Sync).expect(CANNOT_FAIL_REASON);
         rest = rest.split_at(usize::try_from(compressor.total_in() - before).expect("part of a slice")).1;
     }
     deflated

@@ -38,21 +38,22 @@ use crate::node::{Node, Payer};
 pub(super) const HEADERS: [(HeaderName, &str); 2] = [(CONTENT_ENCODING, "gzip"), (VARY, "accept-encoding")];
 
 /// The gzip header: the method is deflate, and there is no file name, time or operating system.
-const MEMBER_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// An empty stored block. Go's decoder holds back the preceding text until it gets one.
+/// An empty uncompressed deflate block, which acts as a flush. Go's decoder doesn't output the preceding text until it
+/// gets one.
 const SYNC_FLUSH: [u8; 5] = [0, 0, 0, 0xff, 0xff];
 
 /// An empty block that is marked as the last one.
 const LAST_BLOCK: [u8; 2] = [3, 0];
 
 /// The smallest event that is compressed individually. A smaller event would hardly shrink.
-const EVENT_BYTES_MIN: usize = 1024;
+const COMPRESSIBLE_EVENT_BYTES_MIN: usize = 1024;
 
 /// The approximate number of bytes that are compressed in a microsecond.
-pub(super) const BYTES_PER_MICRO: usize = 32;
+pub(super) const COMPRESSED_BYTES_PER_MICROSECOND: usize = 32;
 
-const STEP_BYTES: usize = 1_000 * BYTES_PER_MICRO;
+const BODY_SLICE_BYTES: usize = 1_000 * COMPRESSED_BYTES_PER_MICROSECOND;
 
 /// Takes the parameter `compress`, and returns whether it asks for gzip.
 pub(super) fn is_requested(parameters: &mut Parameters) -> Result<bool, Problem> {
@@ -92,44 +93,44 @@ pub(super) fn may_share_dictionary(topic: &TopicName) -> bool {
     !topic.is_inbox()
 }
 
-/// Compresses a whole body in steps, which are charged to its client. Only one step of any body runs at a time, so a publish
-/// waits for at most one step.
+/// Compresses a whole response body in slices, and charges the CPU time to `payer`. Only one slice is compressed at a
+/// time in the whole process, so that compression delays a publish by at most one slice.
 pub(super) async fn compress(body: &[u8], node: &Node, payer: Payer) -> Vec<u8> {
-    const IN_MEMORY: &str = "writing to memory doesn't fail";
-    static STEP_PERMIT: Semaphore = Semaphore::const_new(1);
+    const CANNOT_FAIL_REASON: &str = "writing to memory doesn't fail";
+    static COMPRESSION_PERMIT: Semaphore = Semaphore::const_new(1);
 
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    for step in body.chunks(STEP_BYTES) {
-        let permit = STEP_PERMIT.acquire().await;
+    for slice in body.chunks(BODY_SLICE_BYTES) {
+        let permit = COMPRESSION_PERMIT.acquire().await;
         yield_now().await;
-        encoder.write_all(step).expect(IN_MEMORY);
+        encoder.write_all(slice).expect(CANNOT_FAIL_REASON);
         drop(permit);
-        node.pace(payer, step.len() / BYTES_PER_MICRO).await;
+        node.pace(payer, slice.len() / COMPRESSED_BYTES_PER_MICROSECOND).await;
     }
-    encoder.finish().expect(IN_MEMORY)
+    encoder.finish().expect(CANNOT_FAIL_REASON)
 }
 
 /// Compresses the chunks of one stream. As a [`Sink`], it also compresses the chunks that the broker writes directly.
 #[derive(Default)]
 pub(super) struct Encoder {
-    sent: Mutex<Sent>,
+    sent: Mutex<GzipState>,
     connection: OnceLock<Arc<dyn Sink>>,
 }
 
 /// The state of the gzip member that the client has received so far.
 #[derive(Clone, Default)]
-struct Sent {
-    stage: Stage,
+struct GzipState {
+    stage: FramingSent,
     checksum: Hasher,
     /// The uncompressed size modulo 2^32, as the trailer requires.
     bytes: u32,
-    /// The last fragment and its topic, if nothing has followed it. The reference is weak, so that the cache can free the
-    /// fragment.
-    last: Option<(TopicName, Weak<Fragment>)>,
+    /// The most recently sent compressed chunk and its topic, for use as the next chunk's dictionary. The reference is
+    /// weak, so that the cache can free the chunk.
+    last_fragment: Option<(TopicName, Weak<Fragment>)>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Stage {
+enum FramingSent {
     #[default]
     Nothing,
     Header,
@@ -140,7 +141,7 @@ enum Stage {
 pub(super) struct Encoded {
     pub(super) chunk: Chunk,
     /// The number of bytes that had to be compressed because they weren't in the cache.
-    pub(super) fresh_bytes: usize,
+    pub(super) cache_miss_bytes: usize,
 }
 
 impl Encoder {
@@ -152,16 +153,16 @@ impl Encoder {
     /// Returns the final block and the gzip trailer.
     pub(super) fn finish(&self) -> Chunk {
         let mut sent = self.lock();
-        let mut out = sent.begin();
+        let mut out = sent.new_chunk_buffer();
         out.push(&LAST_BLOCK);
         out.push(&sent.checksum.clone().finalize().to_le_bytes());
         out.push(&sent.bytes.to_le_bytes());
-        sent.stage = Stage::Trailer;
+        sent.stage = FramingSent::Trailer;
         out.freeze()
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.lock().stage == Stage::Trailer
+        self.lock().stage == FramingSent::Trailer
     }
 
     /// Returns a sink that compresses chunks and passes them to `connection`. Every call must pass the same connection.
@@ -170,7 +171,7 @@ impl Encoder {
         self.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Sent> {
+    fn lock(&self) -> MutexGuard<'_, GzipState> {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -179,7 +180,7 @@ impl Sink for Encoder {
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool {
         let mut sent = self.lock();
 
-        // The state changes only if the connection accepts the chunk.
+        // Encode with a copy of the gzip state, because the state must not advance if the connection rejects the chunk.
         let mut after = sent.clone();
         let encoded = after.encode(chunk).chunk;
         let is_sent = self.connection.get().is_some_and(|connection| connection.try_send(&encoded, position, now));
@@ -196,49 +197,50 @@ impl std::fmt::Debug for Encoder {
     }
 }
 
-impl Sent {
+impl GzipState {
     fn encode(&mut self, chunk: &Chunk) -> Encoded {
         let text = chunk.as_ref();
-        let last = self.last.take();
+        let last_fragment = self.last_fragment.take();
         self.checksum.update(text);
         self.bytes = self.bytes.wrapping_add(u32::try_from(text.len()).expect("a chunk is far smaller than 4 GiB"));
 
-        let Some(topic) = chunk.topic().filter(|topic| may_share_dictionary(topic) && self.stage == Stage::Header)
+        let Some(topic) =
+            chunk.topic().filter(|topic| may_share_dictionary(topic) && self.stage == FramingSent::Header)
         else {
             return self.encode_each_event(text);
         };
 
         // The previous fragment is the dictionary if it has the same topic and is still in memory.
-        let before = last.filter(|(before, _)| before == topic).and_then(|(_, fragment)| fragment.upgrade());
-        let (fragment, fresh_bytes) = fragments::get(before.as_deref(), text);
-        self.last = Some((topic.clone(), Arc::downgrade(&fragment)));
-        Encoded { chunk: fragment.deflated.clone(), fresh_bytes }
+        let before = last_fragment.filter(|(before, _)| before == topic).and_then(|(_, fragment)| fragment.upgrade());
+        let (fragment, cache_miss_bytes) = fragments::get(before.as_deref(), text);
+        self.last_fragment = Some((topic.clone(), Arc::downgrade(&fragment)));
+        Encoded { chunk: fragment.deflated.clone(), cache_miss_bytes }
     }
 
     fn encode_each_event(&mut self, mut text: &[u8]) -> Encoded {
-        let mut out = self.begin();
-        let mut fresh_bytes = 0;
+        let mut out = self.new_chunk_buffer();
+        let mut cache_miss_bytes = 0;
         while let Some((small, large, rest)) = split_at_large_event(text) {
-            store(small, &mut out);
+            append_uncompressed_blocks(small, &mut out);
             let (fragment, fresh) = fragments::get(None, large);
             out.push(fragment.deflated.as_ref());
-            fresh_bytes += fresh;
+            cache_miss_bytes += fresh;
             text = rest;
         }
 
         if !text.is_empty() {
-            store(text, &mut out);
+            append_uncompressed_blocks(text, &mut out);
             out.push(&SYNC_FLUSH);
         }
-        Encoded { chunk: out.freeze(), fresh_bytes }
+        Encoded { chunk: out.freeze(), cache_miss_bytes }
     }
 
     /// Returns a buffer for the next chunk. The first buffer starts with the gzip header.
-    fn begin(&mut self) -> ChunkBuffer {
+    fn new_chunk_buffer(&mut self) -> ChunkBuffer {
         let mut out = ChunkBuffer::default();
-        if self.stage == Stage::Nothing {
-            out.push(&MEMBER_HEADER);
-            self.stage = Stage::Header;
+        if self.stage == FramingSent::Nothing {
+            out.push(&GZIP_HEADER);
+            self.stage = FramingSent::Header;
         }
         out
     }
@@ -248,10 +250,10 @@ impl Sent {
 /// with its only blank line.
 fn split_at_large_event(text: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut start = 0;
-    while text.len() - start >= EVENT_BYTES_MIN {
+    while text.len() - start >= COMPRESSIBLE_EVENT_BYTES_MIN {
         let (small, rest) = text.split_at(start);
         let bytes = memchr::memmem::find(rest, b"\n\n").map_or(rest.len(), |blank| blank + 2);
-        if bytes >= EVENT_BYTES_MIN {
+        if bytes >= COMPRESSIBLE_EVENT_BYTES_MIN {
             let (large, rest) = rest.split_at(bytes);
             return Some((small, large, rest));
         }
@@ -261,7 +263,7 @@ fn split_at_large_event(text: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 }
 
 /// Appends text as it is, in stored blocks (RFC 1951, section 3.2.4).
-fn store(text: &[u8], out: &mut ChunkBuffer) {
+fn append_uncompressed_blocks(text: &[u8], out: &mut ChunkBuffer) {
     for block in text.chunks(u16::MAX.into()) {
         let len = u16::try_from(block.len()).expect("cut to fit");
         for part in [&[0][..], &len.to_le_bytes(), &(!len).to_le_bytes(), block] {

@@ -89,10 +89,10 @@ fn streams_share_fragments_once_they_have_the_same_dictionary() {
     let message = |number: u64| chunk(Some("shared"), &event(1_000 + number, 1_000));
     let mut fresh = Vec::new();
     for number in 0..12 {
-        assert_ne!(early.encode(&message(number)).fresh_bytes, 0);
-        assert_eq!(also_early.encode(&message(number)).fresh_bytes, 0);
+        assert_ne!(early.encode(&message(number)).cache_miss_bytes, 0);
+        assert_eq!(also_early.encode(&message(number)).cache_miss_bytes, 0);
         if number >= 3 {
-            fresh.push(late.encode(&message(number)).fresh_bytes > 0);
+            fresh.push(late.encode(&message(number)).cache_miss_bytes > 0);
         }
     }
     assert_eq!(fresh, [true, true, true, true, true, false, false, false, false]);

@@ -14,14 +14,14 @@ use crate::auth::{Grants, HubTokenError, TokenError, TokenVerifier};
 use crate::diagnosis::RefusalReason;
 use crate::domain::Timestamp;
 use crate::http::access::check_revocation;
-use crate::http::refusal::Attribution;
+use crate::http::refusal::RefusalAttribution;
 use crate::http::request_kind::RequestKind;
 use crate::http::{App, ErrorCode, Problem, credentials, echo, origin};
 use crate::mercure::{HubUrl, PATH};
 
 /// How long a stream with an expired cookie is told to retry, since another page or request may renew it. Then it gets 401, which
 /// closes an `EventSource`: pages written for the reference hub renew their cookie when that happens.
-const RENEWAL_WINDOW: Duration = Duration::from_secs(60);
+const COOKIE_RENEWAL_WINDOW: Duration = Duration::from_secs(60);
 
 /// The hub, and the URL at which a request has reached it.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl FromRequestParts<Arc<App>> for HubContext {
         let host = origin::host(&parts.uri, &parts.headers).unwrap_or("localhost");
         let urls = &hub.policy.urls;
         let url = urls.iter().find(|url| url.is_at(host)).or(urls.first()).cloned().or_else(|| {
-            // Responses repeat this URL.
+            // The hub's URL is built from `Host` and echoed in responses, so an oversized host is rejected.
             if host.len() > echo::ORIGIN_BYTES_MAX {
                 return None;
             }
@@ -65,7 +65,7 @@ impl HubContext {
             verifier.verify_for_hub(token, &self.hub.policy, &self.url, now).inspect_err(|error| {
                 if error.is_for_this_hub() {
                     let reason = matches!(error, HubTokenError::Expired { .. }).then_some(RefusalReason::Expired);
-                    Attribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
+                    RefusalAttribution::set(parts, verifier.signed_subject(token).as_deref(), reason);
                 }
             })
         };
@@ -75,7 +75,7 @@ impl HubContext {
             let grants = verified.map_err(|error| {
                 app.metrics.token_refused(error.reason());
                 let is_temporary = match error {
-                    HubTokenError::Expired { at } => is_cookie && now < at.plus(RENEWAL_WINDOW),
+                    HubTokenError::Expired { at } => is_cookie && now < at.plus(COOKIE_RENEWAL_WINDOW),
                     _ => error == HubTokenError::Token(TokenError::NewKey),
                 };
                 if is_temporary && kind.is_stream() { Problem::retry_later(kind) } else { error.into() }
@@ -113,7 +113,7 @@ impl HubContext {
         accept(verified, true)
     }
 
-    /// As [`Self::grants`], for requests that need a token.
+    /// Returns the rights in the request's token, and fails if the request has no token.
     pub(super) fn required_grants(
         &self,
         app: &App,

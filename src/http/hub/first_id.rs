@@ -11,19 +11,20 @@ use crate::domain::Cursor;
 use crate::mercure::event_id;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FirstId {
-    /// A `repl.ready` event, which `onmessage` doesn't receive. This form suits every `EventSource`, including the packages
-    /// `eventsource` and `event-source-polyfill`. They send `Pragma`, which Fetch adds for the cache mode that HTML prescribes.
+pub(super) enum InitialEventIdFormat {
+    /// Sends the id in a `repl.ready` event, which `onmessage` doesn't receive. This suits every `EventSource`,
+    /// including polyfills. Such clients are recognized by their `Pragma` header.
     Event,
     /// An `id` line without a blank line after it. This form suits other users of `fetch`, such as
     /// `@microsoft/fetch-event-source`, which applies the id at once. Libraries that set `Cache-Control` themselves (Symfony's,
     /// `httpx-sse` and `r3labs/sse`) also get it: they ignore the line, but would turn a block into an empty event.
     Line,
-    /// A block without data, which by the standard sets the id and is no event.
+    /// Sends an `id` line and a blank line. According to the SSE standard, this sets the last event id without firing
+    /// an event.
     Block,
 }
 
-impl FirstId {
+impl InitialEventIdFormat {
     pub(super) fn for_request(headers: &HeaderMap) -> Self {
         let begins =
             |name, text: &str| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(text.as_bytes()));

@@ -17,25 +17,27 @@ use crate::mercure::Update;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// This is higher than the limit for ordinary messages, since applications send HTML fragments.
+/// The size limit for a Mercure publish. It is higher than for ordinary messages, since applications send HTML
+/// fragments.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// As JSON, a control character takes six bytes. Only a body with unescaped control characters can exceed this limit.
+/// The size limit for an update after it is encoded as JSON for storage. Only raw control characters, which grow to six
+/// bytes each, can make a body exceed it.
 const STORED_BYTES_MAX: usize = 3 * BODY_BYTES_MAX;
 
 pub(super) async fn publish(State(app): State<Arc<App>>, context: HubContext, request: Request) -> Response {
-    context.respond(store(&app, &context, request).await)
+    context.respond(store_update(&app, &context, request).await)
 }
 
-async fn store(app: &App, context: &HubContext, request: Request) -> Result<Response, Problem> {
+async fn store_update(app: &App, context: &HubContext, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
     let authenticate = || context.required_grants(app, &context.hub.publishers, &parts);
     let grants = authenticate()?;
-    let requester = Requester::of_hub(&parts, Some(&grants));
+    let requester = Requester::for_mercure_client(&parts, Some(&grants));
     if grants.is_publisher()
         && let Some(connection) = &requester.connection
     {
-        connection.recognize_backend(grants.is_service);
+        connection.exempt_backend_from_ip_limits(grants.is_service);
     }
 
     if body::media_type(&parts.headers)? != FORM {

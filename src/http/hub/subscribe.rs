@@ -11,7 +11,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use super::access::HubContext;
-use super::first_id::FirstId;
+use super::first_id::InitialEventIdFormat;
 use crate::auth::Grants;
 use crate::broker::frame;
 use crate::domain::{MemberData, Timestamp, UserId};
@@ -27,9 +27,10 @@ use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
 const TOPICS_MAX: usize = 1_000;
 
 /// Limit on `match` and `match_…` parameters (Mercure 1.x).
-const MATCHES_MAX: usize = 100;
+const MATCH_PARAMETERS_MAX: usize = 100;
 
-/// Limit across all topic selectors of a stream. Updates are matched against them while they are applied.
+/// The maximum number of wildcards in all topic selectors of a stream. It bounds the cost of matching each update
+/// against them.
 const WILDCARDS_MAX: usize = 256;
 
 /// Limit on the memory of a stream's selectors, as estimated before they are compiled.
@@ -42,10 +43,10 @@ const LAST_EVENT_ID_NAMES: [&str; 4] = ["lastEventId", "last_event_id", "lastEve
 type Parameter<'a> = (Cow<'a, str>, Cow<'a, str>);
 
 pub(super) async fn subscribe(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
-    context.respond(open(&app, &context, &parts).await)
+    context.respond(open_stream(&app, &context, &parts).await)
 }
 
-async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
+async fn open_stream(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
     let HubContext { hub, url } = context;
     let grants = if hub.anonymous {
         context.grants(app, &hub.subscribers, parts)?
@@ -54,31 +55,34 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     };
 
     let query: Vec<_> = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).collect();
-    let selectors = selectors(&query, url)?;
-    let subscriptions =
-        if hub.storage_settings.presence { subscriptions(&selectors, grants.as_deref())? } else { Vec::new() };
+    let selectors = parse_selectors(&query, url)?;
+    let subscriptions = if hub.storage_settings.presence {
+        subscriptions_as_members(&selectors, grants.as_deref())?
+    } else {
+        Vec::new()
+    };
     let last_subscription = subscriptions.last().map(|last| last.user.clone());
 
-    let requester = Requester::of_hub(parts, grants.as_deref());
+    let requester = Requester::for_mercure_client(parts, grants.as_deref());
     if requester.is_service
         && let Some(connection) = &requester.connection
     {
-        connection.recognize_backend(true);
+        connection.exempt_backend_from_ip_limits(true);
     }
 
     // The filter combines what the stream subscribes to with what its token may read.
     let filter = StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect());
-    let (start, resumed_after) = start(app, last_event_id(parts, &query), &filter, &requester).await?;
+    let (start, resumed_after) = resolve_start(app, last_event_id(parts, &query), &filter, &requester).await?;
     let auth = grants.as_deref().map(|grants| StreamAuth {
         bearer: grants.identity.clone(),
         expires_at: grants.expires_at.unwrap_or(Timestamp::MAX),
     });
     let control_events = query.iter().any(|(name, value)| name == "repl" && value == "events");
-    let first_id = (start == Start::Now && !control_events).then(|| FirstId::for_request(&parts.headers));
+    let first_id = (start == Start::Now && !control_events).then(|| InitialEventIdFormat::for_request(&parts.headers));
     let request = HubStreamRequest {
         filter,
         start,
-        is_complete: first_id.is_some_and(|form| form != FirstId::Line)
+        is_complete: first_id.is_some_and(|form| form != InitialEventIdFormat::Line)
             || resumed_after.as_ref().is_some_and(|id| id != event_id::EARLIEST),
         subscriptions,
         control_events,
@@ -104,7 +108,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     Ok(response)
 }
 
-fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Problem> {
+fn parse_selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Problem> {
     let mut named = Vec::new();
     for (name, text) in query {
         let syntax = match &**name {
@@ -116,29 +120,32 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
             _ => continue,
         };
         let unknown = || {
-            invalid("Use `match`, `match_exact` or `match_urlpattern`.").with("parameter", echo::truncate_name(name))
+            invalid_query("Use `match`, `match_exact` or `match_urlpattern`.")
+                .with("parameter", echo::truncate_name(name))
         };
         named.push((syntax.ok_or_else(unknown)?, text));
     }
 
     let topics = named.iter().filter(|(syntax, _)| *syntax == Syntax::Template).count();
     if named.is_empty() {
-        return Err(invalid("Specify at least one `topic`, `match` or `match_urlpattern`."));
+        return Err(invalid_query("Specify at least one `topic`, `match` or `match_urlpattern`."));
     }
-    if topics > TOPICS_MAX || named.len() - topics > MATCHES_MAX {
-        return Err(invalid(&format!("Specify at most {TOPICS_MAX} `topic` and {MATCHES_MAX} `match…` parameters.")));
+    if topics > TOPICS_MAX || named.len() - topics > MATCH_PARAMETERS_MAX {
+        return Err(invalid_query(&format!(
+            "Specify at most {TOPICS_MAX} `topic` and {MATCH_PARAMETERS_MAX} `match…` parameters."
+        )));
     }
 
     named.sort_unstable();
     named.dedup();
     if named.iter().map(|(syntax, text)| syntax.wildcards(text)).sum::<usize>() > WILDCARDS_MAX {
-        return Err(invalid(&format!(
+        return Err(invalid_query(&format!(
             "Use at most {WILDCARDS_MAX} variables and wildcards in all selectors together."
         )));
     }
     if named.iter().map(|(syntax, text)| syntax.memory_bytes(text)).sum::<usize>() > SELECTORS_BYTES_MAX {
         let kib = SELECTORS_BYTES_MAX / 1024;
-        return Err(invalid(&format!(
+        return Err(invalid_query(&format!(
             "The selectors of a stream may take {kib} KiB of memory. Use fewer URL patterns."
         )));
     }
@@ -148,8 +155,8 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
 
 /// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic. Data that is too large for a
 /// member is left out, so that the listing never makes a stream fail.
-fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<PresenceUser>, Problem> {
-    static TOO_LARGE: Once = Once::new();
+fn subscriptions_as_members(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<PresenceUser>, Problem> {
+    static TOO_LARGE_WARNING: Once = Once::new();
 
     let subscriber = Uuid::new_v4().urn().to_string();
     let mut members = Vec::new();
@@ -158,7 +165,7 @@ fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<
         let listed = ActiveSubscription::new(&subscriber, selector, payload.cloned()).into_member_data();
         if !matches!(listed, Some((_, true))) {
             let max = MemberData::LEN_BYTES_MAX;
-            TOO_LARGE
+            TOO_LARGE_WARNING
                 .call_once(|| warn!("a listed subscription has at most {max} bytes: leaving out what doesn't fit"));
         }
         if let Some((data, _)) = listed {
@@ -175,7 +182,7 @@ fn last_event_id<'a>(parts: &'a Parts, query: &[Parameter<'a>]) -> Option<Cow<'a
 }
 
 /// Where a stream starts, and the id to report back: the client's own, or `earliest` if updates may be missing.
-async fn start(
+async fn resolve_start(
     app: &App,
     id: Option<Cow<'_, str>>,
     filter: &StreamFilter,
@@ -188,6 +195,6 @@ async fn start(
     Ok((resumption.start, HeaderValue::from_str(after).ok()))
 }
 
-fn invalid(detail: &str) -> Problem {
+fn invalid_query(detail: &str) -> Problem {
     Problem::of(ErrorCode::InvalidQuery, detail)
 }

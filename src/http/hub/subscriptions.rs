@@ -15,14 +15,15 @@ use crate::http::{App, ErrorCode, Problem, echo};
 use crate::mercure::{ActiveSubscription, PATH, ProtocolVersion, SubscriptionsPath, Topic, event_id};
 use crate::task;
 
-/// A document repeats its id. This limit is enough for the longest selector with every byte percent-encoded.
+/// The size limit for the requested path, which the response echoes as its `id`. It fits the longest topic selector
+/// with every byte percent-encoded.
 const ID_BYTES_MAX: usize = 13 * 1024;
 
 pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
-    context.respond(document(&app, &context, &parts).await)
+    context.respond(subscriptions_response(&app, &context, &parts).await)
 }
 
-async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
+async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) -> Result<Response, Problem> {
     // Subscriptions are kept as presence members of the hub's internal topic.
     if !context.hub.storage_settings.presence {
         return Err(Problem::of(
@@ -42,7 +43,7 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
         return Err(Problem::of(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
     }
 
-    let payer = Requester::of_hub(parts, Some(&grants)).payer();
+    let payer = Requester::for_mercure_client(parts, Some(&grants)).payer();
     let (members, cursor) = app.node.hub_subscriptions(&path, payer, app.write_deadline()).await?;
     let last_event_id = event_id::format(cursor);
     let etag = format!("\"{last_event_id}\"");

@@ -34,7 +34,8 @@ impl DailyQuota {
 
     pub(in crate::http) fn give_back(&self, user: &RateLimitKey, amount: usize) {
         if let Some(buckets) = &self.0 {
-            // `forgive` refunds only the part of a charge that exceeds the burst, so the burst is added to the charge.
+            // The bucket refunds only the part of a charge that exceeds its burst size. Overstating the charge by the
+            // burst size makes it refund all of `amount`.
             buckets.forgive(user, buckets.burst() + amount, amount);
         }
     }

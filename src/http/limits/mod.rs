@@ -19,7 +19,7 @@ pub(crate) use self::proxies::{Proxies, is_forwarded};
 pub(crate) use self::refusals::{Limit, RecentRefusals, Refusals};
 pub(super) use crate::token_buckets::TokenBuckets;
 
-/// Seconds' worth of messages that may be published at once.
+/// The burst size of the publish rate limit, in seconds at the configured rate.
 const PUBLISH_BURST_SECONDS: u32 = 10;
 
 /// Identifies the client that a limit applies to.
@@ -85,14 +85,15 @@ impl RateLimiter {
         self.buckets.as_ref().zip(key).map_or(Duration::ZERO, |(buckets, key)| buckets.wait(&key, amount))
     }
 
-    /// See [`TokenBuckets::forgive`].
+    /// Refunds up to `unused` of the `taken` tokens, but only those that exceeded the burst size and so put the client
+    /// into debt.
     pub(super) fn forgive(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
         if let Some((buckets, key)) = self.buckets.as_ref().zip(key) {
             buckets.forgive(&key, taken, unused);
         }
     }
 
-    /// Returns tokens that were taken.
+    /// Refunds `amount` tokens to the client's rate-limit bucket.
     pub(super) fn give_back(&self, key: Option<RateLimitKey>, amount: usize) {
         if let Some((buckets, key)) = self.buckets.as_ref().zip(key) {
             for _ in 0..amount {

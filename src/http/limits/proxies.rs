@@ -11,9 +11,10 @@ use tracing::warn;
 use super::{ClientIp, Remote};
 
 const X_FORWARDED_FOR: &str = "x-forwarded-for";
-const USUAL_HEADERS: [&str; 3] = [X_FORWARDED_FOR, "forwarded", "x-real-ip"];
+const FORWARDING_HEADERS: [&str; 3] = [X_FORWARDED_FOR, "forwarded", "x-real-ip"];
 
-/// The addresses that stand for many clients, and so are not limited as one.
+/// The reverse-proxy settings. A trusted proxy carries many clients, so per-address limits apply to the client address
+/// that it forwards.
 #[derive(Debug, Default)]
 pub(crate) struct Proxies {
     /// The networks of the proxies whose forwarding headers are trusted.
@@ -21,11 +22,11 @@ pub(crate) struct Proxies {
     /// The only header that names the client, in lower case. If it is unset, `Forwarded` and `X-Forwarded-For` are used,
     /// provided that they agree.
     pub(crate) header: Option<String>,
-    /// See [`crate::http::Limits::limits_loopback`].
+    /// Whether per-address limits also apply to loopback addresses, which usually belong to a local proxy.
     pub(crate) limits_loopback: bool,
 }
 
-/// What one kind of header says about the client.
+/// The client address that was found in a forwarding header, such as `X-Forwarded-For`.
 #[derive(Clone, Copy)]
 enum ForwardedClient {
     Absent,
@@ -48,30 +49,31 @@ impl Proxies {
     /// The client of a request on a connection from `peer`.
     pub(crate) fn client(&self, peer: Remote, headers: &HeaderMap) -> Remote {
         // Each warning is logged only once, since a client may be able to trigger it and must not fill the log.
-        static UNTRUSTED: Once = Once::new();
-        static MISSING: Once = Once::new();
-        static UNCLEAR: Once = Once::new();
+        static UNTRUSTED_PROXY_WARNING: Once = Once::new();
+        static MISSING_HEADER_WARNING: Once = Once::new();
+        static UNKNOWN_CLIENT_WARNING: Once = Once::new();
 
         if !peer.is_proxied {
             if !self.trusted.is_empty() && headers.contains_key(X_FORWARDED_FOR) {
-                UNTRUSTED.call_once(|| warn!(client = %peer, "ignoring X-Forwarded-For: this is no --trusted-proxy"));
+                UNTRUSTED_PROXY_WARNING
+                    .call_once(|| warn!(client = %peer, "ignoring X-Forwarded-For: this is no --trusted-proxy"));
             }
             return peer;
         }
 
         let named = match &self.header {
-            Some(header) => self.last_untrusted(headers, header),
+            Some(header) => self.last_untrusted_address(headers, header),
             None => self.client_in_both_headers(headers),
         };
         match named {
             ForwardedClient::Address(address) => Remote { is_proxied: true, ..self.remote(address) },
             ForwardedClient::Absent => {
                 // A request without any of the usual forwarding headers is the proxy's own, such as a health check.
-                let names_client = || USUAL_HEADERS.into_iter().any(|name| headers.contains_key(name));
+                let names_client = || FORWARDING_HEADERS.into_iter().any(|name| headers.contains_key(name));
                 if let Some(header) = &self.header
                     && names_client()
                 {
-                    MISSING.call_once(|| {
+                    MISSING_HEADER_WARNING.call_once(|| {
                         warn!(client = %peer, header, "a forwarded request lacks the --trusted-proxy-header: not limiting it by address");
                     });
                 }
@@ -79,7 +81,7 @@ impl Proxies {
             }
             // Requests from unknown clients share the limits of the proxy's address.
             ForwardedClient::Unknown => {
-                UNCLEAR.call_once(|| {
+                UNKNOWN_CLIENT_WARNING.call_once(|| {
                     if let Some(header) = &self.header {
                         warn!(client = %peer, header, "the --trusted-proxy-header holds no address: limiting this proxy as one client");
                     } else {
@@ -98,7 +100,7 @@ impl Proxies {
     /// The client on which `Forwarded` and `X-Forwarded-For` agree. Most proxies set one of them and pass the other on, so
     /// either may be forged, even if the other names only proxies.
     fn client_in_both_headers(&self, headers: &HeaderMap) -> ForwardedClient {
-        match [FORWARDED.as_str(), X_FORWARDED_FOR].map(|name| self.last_untrusted(headers, name)) {
+        match [FORWARDED.as_str(), X_FORWARDED_FOR].map(|name| self.last_untrusted_address(headers, name)) {
             [named, ForwardedClient::Absent] | [ForwardedClient::Absent, named] => named,
             [ForwardedClient::Address(one), ForwardedClient::Address(other)] if one.ip() == other.ip() => {
                 ForwardedClient::Address(one)
@@ -109,10 +111,10 @@ impl Proxies {
 
     /// The rightmost address in a header that isn't a trusted proxy's, or the leftmost if all are trusted. Each proxy
     /// appends the address that it sees, so the entries before an untrusted address may be forged.
-    fn last_untrusted(&self, headers: &HeaderMap, name: &str) -> ForwardedClient {
+    fn last_untrusted_address(&self, headers: &HeaderMap, name: &str) -> ForwardedClient {
         let parse = if name == FORWARDED.as_str() { forwarded_for } else { address };
         let mut named = ForwardedClient::Absent;
-        for hop in entries(headers, name).map(parse) {
+        for hop in header_entries_reversed(headers, name).map(parse) {
             named = hop.map_or(ForwardedClient::Unknown, ForwardedClient::Address);
             if !hop.is_some_and(|hop| self.trusts(hop)) {
                 break;
@@ -128,13 +130,14 @@ impl Proxies {
 
 /// Whether a request says that it has passed a proxy, trusted or not.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
-    let is_of_proxy = |name: &str| USUAL_HEADERS.contains(&name) || name == "via" || name.starts_with("x-forwarded-");
+    let is_of_proxy =
+        |name: &str| FORWARDING_HEADERS.contains(&name) || name == "via" || name.starts_with("x-forwarded-");
     headers.keys().any(|name| is_of_proxy(name.as_str()))
 }
 
 /// The comma-separated entries of a header, last first. Quotes are ignored, because a client could otherwise hide a proxy's
 /// entry by leaving a quote open.
-fn entries<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+fn header_entries_reversed<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let lines = headers.get_all(name).into_iter().rev();
     lines
         .flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','))

@@ -10,10 +10,10 @@ use tracing::warn;
 
 /// A limit is reported until it has rejected nobody for this long. Its next rejection is then logged again. Rejected streams
 /// retry within seconds.
-const QUIET_AFTER: Duration = Duration::from_secs(30);
+const FORGET_REFUSALS_AFTER: Duration = Duration::from_secs(30);
 
-/// Rejections count as lasting once they have occurred in this many different seconds. Anything shorter is a burst.
-const LASTING_SECONDS_MIN: u32 = 3;
+/// A limit must reject clients in this many different seconds to count as a sustained problem instead of a brief burst.
+const SUSTAINED_REFUSAL_SECONDS_MIN: u32 = 3;
 
 /// A limit that the operator sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,44 +54,47 @@ pub(crate) struct Refusals(Mutex<BTreeMap<Limit, RecentRefusals>>);
 #[derive(Clone, Debug)]
 pub(crate) struct RecentRefusals {
     /// The time of the last sampled rejection.
-    at: Instant,
+    last_refused_at: Instant,
     /// The client of the last sampled rejection.
     pub(crate) client: String,
     /// The number of seconds that had a rejection.
-    seconds: u32,
+    seconds_with_refusals: u32,
 }
 
 impl Refusals {
     pub(crate) fn record(&self, limit: Limit, client: &dyn fmt::Display) {
         let mut refusing = self.lock();
-        let seconds = match refusing.get(&limit) {
-            Some(last) if last.at.elapsed() < Duration::from_secs(1) => return,
-            Some(last) => last.seconds.saturating_add(1),
+        let seconds_with_refusals = match refusing.get(&limit) {
+            Some(last) if last.last_refused_at.elapsed() < Duration::from_secs(1) => return,
+            Some(last) => last.seconds_with_refusals.saturating_add(1),
             None => 1,
         };
-        refusing.insert(limit, RecentRefusals { at: Instant::now(), client: client.to_string(), seconds });
+        refusing.insert(
+            limit,
+            RecentRefusals { last_refused_at: Instant::now(), client: client.to_string(), seconds_with_refusals },
+        );
         drop(refusing);
 
-        if seconds == 1 {
+        if seconds_with_refusals == 1 {
             warn!(%client, "the limit --{} has refused a client", limit.setting());
         }
     }
 
-    /// The limits that have rejected a client within [`QUIET_AFTER`].
+    /// The limits that have rejected a client within [`FORGET_REFUSALS_AFTER`].
     pub(crate) fn recent(&self) -> BTreeMap<Limit, RecentRefusals> {
         self.lock().clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Limit, RecentRefusals>> {
         let mut refusing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        refusing.retain(|_, last| last.at.elapsed() < QUIET_AFTER);
+        refusing.retain(|_, last| last.last_refused_at.elapsed() < FORGET_REFUSALS_AFTER);
         refusing
     }
 }
 
 impl RecentRefusals {
     pub(crate) fn is_lasting(&self) -> bool {
-        self.seconds >= LASTING_SECONDS_MIN
+        self.seconds_with_refusals >= SUSTAINED_REFUSAL_SECONDS_MIN
     }
 }
 
@@ -110,7 +113,7 @@ mod tests {
             assert_eq!(lasting(), Some(expected));
             advance(Duration::from_secs(1)).await;
         }
-        advance(QUIET_AFTER).await;
+        advance(FORGET_REFUSALS_AFTER).await;
         assert_eq!(lasting(), None);
     }
 }

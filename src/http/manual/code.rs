@@ -3,31 +3,34 @@
 use hl_lite::{Kind, Lang, Span, highlight};
 
 use super::markdown::escaped;
-use super::script::{Step, steps};
+use super::script::{ScriptSection, script_sections};
 
 /// Renders a fenced block. A script that writes files becomes a titled block for each file, followed by the collapsed script.
 pub(super) fn html(language: &str, code: &str) -> String {
-    let steps = if language == "sh" { steps(code) } else { Vec::new() };
-    if !steps.iter().any(|step| matches!(step, Step::File { .. })) {
-        return block(language, code);
+    let script_sections = if language == "sh" { script_sections(code) } else { Vec::new() };
+    if !script_sections.iter().any(|section| matches!(section, ScriptSection::File { .. })) {
+        return code_block_html(language, code);
     }
-    let steps: String = steps.iter().map(step_html).collect();
-    format!("{steps}<details><summary>Show as a script to paste</summary>{}</details>\n", block("text", code))
+    let script_sections: String = script_sections.iter().map(section_html).collect();
+    format!(
+        "{script_sections}<details><summary>Show as a script to paste</summary>{}</details>\n",
+        code_block_html("text", code)
+    )
 }
 
-fn step_html(step: &Step<'_>) -> String {
-    match *step {
-        Step::Commands(commands) => block("sh", commands),
-        Step::File { path, is_appended, text } => {
+fn section_html(section: &ScriptSection<'_>) -> String {
+    match *section {
+        ScriptSection::Commands(commands) => code_block_html("sh", commands),
+        ScriptSection::File { path, is_appended, text } => {
             let action = if is_appended { "Append to " } else { "" };
-            let block = block(path.rsplit('.').next().unwrap_or_default(), text);
+            let block = code_block_html(path.rsplit('.').next().unwrap_or_default(), text);
             format!("<figure><figcaption>{action}<code>{}</code></figcaption>{block}</figure>\n", escaped(path))
         }
     }
 }
 
 /// Renders one highlighted block. `tabindex` makes a wide block scrollable by keyboard.
-fn block(language: &str, code: &str) -> String {
+fn code_block_html(language: &str, code: &str) -> String {
     let code = match grammar(language) {
         Some(grammar) => highlight(grammar, code).into_iter().map(span_html).collect(),
         None if language == "diff" => code.split_inclusive('\n').map(diff_line_html).collect(),

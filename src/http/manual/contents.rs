@@ -16,7 +16,7 @@ pub(super) struct Page {
     pub(super) label: &'static str,
     pub(super) file: &'static str,
     pub(super) text: Asset,
-    /// Whether the menu lists the page below the last page that isn't nested.
+    /// Whether the menu indents this page as a child of the preceding top-level page.
     pub(super) is_nested: bool,
 }
 
@@ -38,7 +38,7 @@ macro_rules! page {
 
 pub(super) const HOME: Page = page!("", "Overview", "docs/README.md");
 
-/// `docs/README.md` has the same chapters, and `ranking.js` names some of them.
+/// The manual's table of contents. Keep it in sync with `docs/README.md`, and with the chapter titles in `ranking.js`.
 pub(super) static CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Start",

@@ -11,7 +11,8 @@ pub(super) type Heading = (HeadingLevel, String, String);
 
 /// The parsed text and its headings. `root` is the prefix of its links.
 pub(super) fn parsed<'a>(page: &Page, markdown: &'a str, root: &str) -> (Vec<Event<'a>>, Vec<Heading>) {
-    let mut events: Vec<_> = with_links(page.file, root, Parser::new_ext(markdown, Options::ENABLE_TABLES)).collect();
+    let mut events: Vec<_> =
+        rewrite_links(page.file, root, Parser::new_ext(markdown, Options::ENABLE_TABLES)).collect();
     if page.name == "settings" {
         bold_to_headings(&mut events);
     }
@@ -36,11 +37,15 @@ pub(super) fn escaped(text: &str) -> String {
 
 /// Adapts links to the manual. Links to other files of the repository, and pictures that aren't served, become plain
 /// text.
-fn with_links<'a>(file: &str, root: &str, events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
+fn rewrite_links<'a>(
+    file: &str,
+    root: &str,
+    events: impl Iterator<Item = Event<'a>>,
+) -> impl Iterator<Item = Event<'a>> {
     let mut is_removed = false;
     events.filter_map(move |event| match event {
         Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
-            let target = target(file, &dest_url);
+            let target = resolve_link(file, &dest_url);
             is_removed = target.is_none();
             target.map(|target| {
                 let dest_url = relative(target, root).into();
@@ -54,15 +59,15 @@ fn with_links<'a>(file: &str, root: &str, events: impl Iterator<Item = Event<'a>
             (!is_removed).then_some(Event::Start(Tag::Image { link_type, dest_url, title, id }))
         }
         Event::End(TagEnd::Link | TagEnd::Image) if is_removed => None,
-        // Comments mark generated sections.
+        // Drop HTML comments, which only mark the generated sections of a page.
         Event::Html(text) if text.trim_start().starts_with("<!--") => None,
-        // Anything else that looks like HTML is text.
+        // Other raw HTML in the Markdown is escaped and shown as text.
         Event::Html(text) | Event::InlineHtml(text) => Some(Event::Text(text)),
         event => Some(event),
     })
 }
 
-fn target(file: &str, link: &str) -> Option<String> {
+fn resolve_link(file: &str, link: &str) -> Option<String> {
     // Examples use the default address. Link to this node instead.
     if let Some(path) = link.strip_prefix("http://127.0.0.1:7375/") {
         return Some(format!("/{path}"));
@@ -84,7 +89,8 @@ fn target(file: &str, link: &str) -> Option<String> {
     Some(pages().find(|page| Path::new(page.file) == found)?.url() + anchor)
 }
 
-/// Makes each setting a section, so that the search can lead to it.
+/// Turns bold text into headings. The settings reference has each setting's name in bold, and search results can only
+/// link to headings.
 fn bold_to_headings(events: &mut [Event<'_>]) {
     let level = HeadingLevel::H3;
     for event in events {
@@ -144,7 +150,7 @@ mod tests {
             ("../../ARCHITECTURE.md", None),
             ("../../src/http/mod.rs", None),
         ] {
-            assert_eq!(target(file, link).as_deref(), expected, "{link}");
+            assert_eq!(resolve_link(file, link).as_deref(), expected, "{link}");
         }
     }
 }

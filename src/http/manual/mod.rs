@@ -38,7 +38,7 @@ const ASSETS: [(&str, &str, Asset); 4] = [
 const SEARCH_INDEX: &str = "search.json";
 
 /// A page may load styles, images and scripts of this node, and the search index.
-const POLICY: [(HeaderName, &str); 1] = [(
+const CSP_HEADER: [(HeaderName, &str); 1] = [(
     CONTENT_SECURITY_POLICY,
     "default-src 'none'; style-src 'self'; img-src 'self'; script-src 'self'; connect-src 'self'; base-uri 'none'; \
      form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
@@ -47,18 +47,18 @@ const POLICY: [(HeaderName, &str); 1] = [(
 pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 4] {
     [
         ("/docs", get(async || home())),
-        ("/docs/", get(async || show(HOME.name))),
-        ("/docs/{page}", get(async |Path(name): Path<String>| show(&name))),
+        ("/docs/", get(async || serve_page_or_asset(HOME.name))),
+        ("/docs/{page}", get(async |Path(name): Path<String>| serve_page_or_asset(&name))),
         ("/problems/{code}", get(problem)),
     ]
 }
 
 fn home() -> Result<Response, Problem> {
     static HTML: LazyLock<Result<Bytes, Problem>> = LazyLock::new(|| render(&HOME, ROOT_URL_FROM_INDEX_PAGE));
-    HTML.clone().map(document)
+    HTML.clone().map(html_response)
 }
 
-fn show(name: &str) -> Result<Response, Problem> {
+fn serve_page_or_asset(name: &str) -> Result<Response, Problem> {
     type Html = OnceLock<Result<Bytes, Problem>>;
     static PAGES: LazyLock<BTreeMap<&str, (&Page, Html)>> =
         LazyLock::new(|| pages().map(|page| (page.name, (page, Html::new()))).collect());
@@ -76,7 +76,7 @@ fn show(name: &str) -> Result<Response, Problem> {
         return Ok((HEADERS, [(CONTENT_TYPE, media_type)], picture.read()?).into_response());
     }
     if let Some((page, html)) = PAGES.get(name) {
-        return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(document);
+        return html.get_or_init(|| render(page, ROOT_URL_FROM_SUBPAGE)).clone().map(html_response);
     }
 
     let target = moved::page(name)?.ok_or_else(|| Problem::of(ErrorCode::RouteNotFound, "See /docs for all pages."))?;
@@ -87,8 +87,8 @@ fn render(page: &Page, root: &str) -> Result<Bytes, Problem> {
     Ok(page::html(page, &page.text.read()?, &moved::sections(page.name)?, root).into())
 }
 
-fn document(html: Bytes) -> Response {
-    (HEADERS, POLICY, [(CONTENT_TYPE, "text/html; charset=utf-8")], html).into_response()
+fn html_response(html: Bytes) -> Response {
+    (HEADERS, CSP_HEADER, [(CONTENT_TYPE, "text/html; charset=utf-8")], html).into_response()
 }
 
 /// Redirects to the explanation of an error code.

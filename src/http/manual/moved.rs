@@ -3,20 +3,20 @@
 use crate::http::Problem;
 use crate::http::asset::{Asset, asset};
 
-const LIST: Asset = asset!("src/http/manual/moved.txt");
+const REDIRECT_LIST: Asset = asset!("src/http/manual/moved.txt");
 
 /// The new location of a page that has moved, relative to `/docs/`.
 pub(super) fn page(name: &str) -> Result<Option<String>, Problem> {
-    Ok(entries(&LIST.read()?).find(|(old, _)| *old == name).map(|(_, new)| new.to_owned()))
+    Ok(parse_redirects(&REDIRECT_LIST.read()?).find(|(old, _)| *old == name).map(|(_, new)| new.to_owned()))
 }
 
 /// The former anchors of a page, each with the new location of its section.
 pub(super) fn sections(page: &str) -> Result<Vec<(String, String)>, Problem> {
-    let list = LIST.read()?;
-    let moved = entries(&list).filter_map(|(old, new)| Some((old.strip_prefix(page)?.strip_prefix('#')?, new)));
+    let list = REDIRECT_LIST.read()?;
+    let moved = parse_redirects(&list).filter_map(|(old, new)| Some((old.strip_prefix(page)?.strip_prefix('#')?, new)));
     Ok(moved.map(|(anchor, new)| (anchor.to_owned(), new.to_owned())).collect())
 }
 
-fn entries(list: &str) -> impl Iterator<Item = (&str, &str)> {
+fn parse_redirects(list: &str) -> impl Iterator<Item = (&str, &str)> {
     list.lines().filter(|line| !line.starts_with("//")).filter_map(|line| line.split_once(' '))
 }

@@ -29,7 +29,7 @@ pub(super) fn html(page: &Page, markdown: &str, moved: &[(String, String)], root
         menu = CHAPTERS.iter().map(|chapter| menu(chapter, page, root)).collect::<String>(),
         moved = moved.iter().map(|(anchor, target)| moved_section_link(anchor, target, root)).collect::<String>(),
         text = text,
-        neighbours = neighbours(page, root),
+        neighbours = previous_and_next_links(page, root),
         outline = outline(&headings),
     )
 }
@@ -40,7 +40,8 @@ fn with_code_blocks<'a>(mut events: impl Iterator<Item = Event<'a>>) -> impl Ite
         let Event::Start(Tag::CodeBlock(kind)) = &event else { return Some(event) };
         let language: &str = if let CodeBlockKind::Fenced(language) = kind { language } else { "text" };
 
-        // Within a list, the text comes line by line. The loop also consumes the end of the block.
+        // The parser emits a code block inside a list as one event per line, so the lines are joined. The loop also
+        // consumes the block's end tag.
         let mut text = String::new();
         while let Some(Event::Text(part)) = events.next() {
             text.push_str(&part);
@@ -94,7 +95,8 @@ fn menu(chapter: &Chapter, current: &Page, root: &str) -> String {
     format!("<li><strong>{}</strong><ul>\n{entries}</ul></li>\n", chapter.title)
 }
 
-/// The style sheet shows the nested pages only while the reader is on one of this entry's pages.
+/// Renders the menu entry for a page and its child pages. The style sheet shows the children only while one of these
+/// pages is open.
 fn menu_entry(page: &Page, nested: &[Page], current: &Page, root: &str) -> String {
     let mark = if page.name == current.name { " aria-current=\"page\"" } else { "" };
     let link = link(page, mark, root);
@@ -106,7 +108,7 @@ fn menu_entry(page: &Page, nested: &[Page], current: &Page, root: &str) -> Strin
     format!("<li class=\"group\">{link}<ul>\n{entries}</ul></li>\n")
 }
 
-fn neighbours(current: &Page, root: &str) -> String {
+fn previous_and_next_links(current: &Page, root: &str) -> String {
     let previous = pages().take_while(|page| page.name != current.name).last();
     let next = pages().skip_while(|page| page.name != current.name).nth(1);
     let both = [(previous, " rel=\"prev\""), (next, " rel=\"next\"")];

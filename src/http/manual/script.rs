@@ -2,26 +2,26 @@
 
 /// A part of a script.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step<'a> {
+pub(super) enum ScriptSection<'a> {
     Commands(&'a str),
     File { path: &'a str, is_appended: bool, text: &'a str },
 }
 
 /// Splits a script into commands and files. A here-document with an unquoted delimiter remains a command, because the shell
 /// expands its text.
-pub(super) fn steps(mut script: &str) -> Vec<Step<'_>> {
+pub(super) fn script_sections(mut script: &str) -> Vec<ScriptSection<'_>> {
     let mut steps = Vec::new();
-    while let Some((commands, file, rest)) = first_file(script) {
-        steps.extend([Step::Commands(commands.trim()), file]);
+    while let Some((commands, file, rest)) = split_at_first_heredoc(script) {
+        steps.extend([ScriptSection::Commands(commands.trim()), file]);
         script = rest;
     }
-    steps.push(Step::Commands(script.trim()));
-    steps.retain(|step| *step != Step::Commands(""));
+    steps.push(ScriptSection::Commands(script.trim()));
+    steps.retain(|step| *step != ScriptSection::Commands(""));
     steps
 }
 
 /// Splits at the first command such as `cat >app.py <<'END'`, and returns the commands before it, the file, and the rest.
-fn first_file(script: &str) -> Option<(&str, Step<'_>, &str)> {
+fn split_at_first_heredoc(script: &str) -> Option<(&str, ScriptSection<'_>, &str)> {
     script.match_indices("cat >").find_map(|(at, command)| {
         let (before, after) = script.split_at(at);
         let before = if before.is_empty() || before.ends_with('\n') { before } else { before.strip_suffix(" && ")? };
@@ -30,7 +30,7 @@ fn first_file(script: &str) -> Option<(&str, Step<'_>, &str)> {
         let target = line.strip_suffix(" <<'END'")?;
         let (text, rest) = body.split_once("\nEND\n")?;
         let path = target.trim_start_matches('>').trim_matches('\'');
-        Some((before, Step::File { path, is_appended: target.starts_with('>'), text }, rest))
+        Some((before, ScriptSection::File { path, is_appended: target.starts_with('>'), text }, rest))
     })
 }
 
@@ -42,12 +42,12 @@ mod tests {
     fn files_are_separated_from_commands() {
         let script = "mkdir a && cat >'a/[b].js' <<'END'\none\nEND\ncat >>c.py <<'END'\n  two\nEND\nrun\n";
         let expected = [
-            Step::Commands("mkdir a"),
-            Step::File { path: "a/[b].js", is_appended: false, text: "one" },
-            Step::File { path: "c.py", is_appended: true, text: "  two" },
-            Step::Commands("run"),
+            ScriptSection::Commands("mkdir a"),
+            ScriptSection::File { path: "a/[b].js", is_appended: false, text: "one" },
+            ScriptSection::File { path: "c.py", is_appended: true, text: "  two" },
+            ScriptSection::Commands("run"),
         ];
-        assert_eq!(steps(script), expected);
+        assert_eq!(script_sections(script), expected);
     }
 
     #[test]
@@ -57,7 +57,7 @@ mod tests {
             "repl pub a <<'END'\nb\nEND\n",
             "for a in b; do\n  cat >$a <<'END'\nc\nEND\ndone\n",
         ] {
-            assert_eq!(steps(script), [Step::Commands(script.trim())]);
+            assert_eq!(script_sections(script), [ScriptSection::Commands(script.trim())]);
         }
     }
 }

@@ -142,7 +142,8 @@ impl From<Refusal> for Problem {
                 ErrorCode::PoliciesFull,
                 format!("There are {POLICIES_MAX} policies already. Use patterns that match more topics."),
             ),
-            // `POST /messages` names the line and the cause.
+            // This is a generic fallback: the handler of `POST /messages` builds its own error, with the rejected line
+            // and the cause.
             Refusal::Item(_) => Self::of(ErrorCode::InvalidBody, "Nothing was stored: a line was refused."),
             Refusal::Revoked => Self::of(ErrorCode::InvalidToken, "The token was revoked."),
             Refusal::KeyReused { .. } => Self::of(
@@ -192,7 +193,7 @@ impl From<TokenError> for Problem {
         // `NewKey`: the token's verification key is still being fetched.
         let code = if error == TokenError::NewKey { ErrorCode::NotReady } else { ErrorCode::InvalidToken };
         let is_too_long = matches!(error, TokenError::Claim(ClaimError::TooLong { .. }));
-        Self::of(code, sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })))
+        Self::of(code, error_as_sentence(&format!("{error}{}", if is_too_long { " (`--token-life-max`)" } else { "" })))
     }
 }
 
@@ -200,7 +201,7 @@ impl From<HubTokenError> for Problem {
     fn from(error: HubTokenError) -> Self {
         match error {
             HubTokenError::Token(error) => error.into(),
-            _ => Self::of(ErrorCode::InvalidToken, sentence(&error)),
+            _ => Self::of(ErrorCode::InvalidToken, error_as_sentence(&error)),
         }
     }
 }
@@ -209,7 +210,7 @@ impl From<RefusedToken> for Problem {
     fn from(refused: RefusedToken) -> Self {
         match refused {
             RefusedToken::Token(error) => error.into(),
-            RefusedToken::Claims(_) => Self::of(ErrorCode::InvalidToken, sentence(&refused)),
+            RefusedToken::Claims(_) => Self::of(ErrorCode::InvalidToken, error_as_sentence(&refused)),
         }
     }
 }
@@ -250,7 +251,7 @@ macro_rules! codes {
     ($($error:ty => $code:ident,)*) => {
         $(impl From<$error> for Problem {
             fn from(error: $error) -> Self {
-                Self::of(ErrorCode::$code, sentence(&error))
+                Self::of(ErrorCode::$code, error_as_sentence(&error))
             }
         })*
     };
@@ -272,9 +273,9 @@ impl From<PatternError> for Problem {
         match &error {
             // A misplaced wildcard.
             PatternError::RestNotLast | PatternError::PartOfLevel => {
-                Self::of(ErrorCode::InvalidPattern, sentence(&error))
+                Self::of(ErrorCode::InvalidPattern, error_as_sentence(&error))
             }
-            PatternError::Name(source) => Self::of(ErrorCode::InvalidPattern, sentence(source)),
+            PatternError::Name(source) => Self::of(ErrorCode::InvalidPattern, error_as_sentence(source)),
         }
     }
 }
@@ -282,8 +283,8 @@ impl From<PatternError> for Problem {
 impl From<JsonError> for Problem {
     fn from(error: JsonError) -> Self {
         match error {
-            JsonError::Syntax(_) => Self::of(ErrorCode::MalformedJson, sentence(&error)),
-            JsonError::TooDeep => Self::of(ErrorCode::InvalidBody, sentence(&error)),
+            JsonError::Syntax(_) => Self::of(ErrorCode::MalformedJson, error_as_sentence(&error)),
+            JsonError::TooDeep => Self::of(ErrorCode::InvalidBody, error_as_sentence(&error)),
         }
     }
 }
@@ -291,12 +292,12 @@ impl From<JsonError> for Problem {
 impl From<serde_json::Error> for Problem {
     fn from(error: serde_json::Error) -> Self {
         let code = if error.is_data() { ErrorCode::InvalidBody } else { ErrorCode::MalformedJson };
-        Self::of(code, sentence(&json_error(&error)))
+        Self::of(code, error_as_sentence(&json_error(&error)))
     }
 }
 
 /// An error's message as a sentence. Our errors are lower case, without a final dot.
-fn sentence(error: &dyn ToString) -> String {
+fn error_as_sentence(error: &dyn ToString) -> String {
     let message = error.to_string();
     let mut characters = message.chars();
     let first = characters.next().map(char::to_uppercase).into_iter().flatten();

@@ -32,9 +32,10 @@ const TYPE_PREFIX: &str = "urn:repl:problem:";
 pub struct Problem {
     code: ErrorCode,
     detail: String,
-    extras: Vec<(&'static str, Value)>,
-    /// If this is set, the response is a [`RetryLater`] for this kind of stream.
-    retry_as: Option<RequestKind>,
+    extra_json_fields: Vec<(&'static str, Value)>,
+    /// If set, the client gets a "reconnect later" response that suits this kind of stream, instead of the usual error
+    /// body.
+    stream_kind_to_retry: Option<RequestKind>,
     /// The value of `Retry-After`, if it exceeds the minimum for the error code.
     wait: Duration,
 }
@@ -46,7 +47,7 @@ impl Problem {
     }
 
     pub(crate) fn verbatim(code: ErrorCode, detail: String) -> Self {
-        Self { code, detail, extras: Vec::new(), retry_as: None, wait: Duration::ZERO }
+        Self { code, detail, extra_json_fields: Vec::new(), stream_kind_to_retry: None, wait: Duration::ZERO }
     }
 
     pub(super) fn no_room_for_changes() -> Self {
@@ -58,7 +59,7 @@ impl Problem {
     /// Adds a member to the JSON object.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
-        self.extras.push((name, value.into()));
+        self.extra_json_fields.push((name, value.into()));
         self
     }
 
@@ -67,13 +68,13 @@ impl Problem {
         Self { code, ..self }
     }
 
-    /// Says how long a limit will go on refusing the request.
+    /// Sets how long the client should wait before it retries, for the `Retry-After` header.
     pub(super) fn retry_after(self, wait: Duration) -> Self {
         Self { wait, ..self }
     }
 
     /// Names the setting of the limit that a body has exceeded. Other problems stay as they are.
-    pub(super) fn limited_by(mut self, setting: &str) -> Self {
+    pub(super) fn with_size_limit_setting(mut self, setting: &str) -> Self {
         if self.code == ErrorCode::TooLarge {
             self.detail = format!("{} (`--{setting}`).", self.detail.trim_end_matches('.'));
         }
@@ -107,10 +108,10 @@ impl Problem {
 
     /// The error for a stream that this node can't serve now: see [`super::retry_later`].
     pub(super) fn retry_later(kind: RequestKind) -> Self {
-        Self { retry_as: Some(kind), ..Self::of(ErrorCode::NotReady, "Try again in a moment.") }
+        Self { stream_kind_to_retry: Some(kind), ..Self::of(ErrorCode::NotReady, "Try again in a moment.") }
     }
 
-    /// Replaces this problem with [`Self::retry_later`], and keeps its wait.
+    /// Replaces this error with a "reconnect later" response for a stream, with the same retry delay.
     pub(super) fn into_retry(self, kind: RequestKind) -> Self {
         Self::retry_later(kind).retry_after(self.wait)
     }
@@ -219,7 +220,7 @@ impl Problem {
 
     /// The value of a string member that [`Self::with`] has added.
     pub(super) fn member(&self, name: &str) -> Option<&str> {
-        self.extras.iter().find(|(found, _)| *found == name)?.1.as_str()
+        self.extra_json_fields.iter().find(|(found, _)| *found == name)?.1.as_str()
     }
 
     /// The problem's `topic` member, if it is a valid name.
@@ -240,7 +241,7 @@ impl Serialize for Problem {
         map.serialize_entry("status", &self.code.status().as_u16())?;
         map.serialize_entry("code", self.code.as_str())?;
         map.serialize_entry("detail", &self.detail)?;
-        for (name, value) in &self.extras {
+        for (name, value) in &self.extra_json_fields {
             map.serialize_entry(name, value)?;
         }
         map.end()
@@ -249,7 +250,7 @@ impl Serialize for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        if let Some(kind) = self.retry_as {
+        if let Some(kind) = self.stream_kind_to_retry {
             return RetryLater::new(kind).after(self.wait).into_response();
         }
 
@@ -263,9 +264,10 @@ impl IntoResponse for Problem {
 
         let mut response = Response::new(Body::from(problem.body()));
         *response.status_mut() = code.status();
-        // Programs that embed the API may read the released code.
+        // Attach the public form of the error code, since programs that embed this crate may read it from the response.
         response.extensions_mut().insert(problem.code());
-        // The log, the metrics and the hub inspect the problem.
+        // Attach the problem itself, so that logging, metrics and the Mercure hub can inspect it without parsing the
+        // body.
         response.extensions_mut().insert(problem);
 
         let headers = response.headers_mut();

@@ -50,14 +50,14 @@ pub(crate) async fn serve_admin_while_joining(listener: UnixListener, log: JoinL
         let problem = Problem::of(ErrorCode::NotReady, "The node is waiting for its cluster.");
         ([(CONNECTION, "close")], problem.with("joinProblems", log.lines()))
     };
-    // Serving retries after errors, and doesn't return them.
+    // The result can be ignored, because `axum::serve` retries after errors and never returns one.
     let _ = axum::serve(listener, Router::new().fallback(explain)).await;
 }
 
 fn routes(app: Arc<App>) -> Router {
     Router::new()
         .route("/cluster", get(cluster::get))
-        .route("/cluster/leader", post(transfer))
+        .route("/cluster/leader", post(transfer_leadership))
         .route("/cluster/verify", post(verify))
         .route("/cluster/format", post(upgrade_format))
         .route("/cluster/rebalance", post(rebalance))
@@ -73,7 +73,7 @@ fn routes(app: Arc<App>) -> Router {
         .route("/metrics", get(metrics_page::page))
         .fallback(async || Problem::of(ErrorCode::RouteNotFound, "See `repl cluster --help` for the commands."))
         .method_not_allowed_fallback(async || Problem::of(ErrorCode::MethodNotAllowed, "See the Allow header."))
-        // Access to the file is the authorization.
+        // No token is needed, because the socket's file permissions already restrict who can connect.
         .layer(Extension(Caller::Unrestricted))
         .with_state(app)
 }
@@ -137,11 +137,11 @@ async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
     Ok(response)
 }
 
-async fn transfer(
+async fn transfer_leadership(
     State(app): State<Arc<App>>,
     Json(TransferBody { to }): Json<TransferBody>,
 ) -> Result<StatusCode, Problem> {
-    command(&app, AdminCommand::TransferLeader { to }).await
+    execute_command(&app, AdminCommand::TransferLeader { to }).await
 }
 
 async fn remove(
@@ -149,7 +149,7 @@ async fn remove(
     node: Result<Path<u64>, PathRejection>,
     QueryString(RemoveQuery { force }): QueryString<RemoveQuery>,
 ) -> Result<StatusCode, Problem> {
-    command(&app, AdminCommand::Remove { node: parse_node_id(node)?, force }).await
+    execute_command(&app, AdminCommand::Remove { node: parse_node_id(node)?, force }).await
 }
 
 async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejection>) -> Result<StatusCode, Problem> {
@@ -158,11 +158,11 @@ async fn promote(State(app): State<Arc<App>>, node: Result<Path<u64>, PathReject
         let detail = format!("Node {node} is ephemeral, and never votes. Add a node without --ephemeral.");
         return Err(Problem::of(ErrorCode::NotVoter, detail));
     }
-    command(&app, AdminCommand::Promote { node }).await
+    execute_command(&app, AdminCommand::Promote { node }).await
 }
 
 async fn drain(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejection>) -> Result<StatusCode, Problem> {
-    command(&app, AdminCommand::Drain { node: parse_node_id(node)? }).await?;
+    execute_command(&app, AdminCommand::Drain { node: parse_node_id(node)? }).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -179,7 +179,7 @@ fn parse_node_id(node: Result<Path<u64>, PathRejection>) -> Result<NodeId, Probl
     Ok(NodeId::new(id))
 }
 
-async fn command(app: &App, command: AdminCommand) -> Result<StatusCode, Problem> {
+async fn execute_command(app: &App, command: AdminCommand) -> Result<StatusCode, Problem> {
     app.node.execute_admin_command(command, Instant::now() + COMMAND_TIMEOUT).await?;
     Ok(StatusCode::NO_CONTENT)
 }

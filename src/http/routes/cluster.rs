@@ -36,11 +36,11 @@ pub(crate) struct NodesBody {
 pub(crate) struct NodesQuery {
     /// `stream`: only nodes that accept new streams. The recommended node comes first.
     #[param(value_type = Option<String>, rename = "for", pattern = "^stream$")]
-    purpose: Option<Purpose>,
+    purpose: Option<NodeListPurpose>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Purpose {
+enum NodeListPurpose {
     Stream,
 }
 
@@ -48,7 +48,7 @@ impl FromParameters for NodesQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         let purpose = match parameters.one("for")?.as_deref() {
             None => None,
-            Some("stream") => Some(Purpose::Stream),
+            Some("stream") => Some(NodeListPurpose::Stream),
             Some(_) => return Err(query::invalid("for", "`stream`")),
         };
         Ok(Self { purpose })
@@ -68,13 +68,14 @@ pub(crate) async fn list(
 ) -> Json<NodesBody> {
     let nodes = match purpose {
         None => app.node.cluster().nodes,
-        Some(Purpose::Stream) => app.node.nodes_for_stream(),
+        Some(NodeListPurpose::Stream) => app.node.nodes_for_stream(),
     };
     Json(NodesBody { nodes: nodes.into_iter().map(|view| NodeBody::new(&app.node, view, is_admin)).collect() })
 }
 
 impl ClusterBody {
-    /// The operator's view of the cluster, without the causes that name users, since monitors don't authenticate.
+    /// The cluster's status for the unauthenticated monitoring port. Health warnings omit their `cause` if it could
+    /// name a user.
     pub(crate) fn for_monitors(node: &Node) -> Self {
         let mut body = Self::new(node, true);
         for finding in body.health.iter_mut().flat_map(|health| &mut health.findings) {

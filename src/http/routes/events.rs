@@ -16,8 +16,8 @@ use crate::http::request_kind::StreamRoute;
 use crate::http::server::{Chunks, CloseReason};
 use crate::node::Stream;
 
-/// A stream is paced for its compression work only once it has compressed this many bytes.
-const CHARGED_BYTES_MIN: usize = 4 * 1024;
+/// The CPU time for compression is charged to a stream's client in batches of at least this many input bytes.
+const CPU_CHARGE_BATCH_BYTES: usize = 4 * 1024;
 
 /// Carries a stream through the router, which only handles bodies, as a response extension (hence `Clone`).
 #[derive(Clone, Debug)]
@@ -41,10 +41,10 @@ pub(crate) struct Events {
     stream: Stream,
     route: StreamRoute,
     gzip: Option<Arc<Encoder>>,
-    /// The bytes that the stream's task has compressed since it was last paced.
-    compressed_bytes: usize,
+    /// The number of bytes that were compressed, but whose CPU time hasn't yet been charged to the client.
+    bytes_since_cpu_charge: usize,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
-    _open: GaugeGuard,
+    _open_streams_gauge: GaugeGuard,
     _permits: Permits,
     app: Arc<App>,
 }
@@ -65,26 +65,29 @@ impl Events {
             stream,
             route,
             gzip: is_gzip.then(Arc::default),
-            compressed_bytes: 0,
+            bytes_since_cpu_charge: 0,
             stop: Box::pin(app.stop.clone().cancelled_owned()),
-            _open: app.metrics.stream_opened(),
+            _open_streams_gauge: app.metrics.stream_opened(),
             _permits: permits,
             app: Arc::clone(app),
         }
     }
 
-    /// Whether the stream must not take over its connection, which implies `Connection: close`. With that header, Node.js
-    /// mistakes a truncated raw stream for a complete one, and each poll would need a new connection.
+    /// Whether the response must keep its connection open. Other HTTP/1.1 streams are sent with `Connection: close`.
+    /// With that header, Node.js mistakes a truncated raw stream for a complete one, and each poll would need a new
+    /// connection.
     pub(crate) fn needs_keep_alive(&self) -> bool {
         self.stream.is_raw() || self.stream.is_poll()
     }
 
-    async fn next_plain(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
+    async fn next_uncompressed_chunk(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         if let Some(preamble) = self.preamble.take() {
             return Some(preamble);
         }
-        if self.compressed_bytes >= CHARGED_BYTES_MIN {
-            let paced = self.stream.pace(std::mem::take(&mut self.compressed_bytes) / gzip::BYTES_PER_MICRO);
+        if self.bytes_since_cpu_charge >= CPU_CHARGE_BATCH_BYTES {
+            let paced = self
+                .stream
+                .pace(std::mem::take(&mut self.bytes_since_cpu_charge) / gzip::COMPRESSED_BYTES_PER_MICROSECOND);
             Box::pin(self.app.stop.run_until_cancelled(paced)).await;
         }
 
@@ -124,12 +127,12 @@ impl Chunks for Events {
         }
 
         let compressing = self.gzip.as_ref().zip(connection).map(|(gzip, connection)| gzip.sink(connection));
-        let plain = self.next_plain(compressing.as_ref().or(connection)).await;
+        let plain = self.next_uncompressed_chunk(compressing.as_ref().or(connection)).await;
 
         let Some(gzip) = &self.gzip else { return plain };
         let Some(plain) = plain else { return (!self.is_broken()).then(|| gzip.finish()) };
-        let Encoded { chunk, fresh_bytes } = gzip.encode(&plain);
-        self.compressed_bytes += fresh_bytes;
+        let Encoded { chunk, cache_miss_bytes } = gzip.encode(&plain);
+        self.bytes_since_cpu_charge += cache_miss_bytes;
         Some(chunk)
     }
 

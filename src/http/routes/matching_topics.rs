@@ -27,7 +27,7 @@ use crate::state::topics::TopicInfo;
 const TOPICS_MAX: usize = 10_000;
 
 /// Limit on concurrent writes. They are batched into shared log entries.
-const WRITES_MAX: usize = 256;
+const CONCURRENT_WRITES_MAX: usize = 256;
 
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -60,8 +60,8 @@ pub(crate) async fn change(
     Json(change): Json<SettingsPatch>,
 ) -> Result<Json<BulkResult>, Problem> {
     let change = change.into();
-    app.open_presence_log(&requester, &change, Selection::pattern(pattern.clone())).await?;
-    write_all(&app, &requester, &pattern, Write::Change(change)).await
+    app.prepare_presence_log_topic(&requester, &change, Selection::pattern(pattern.clone())).await?;
+    apply_to_matching_topics(&app, &requester, &pattern, Write::Change(change)).await
 }
 
 /// Delete many topics
@@ -76,7 +76,7 @@ pub(crate) async fn delete(
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
     _: Manager,
 ) -> Result<Json<BulkResult>, Problem> {
-    write_all(&app, &requester, &pattern, Write::Delete).await
+    apply_to_matching_topics(&app, &requester, &pattern, Write::Delete).await
 }
 
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ enum Write {
 }
 
 /// Changes or deletes the matching topics visible to the caller, who must have permission to manage them all.
-async fn write_all(
+async fn apply_to_matching_topics(
     app: &Arc<App>,
     requester: &Requester,
     pattern: &Pattern,
@@ -95,22 +95,25 @@ async fn write_all(
     let caller = &requester.caller;
     // Matching topics may have just been created through other nodes.
     app.node.read_barrier(app.write_deadline()).await?;
-    let search = Search::new(caller.visible_within(pattern)?);
-    let mut topics = app.node.search(search, |topic| write.changes(topic), TOPICS_MAX + 1, requester.payer()).await;
+    let search = Search::new(caller.visible_patterns_within(pattern)?);
+    let mut topics =
+        app.node.search(search, |topic| write.would_change(topic), TOPICS_MAX + 1, requester.payer()).await;
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
     let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
     let count = topics.len();
 
     let admitted = stream::iter(topics).take_while(|_| app.node.capacity().admit_change(app.write_deadline())).boxed();
-    let mut writes = admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
+    let mut writes =
+        admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(CONCURRENT_WRITES_MAX);
     let mut topics = 0;
     let mut tried = 0;
     let mut is_stopping = false;
     while let Some(written) = writes.next().await {
         tried += 1;
         match written {
-            // Other writes may have succeeded or still be in flight, and the response has to count them.
+            // Don't fail yet if the node is stopping: other writes may have succeeded or be in flight, and the response
+            // must count them.
             Err(WriteError::Stopping) => is_stopping = true,
             written => topics += written?,
         }
@@ -127,7 +130,7 @@ async fn write_all(
 }
 
 impl Write {
-    fn changes(&self, topic: &TopicInfo) -> bool {
+    fn would_change(&self, topic: &TopicInfo) -> bool {
         match self {
             Self::Change(change) => change.applied_to(&topic.settings) != topic.settings,
             Self::Delete => true,

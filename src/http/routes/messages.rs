@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::publish::{self, Age, MessageBody, NDJSON};
+use super::publish::{self, MessageBody, NDJSON, RetryAge};
 use crate::api::Object;
 use crate::api::messages::{BatchMessage, LinesBody, StoredLine};
 use crate::api::topics::TopicNameSchema;
@@ -23,7 +23,7 @@ use crate::http::access::Caller;
 use crate::http::body::{self, Json};
 use crate::http::limits::Limit;
 use crate::http::publish_admission::{Creation, PublishAdmission};
-use crate::http::refusal::RefusedLines;
+use crate::http::refusal::RefusedBatchTopics;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
 use crate::node::{BatchError, Stored};
@@ -59,11 +59,12 @@ pub(crate) struct LineBody<'a> {
     key: Option<Cow<'a, str>>,
 }
 
-/// The topics that earlier lines of a request end, and whether checking them has already waited for the leader.
+/// State for validating `"end": true` in a batch: the topics that earlier lines close, and whether this node has
+/// already caught up with the leader to read their settings.
 #[derive(Debug, Default)]
 struct EndedTopics {
     topics: BTreeSet<TopicName>,
-    has_caught_up: bool,
+    has_caught_up_with_leader: bool,
 }
 
 /// Publish to many topics
@@ -84,7 +85,7 @@ struct EndedTopics {
 pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     requester: Requester,
-    age: Age,
+    age: RetryAge,
     request: Request,
 ) -> Result<Response, Problem> {
     requester.caller.check_may_publish()?;
@@ -97,10 +98,10 @@ pub(crate) async fn publish(
 
     let mut stored = match admit_and_store(&app, &requester, &lines, age).await {
         Ok(stored) => stored,
-        Err(problem) => return Ok(refuse(&requester.caller, &head, &lines, problem)),
+        Err(problem) => return Ok(batch_error_response(&requester.caller, &head, &lines, problem)),
     };
 
-    let status = app.conclude_publish(&requester.caller, &mut stored);
+    let status = app.redact_seqs_and_choose_status(&requester.caller, &mut stored);
     let messages = stored.into_iter().map(|stored| {
         let BatchMessage { id, seq, repeated } = app.batch_message(&stored);
         StoredLine { topic: stored.message.topic.into(), id, seq, repeated }
@@ -108,43 +109,44 @@ pub(crate) async fn publish(
     Ok((status, Json(LinesBody { messages: messages.collect() })).into_response())
 }
 
-/// Builds the error response. No line is stored, so the refusal is recorded for the topic of every line.
-fn refuse(caller: &Caller, head: &Parts, lines: &[(usize, &[u8])], problem: Problem) -> Response {
+/// Builds the error response for a rejected batch. One bad line rejects the whole batch, so the topics of all lines are
+/// attached for the diagnosis of missing messages.
+fn batch_error_response(caller: &Caller, head: &Parts, lines: &[(usize, &[u8])], problem: Problem) -> Response {
     if let Some(topic) = problem.topic().filter(|topic| caller.check(Some(Action::Publish), topic).is_err()) {
-        caller.attribute_denial(head, topic);
+        caller.record_topic_denial(head, topic);
     }
     let topics = lines.iter().map(|(_, text)| TopicName::parse(&topic_of(text)?).ok());
-    (Extension(RefusedLines(topics.collect())), problem).into_response()
+    (Extension(RefusedBatchTopics(topics.collect())), problem).into_response()
 }
 
 async fn admit_and_store(
     app: &App,
     requester: &Requester,
     lines: &[(usize, &[u8])],
-    age: Age,
+    age: RetryAge,
 ) -> Result<Vec<Stored>, Problem> {
     let mut admission = PublishAdmission::begin(app, requester, lines.len())?;
-    let stored = store(app, &mut admission, lines, age).await;
+    let stored = store_lines(app, &mut admission, lines, age).await;
     admission.settle(stored.as_deref());
     stored
 }
 
-async fn store(
+async fn store_lines(
     app: &App,
     admission: &mut PublishAdmission<'_>,
-    numbered: &[(usize, &[u8])],
-    Age(age): Age,
+    numbered_lines: &[(usize, &[u8])],
+    RetryAge(age): RetryAge,
 ) -> Result<Vec<Stored>, Problem> {
     let requester = admission.requester;
-    let mut messages = Vec::with_capacity(numbered.len());
-    let mut ends = EndedTopics::default();
-    for (number, text) in numbered {
-        let line = app.admit_line(requester, text, &mut ends).await;
+    let mut messages = Vec::with_capacity(numbered_lines.len());
+    let mut ended_topics = EndedTopics::default();
+    for (number, text) in numbered_lines {
+        let line = app.admit_line(requester, text, &mut ended_topics).await;
         messages.push(line.map_err(|problem| with_topic_of(text, problem.at_line(*number)))?);
     }
 
     let at_line = |problem: Problem, index: usize, topic: &TopicName| {
-        problem.at_line(numbered.get(index).expect("each line has a number").0).with("topic", topic.as_str())
+        problem.at_line(numbered_lines.get(index).expect("each line has a number").0).with("topic", topic.as_str())
     };
 
     let lines = app.node.batch_items(messages, app.write_deadline()).await?;
@@ -180,10 +182,10 @@ fn with_topic_of(text: &[u8], problem: Problem) -> Problem {
 
 fn topic_of(line: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
-    struct Named {
+    struct TopicField {
         topic: String,
     }
-    serde_json::from_slice(line).ok().map(|Object(Named { topic })| topic)
+    serde_json::from_slice(line).ok().map(|Object(TopicField { topic })| topic)
 }
 
 impl App {
@@ -192,17 +194,17 @@ impl App {
         &self,
         requester: &Requester,
         text: &[u8],
-        ends: &mut EndedTopics,
+        ended_topics: &mut EndedTopics,
     ) -> Result<(TopicName, NewMessage), Problem> {
         let (topic, mut message) = line(text, self.options.message_bytes_max)?;
         requester.caller.check(Some(Action::Publish), &topic)?;
 
-        if ends.topics.contains(&topic) {
+        if ended_topics.topics.contains(&topic) {
             return Err(Problem::of(ErrorCode::InvalidBody, "An earlier line has `end`, which closes this topic."));
         }
         if message.end {
-            Box::pin(self.check_end(&requester.caller, &topic, &mut ends.has_caught_up)).await?;
-            ends.topics.insert(topic.clone());
+            Box::pin(self.check_end(&requester.caller, &topic, &mut ended_topics.has_caught_up_with_leader)).await?;
+            ended_topics.topics.insert(topic.clone());
         }
 
         self.set_sender_and_keys(&requester.caller, &topic, slice::from_mut(&mut message));

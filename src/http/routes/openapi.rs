@@ -71,12 +71,12 @@ use crate::http::problem::PROBLEM_JSON;
 struct BaseDocument;
 
 /// Error codes of every operation.
-const COMMON: &[ErrorCode] = &[ErrorCode::HostNotAllowed, ErrorCode::Internal];
+const COMMON_ERRORS: &[ErrorCode] = &[ErrorCode::HostNotAllowed, ErrorCode::Internal];
 /// Error codes of every operation with authentication [`schemes`]. All but streams also have [`ErrorCode::NotReady`]: a
 /// token's verification key may have to be fetched first.
-const ACCESS: &[ErrorCode] =
+const ACCESS_ERRORS: &[ErrorCode] =
     &[ErrorCode::Unauthenticated, ErrorCode::InvalidToken, ErrorCode::Forbidden, ErrorCode::OriginNotAllowed];
-const BODY: &[ErrorCode] = &[
+const BODY_ERRORS: &[ErrorCode] = &[
     ErrorCode::MalformedJson,
     ErrorCode::InvalidBody,
     ErrorCode::IncompleteBody,
@@ -84,14 +84,14 @@ const BODY: &[ErrorCode] = &[
     ErrorCode::TooLarge,
     ErrorCode::UnsupportedMediaType,
 ];
-const WRITE: &[ErrorCode] = &[ErrorCode::NoLeader, ErrorCode::Stopping, ErrorCode::OutcomeUnknown];
+const WRITE_ERRORS: &[ErrorCode] = &[ErrorCode::NoLeader, ErrorCode::Stopping, ErrorCode::OutcomeUnknown];
 
-const CREATION: &[ErrorCode] = &[ErrorCode::CreationRate, ErrorCode::TopicsFull];
-const TOPIC: &[ErrorCode] = &[ErrorCode::InvalidTopicName, ErrorCode::TopicNotFound];
-const MATCH: &[ErrorCode] = &[ErrorCode::InvalidQuery, ErrorCode::InvalidPattern];
-const POLICY: &[ErrorCode] = &[ErrorCode::InvalidPattern, ErrorCode::PolicyNotFound];
+const CREATION_ERRORS: &[ErrorCode] = &[ErrorCode::CreationRate, ErrorCode::TopicsFull];
+const TOPIC_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidTopicName, ErrorCode::TopicNotFound];
+const PATTERN_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidQuery, ErrorCode::InvalidPattern];
+const POLICY_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidPattern, ErrorCode::PolicyNotFound];
 
-/// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. Returns `None` for an unknown operation.
+/// The error codes of an operation, without [`COMMON_ERRORS`] and [`ACCESS_ERRORS`]. Returns `None` for an unknown operation.
 fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
     Some(match operation {
         "listTopics" => vec![ErrorCode::InvalidQuery, ErrorCode::InvalidTopicName],
@@ -103,36 +103,48 @@ fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
             // `NotUpgraded`: some nodes still run an older version.
             let own =
                 [ErrorCode::InvalidTopicName, ErrorCode::TopicExists, ErrorCode::NotUpgraded, ErrorCode::QuotaExceeded];
-            [BODY, WRITE, CREATION, &own].concat()
+            [BODY_ERRORS, WRITE_ERRORS, CREATION_ERRORS, &own].concat()
         }
         // A topic's occupancy is its subscriber count.
-        "getTopic" | "getOccupancy" => TOPIC.to_vec(),
-        "changeTopic" => [TOPIC, BODY, WRITE, CREATION, &[ErrorCode::NotUpgraded]].concat(),
-        "deleteTopic" => [TOPIC, WRITE].concat(),
-        "changeTopics" => [MATCH, BODY, WRITE, CREATION, &[ErrorCode::NotUpgraded, ErrorCode::StorageFull]].concat(),
-        "deleteTopics" => [MATCH, WRITE, &[ErrorCode::StorageFull]].concat(),
-        "getPolicy" => POLICY.to_vec(),
+        "getTopic" | "getOccupancy" => TOPIC_ERRORS.to_vec(),
+        "changeTopic" => [TOPIC_ERRORS, BODY_ERRORS, WRITE_ERRORS, CREATION_ERRORS, &[ErrorCode::NotUpgraded]].concat(),
+        "deleteTopic" => [TOPIC_ERRORS, WRITE_ERRORS].concat(),
+        "changeTopics" => [
+            PATTERN_ERRORS,
+            BODY_ERRORS,
+            WRITE_ERRORS,
+            CREATION_ERRORS,
+            &[ErrorCode::NotUpgraded, ErrorCode::StorageFull],
+        ]
+        .concat(),
+        "deleteTopics" => [PATTERN_ERRORS, WRITE_ERRORS, &[ErrorCode::StorageFull]].concat(),
+        "getPolicy" => POLICY_ERRORS.to_vec(),
         "setPolicy" => {
             let own =
                 [ErrorCode::InvalidPattern, ErrorCode::PoliciesFull, ErrorCode::NotUpgraded, ErrorCode::PolicyDeclared];
-            [BODY, WRITE, CREATION, &own].concat()
+            [BODY_ERRORS, WRITE_ERRORS, CREATION_ERRORS, &own].concat()
         }
-        "deletePolicy" => [POLICY, WRITE, &[ErrorCode::PolicyDeclared]].concat(),
+        "deletePolicy" => [POLICY_ERRORS, WRITE_ERRORS, &[ErrorCode::PolicyDeclared]].concat(),
         "publish" | "publishAll" => {
             let idempotency = [ErrorCode::InvalidKey, ErrorCode::KeyReused, ErrorCode::KeyForgotten];
             // A topic has ended once its final message is published.
             let own = [ErrorCode::InvalidQuery, ErrorCode::PublishRate, ErrorCode::TopicEnded, ErrorCode::NotUpgraded];
             let writer_seq: &[ErrorCode] = if operation == "publish" { &[ErrorCode::WriterSeqReused] } else { &[] };
             let capacity = [ErrorCode::StorageFull, ErrorCode::QuotaExceeded];
-            [TOPIC, BODY, WRITE, CREATION, &idempotency, &own, writer_seq, &capacity].concat()
+            [TOPIC_ERRORS, BODY_ERRORS, WRITE_ERRORS, CREATION_ERRORS, &idempotency, &own, writer_seq, &capacity]
+                .concat()
         }
         // A foreign cursor is from another cluster, or from before a disaster recovery.
         "readMessages" => {
-            [TOPIC, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::ForeignCursor]].concat()
+            [TOPIC_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::ForeignCursor]].concat()
         }
-        "listMembers" => [TOPIC, &[ErrorCode::InvalidQuery, ErrorCode::InvalidUser, ErrorCode::PresenceOff]].concat(),
+        "listMembers" => {
+            [TOPIC_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::InvalidUser, ErrorCode::PresenceOff]].concat()
+        }
         "getUserPresence" => vec![ErrorCode::InvalidUser],
-        "streamTopic" => [TOPIC, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::InvalidUser]].concat(),
+        "streamTopic" => {
+            [TOPIC_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor, ErrorCode::InvalidUser]].concat()
+        }
         "stream" => {
             let names = [ErrorCode::InvalidTopicName, ErrorCode::InvalidPattern, ErrorCode::InvalidUser];
             [&names[..], &[ErrorCode::InvalidQuery, ErrorCode::InvalidCursor]].concat()
@@ -140,11 +152,11 @@ fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
         "createTicket" => {
             let full = [ErrorCode::TicketsFull, ErrorCode::SubjectTicketsFull, ErrorCode::CreationRate];
             let own = [ErrorCode::InvalidTopicName, ErrorCode::InvalidPattern];
-            [BODY, WRITE, &own, &full].concat()
+            [BODY_ERRORS, WRITE_ERRORS, &own, &full].concat()
         }
-        "revoke" => [BODY, WRITE, &[ErrorCode::RevocationsFull]].concat(),
+        "revoke" => [BODY_ERRORS, WRITE_ERRORS, &[ErrorCode::RevocationsFull]].concat(),
         "liftRevocation" => {
-            [WRITE, &[ErrorCode::InvalidQuery, ErrorCode::NotUpgraded, ErrorCode::RevocationNotFound]].concat()
+            [WRITE_ERRORS, &[ErrorCode::InvalidQuery, ErrorCode::NotUpgraded, ErrorCode::RevocationNotFound]].concat()
         }
         "ready" => vec![ErrorCode::NotReady],
         "listPolicies" | "listRevocations" | "getCursor" | "getCluster" | "live" | "readMetrics"
@@ -182,14 +194,15 @@ pub(crate) fn describe() -> OpenApi {
         let schemes = schemes(id);
         let access = match schemes {
             [] => vec![],
-            [.., "ticket"] => ACCESS.to_vec(),
-            _ => [ACCESS, &[ErrorCode::NotReady]].concat(),
+            [.., "ticket"] => ACCESS_ERRORS.to_vec(),
+            _ => [ACCESS_ERRORS, &[ErrorCode::NotReady]].concat(),
         };
-        describe_problems(operation, &[COMMON, &access, &own].concat());
+        describe_problems(operation, &[COMMON_ERRORS, &access, &own].concat());
 
         if !schemes.is_empty() {
             let required = schemes.iter().map(|scheme| SecurityRequirement::new::<_, [&str; 0], _>(*scheme, []));
-            // The default requires nothing: the operator may allow operations without a token.
+            // An empty security requirement marks authentication as optional, since the operator may allow requests
+            // without a token.
             operation.security = Some(required.chain([SecurityRequirement::default()]).collect());
         }
     }
@@ -232,7 +245,7 @@ fn describe_problems(operation: &mut Operation, codes: &[ErrorCode]) {
     }
 }
 
-/// RFC 9457, with `code`, and the members that some codes add.
+/// The schema of an error response: the fields of RFC 9457, `code`, and the extra fields of particular errors.
 fn problem_schema() -> Object {
     let text = || ObjectBuilder::new().schema_type(Type::String);
     let number = || ObjectBuilder::new().schema_type(Type::Integer);

@@ -95,7 +95,7 @@ pub(crate) async fn set(
     if app.node.declared_policy(&pattern).is_some_and(|declared| !declared.is_equivalent(&policy)) {
         return Err(Problem::policy_declared());
     }
-    app.open_presence_log(&requester, &policy.settings, Selection::pattern(pattern.clone())).await?;
+    app.prepare_presence_log_topic(&requester, &policy.settings, Selection::pattern(pattern.clone())).await?;
     let is_new = app.node.put_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
 
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };

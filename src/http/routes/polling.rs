@@ -24,14 +24,15 @@ use crate::node::stream::{PollRequest, PollToken};
 /// A longer wait is shortened to this, since many proxies give up on a response after a minute.
 const WAIT_MAX: Duration = Duration::from_secs(50);
 
-const CHECK_EVENT: &str = "event: repl.check\ndata: {}\n\n";
+const BUFFERING_CHECK_EVENT: &str = "event: repl.check\ndata: {}\n\n";
 
-/// The chunks of a check, each with the pause before it. The first event is not in the first chunk, which some proxies pass
-/// on. Nothing follows it for a while, since other proxies hold only the newest chunk back.
-const CHECK: [(Duration, &str); 3] = [
+/// The response with which a client tests for a buffering proxy, as pairs of a pause and a chunk. The first event is in
+/// the second chunk, since some buffering proxies let the first chunk through. A long pause follows, to expose proxies
+/// that hold back only the newest chunk.
+const BUFFERING_CHECK_CHUNKS: [(Duration, &str); 3] = [
     (Duration::ZERO, frame::COMMENT),
-    (Duration::from_millis(500), CHECK_EVENT),
-    (Duration::from_secs(2), CHECK_EVENT),
+    (Duration::from_millis(500), BUFFERING_CHECK_EVENT),
+    (Duration::from_secs(2), BUFFERING_CHECK_EVENT),
 ];
 
 #[derive(Debug, IntoParams)]
@@ -54,7 +55,8 @@ impl FromParameters for PollQuery {
             1 => parameters.one("poll")?,
             _ => return Err(query::invalid("wait", "give it once")),
         };
-        // A token that this node can't read only makes it send the member lists again.
+        // An invalid `poll` token is ignored. The only consequence is that the client gets the full presence member
+        // lists again.
         Ok(Self { wait: None, token: token.and_then(|token| token.parse().ok()) })
     }
 }
@@ -66,20 +68,22 @@ impl PollQuery {
     }
 }
 
-/// The check has the path of a stream, so that proxies apply the same rules to it. It reveals nothing, and needs no token.
+/// Handles `GET /sse`: either a stream, or the test for a buffering proxy (`?check=buffering`). They share a path so
+/// that proxies treat them alike. The test reveals nothing, and needs no token.
 pub(super) async fn stream_or_check(State(app): State<Arc<App>>, request: Request) -> Response {
     if RequestKind::from_extensions(request.extensions()) != RequestKind::BufferingCheck {
         return subscribe::many.call(request, app).await;
     }
 
-    // One late message makes all pages check at once, so checks must not take the connections that are reserved for publishes.
+    // A buffering test counts as a stream. One delayed message can make all clients run the test at once, and they must
+    // not use up the connections reserved for publishes.
     let connection = request.extensions().get::<ConnectionAdmission>();
     let permit = match connection.map(ConnectionAdmission::admit_pending_stream).transpose() {
         Ok(permit) => permit,
         Err(limit) => return RetryLater::new(RequestKind::BufferingCheck).at_limit(limit).into_response(),
     };
 
-    let chunks = stream::unfold((CHECK.into_iter(), permit), |(mut chunks, permit)| async move {
+    let chunks = stream::unfold((BUFFERING_CHECK_CHUNKS.into_iter(), permit), |(mut chunks, permit)| async move {
         let (pause, chunk) = chunks.next()?;
         sleep(pause).await;
         Some((Ok::<_, Infallible>(chunk), (chunks, permit)))

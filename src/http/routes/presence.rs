@@ -149,7 +149,8 @@ fn pattern_not_supported(code: ErrorCode, name: &str) -> Problem {
 }
 
 impl App {
-    /// Refuses names that were meant as patterns: their presence would always be "nobody".
+    /// Rejects presence subscriptions to names that look like patterns, such as `room:*`. Presence doesn't support
+    /// patterns, so they would silently report nobody.
     pub(super) async fn check_presence_names(&self, caller: &Caller, targets: &PresenceTargets) -> Result<(), Problem> {
         for topic in targets.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
             if caller.check(Some(Action::Subscribe), topic).is_err() || self.node.has_topic(topic).await == Some(false)

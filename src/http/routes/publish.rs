@@ -41,7 +41,7 @@ pub(crate) const BATCH_LINES_MAX: usize = 1_000;
 
 pub(crate) const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-const MESSAGE_LIMIT: &str = "message-bytes-max";
+const MESSAGE_SIZE_SETTING: &str = "message-bytes-max";
 
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
@@ -116,8 +116,8 @@ pub(crate) async fn publish(
     topic: Topic<access::Publish>,
     requester: Requester,
     unescaped_slashes: Option<Extension<HadUnescapedSlashes>>,
-    Age(age): Age,
-    FirstWriterSeq(first): FirstWriterSeq,
+    RetryAge(age): RetryAge,
+    FirstWriterSeq(first_writer_seq): FirstWriterSeq,
     publication: Publication,
 ) -> Result<Response, Problem> {
     let is_batch = matches!(publication, Publication::Batch(_));
@@ -126,15 +126,15 @@ pub(crate) async fn publish(
         Publication::Batch(messages) => messages.into_iter().unzip(),
     };
     if unescaped_slashes.is_some() {
-        app.check_path(&topic.name)?;
+        app.reject_mistaken_route(&topic.name)?;
     }
 
     let mut admission = PublishAdmission::begin(&app, &requester, messages.len())?;
-    let stored = store(&app, &mut admission, topic.name, messages, &lines, age, first).await;
+    let stored = store_messages(&app, &mut admission, topic.name, messages, &lines, age, first_writer_seq).await;
     admission.settle(stored.as_deref());
 
     let mut stored = stored?;
-    let status = app.conclude_publish(&requester.caller, &mut stored);
+    let status = app.redact_seqs_and_choose_status(&requester.caller, &mut stored);
     Ok(match stored.as_slice() {
         [one] if !is_batch => (status, [(CONTENT_TYPE, JSON)], app.message_json(&one.message)).into_response(),
         stored => {
@@ -145,14 +145,14 @@ pub(crate) async fn publish(
 }
 
 /// Validates and writes the messages. `lines` has their line numbers in a batch, and is empty for a single message.
-async fn store(
+async fn store_messages(
     app: &App,
     admission: &mut PublishAdmission<'_>,
     topic: TopicName,
     mut messages: Vec<NewMessage>,
     lines: &[usize],
     age: Option<(Duration, Instant)>,
-    first: Option<WriterSeq>,
+    first_writer_seq: Option<WriterSeq>,
 ) -> Result<Vec<Stored>, Problem> {
     let requester = admission.requester;
     let at_line = |problem: Problem, at: usize| match lines.get(at) {
@@ -176,9 +176,10 @@ async fn store(
     }
     admission.admit_bytes(&parts)?;
 
-    // On a topic that records senders, one sender's `writerSeq` must not block the other senders.
-    let first = if app.node.has_sender(&topic) { None } else { first };
-    let stored = app.node.publish_messages(topic, messages, first, deadline).await;
+    // A topic that records each message's sender, such as an inbox, has many publishers. It ignores `writerSeq`, so
+    // that one publisher's high number can't block the others.
+    let first_writer_seq = if app.node.has_sender(&topic) { None } else { first_writer_seq };
+    let stored = app.node.publish_messages(topic, messages, first_writer_seq, deadline).await;
     stored.inspect_err(|error| app.record_limit_refusal(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
             at_line(error.into(), line)
@@ -191,18 +192,19 @@ async fn store(
 ///
 /// This is a query parameter because older nodes ignore it, whereas their CORS rules would have to allow a header.
 #[derive(Debug)]
-pub(crate) struct Age(pub(super) Option<(Duration, Instant)>);
+pub(crate) struct RetryAge(pub(super) Option<(Duration, Instant)>);
 
-impl<S: Sync> FromRequestParts<S> for Age {
+impl<S: Sync> FromRequestParts<S> for RetryAge {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let millis = parameter(parts, "ageMs", "a number of milliseconds")?;
+        let millis = parse_query_parameter(parts, "ageMs", "a number of milliseconds")?;
         Ok(Self(millis.map(|millis| (Duration::from_millis(millis), Instant::now()))))
     }
 }
 
-/// `?writerSeq=`: the writer's number for the first message. It is a query parameter for the same reason as [`Age`].
+/// `?writerSeq=`: the writer seq of the request's first message. It isn't a header, because the CORS rules of older
+/// nodes would have to allow that.
 #[derive(Debug)]
 pub(crate) struct FirstWriterSeq(Option<WriterSeq>);
 
@@ -210,12 +212,12 @@ impl<S: Sync> FromRequestParts<S> for FirstWriterSeq {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let number: Option<NonZeroU64> = parameter(parts, "writerSeq", "a whole number from 1")?;
+        let number: Option<NonZeroU64> = parse_query_parameter(parts, "writerSeq", "a whole number from 1")?;
         Ok(Self(number.map(|number| WriterSeq::new(number.get()))))
     }
 }
 
-fn parameter<T: FromStr>(parts: &Parts, name: &str, expected: &str) -> Result<Option<T>, Problem> {
+fn parse_query_parameter<T: FromStr>(parts: &Parts, name: &str, expected: &str) -> Result<Option<T>, Problem> {
     let mut pairs = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
     let value = pairs.find(|(key, _)| key == name).map(|(_, value)| value);
     value.map(|value| value.parse().map_err(|_| invalid(name, expected))).transpose()
@@ -238,7 +240,7 @@ impl FromRequest<Arc<App>> for Publication {
             JSON => {
                 let key = idempotency_key(&parts.headers)?;
                 let text = body::read(body, message_bytes_max, || access::recheck_credential(app, &parts)).await;
-                let text = text.map_err(|problem| problem.limited_by(MESSAGE_LIMIT))?;
+                let text = text.map_err(|problem| problem.with_size_limit_setting(MESSAGE_SIZE_SETTING))?;
                 Ok(Self::One(message(&text, key)?))
             }
             NDJSON => Ok(Self::Batch(batch(&read_batch(app, &parts, body).await?, message_bytes_max)?)),
@@ -293,7 +295,7 @@ pub(super) fn numbered_lines(text: &[u8]) -> Result<Vec<(usize, &[u8])>, Problem
 
 pub(super) fn check_length(line: &[u8], message_bytes_max: usize) -> Result<(), Problem> {
     if line.trim_ascii_end().len() > message_bytes_max {
-        return Err(body::too_large(message_bytes_max).limited_by(MESSAGE_LIMIT));
+        return Err(body::too_large(message_bytes_max).with_size_limit_setting(MESSAGE_SIZE_SETTING));
     }
     Ok(())
 }
@@ -361,7 +363,8 @@ impl App {
         let mut scope = None;
         if self.node.has_sender(topic) {
             let subject = caller.credential().and_then(|one| one.principal.bearer.subject.as_deref());
-            // The fingerprints don't include this sender, because the workers of a backend may retry for each other.
+            // Setting the sender doesn't change the fingerprint by which a retry is recognized, because another worker
+            // of the same backend may send the retry.
             for message in messages.iter_mut() {
                 message.headers = message.headers.with_sender(subject);
             }
@@ -370,8 +373,9 @@ impl App {
         self.node.derive_keys(topic, messages, scope.as_ref());
     }
 
-    /// Hides what the caller of a publish may not know, and returns the status.
-    pub(super) fn conclude_publish(&self, caller: &Caller, stored: &mut [Stored]) -> StatusCode {
+    /// Clears the seq of messages sent to inboxes that the caller may not inspect. Returns 200 if all messages were
+    /// duplicates, and otherwise 201.
+    pub(super) fn redact_seqs_and_choose_status(&self, caller: &Caller, stored: &mut [Stored]) -> StatusCode {
         for Stored { message, .. } in stored.iter_mut() {
             if self.is_inbox(&message.topic) && caller.check(None, &message.topic).is_err() {
                 // The seq would reveal how many messages the inbox's owner gets.
@@ -381,27 +385,29 @@ impl App {
         if stored.iter().all(|stored| stored.repeated) { StatusCode::OK } else { StatusCode::CREATED }
     }
 
-    /// Checks whether the caller may end the topic. `has_caught_up` ensures that a request waits for the leader only once.
+    /// Checks whether the caller may end the topic. `has_caught_up_with_leader` ensures that a request waits for the leader only once.
     pub(super) async fn check_end(
         &self,
         caller: &Caller,
         topic: &TopicName,
-        has_caught_up: &mut bool,
+        has_caught_up_with_leader: &mut bool,
     ) -> Result<(), Problem> {
         let Err(refusal) = caller.check_end(topic) else { return Ok(()) };
         if self.is_inbox(topic) {
             return Err(refusal);
         }
 
-        // Another node may have changed the setting a moment ago.
-        if !std::mem::replace(has_caught_up, true) {
+        // Catch up with the leader first, since the topic's `endPermission` may just have been changed through another
+        // node.
+        if !std::mem::replace(has_caught_up_with_leader, true) {
             self.node.read_barrier(self.write_deadline()).await?;
         }
         if self.node.ending(topic).permission == EndPermission::Manage { Err(refusal) } else { Ok(()) }
     }
 
-    /// A path mistaken for a route, such as `/topics/a/publish`, must not create a topic of that name.
-    fn check_path(&self, topic: &TopicName) -> Result<(), Problem> {
+    /// Rejects a publish whose path looks like a mistaken route, such as `/topics/a/publish`, so that it doesn't create
+    /// the topic `a/publish`.
+    fn reject_mistaken_route(&self, topic: &TopicName) -> Result<(), Problem> {
         const SUBROUTES: [&str; 5] = ["messages", "occupancy", "presence", "publish", "sse"];
         let (parent, last) = topic.as_str().rsplit_once('/').unwrap_or_default();
         if !SUBROUTES.iter().any(|route| is_similar(last, route)) || self.node.knows_topic(topic) {
@@ -424,7 +430,7 @@ impl App {
         let Some((age, arrived)) = age else { return Ok(deadline) };
         let dedup_window = self.node.writer().shortest_dedup_window(parts, deadline).await?;
 
-        // The age is computed only now, since the previous call may have waited for an election.
+        // Add the time that the request has spent on this node, which may include waiting for an election.
         let age = age.saturating_add(arrived.elapsed());
         let left = dedup_window.checked_sub(age).ok_or_else(|| {
             Problem::of(

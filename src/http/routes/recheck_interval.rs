@@ -1,6 +1,7 @@
-//! `Repl-Presence-Recheck`: a proxy that doesn't notice when a client vanishes asks for what `--presence-recheck` does.
+//! The `Repl-Presence-Recheck` header, with which a proxy that can't detect vanished clients turns on rechecks for a
+//! stream.
 //!
-//! Anybody may send it, since it only shortens the stream that it comes with.
+//! The header needs no authentication, since it only shortens the sender's own stream.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use crate::http::{ErrorCode, Problem};
 
 const HEADER: &str = "repl-presence-recheck";
 
-const ALLOWED: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
+const ALLOWED_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
 
-/// The shortest time that a proxy on the way has asked for.
+/// The shortest interval in the request's `Repl-Presence-Recheck` headers, if it has any.
 #[derive(Debug)]
 pub(crate) struct RecheckInterval(pub(super) Option<Duration>);
 
@@ -32,5 +33,5 @@ impl<S: Sync> FromRequestParts<S> for RecheckInterval {
 
 fn parse(value: &HeaderValue) -> Option<Duration> {
     let interval: SignedDuration = value.to_str().ok()?.parse().ok()?;
-    interval.try_into().ok().filter(|interval| ALLOWED.contains(interval))
+    interval.try_into().ok().filter(|interval| ALLOWED_INTERVALS.contains(interval))
 }

@@ -53,7 +53,8 @@ pub(crate) async fn create(
     Json(revocation): Json<NewRevocation>,
 ) -> Result<StatusCode, Problem> {
     let revoked = match revocation {
-        // Accepting a whole token would revoke nothing, and would show a valid token in the list.
+        // Reject a whole JWT in place of its id. It would revoke nothing, and `GET /revocations` would expose the valid
+        // token.
         NewRevocation { token: Some(token), .. } if token.starts_with("eyJ") && token.split('.').count() == 3 => {
             let detail = "`token` takes a token's id (`jti`), not the token itself. `repl token verify` shows the id.";
             return Err(Problem::of(ErrorCode::InvalidBody, detail));
@@ -90,11 +91,15 @@ pub(crate) async fn create(
 #[utoipa::path(get, path = "/revocations", operation_id = "listRevocations", tag = "access",
     responses((status = 200, description = "All revocations", body = RevocationList)))]
 pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Json<RevocationList> {
-    Json(RevocationList { revocations: app.node.all_revocations().into_iter().rev().filter_map(listed).collect() })
+    Json(RevocationList {
+        revocations: app.node.all_revocations().into_iter().rev().filter_map(to_listed_revocation).collect(),
+    })
 }
 
 /// A revocation as the API lists it. Revocations of tickets aren't listed.
-pub(super) fn listed(Revocation { target, revoked_at, expires_at }: Revocation) -> Option<ListedRevocation> {
+pub(super) fn to_listed_revocation(
+    Revocation { target, revoked_at, expires_at }: Revocation,
+) -> Option<ListedRevocation> {
     let (token, subject) = match target {
         RevocationTarget::Token(token) => (Some(token), None),
         RevocationTarget::Subject(subject) => (None, Some(subject)),
@@ -115,7 +120,7 @@ pub(crate) async fn lift(
     caller: Caller,
     QueryString(query): QueryString<LiftQuery>,
 ) -> Result<StatusCode, Problem> {
-    caller.check_lift()?;
+    caller.check_may_lift_revocation()?;
     let target = match query {
         LiftQuery { token: Some(token), subject: None } => RevocationTarget::Token(token),
         LiftQuery { token: None, subject: Some(subject) } => RevocationTarget::Subject(subject),

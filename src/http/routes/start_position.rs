@@ -21,7 +21,7 @@ impl<S: Sync> FromRequestParts<S> for LastEventId {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         let id = parts.headers.get(LAST_EVENT_ID).map(HeaderValue::as_bytes).unwrap_or_default();
-        Ok(Self(after_last_event(id)))
+        Ok(Self(cursor_from_last_event_id(id)))
     }
 }
 
@@ -30,7 +30,7 @@ impl<S: Sync> FromRequestParts<S> for LastEventId {
 ///
 /// Any id is accepted. An `EventSource` sends the last one that it received from this URL, even from another server,
 /// and the page can't reset it.
-pub(crate) fn after_last_event(id: &[u8]) -> Option<Cursor> {
+pub(crate) fn cursor_from_last_event_id(id: &[u8]) -> Option<Cursor> {
     let cursor = std::str::from_utf8(id).ok().and_then(|id| Cursor::parse(id).ok());
     (!id.is_empty()).then_some(cursor.unwrap_or(Cursor::UNKNOWN))
 }
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn any_non_empty_last_event_id_yields_a_cursor() {
-        assert_eq!(after_last_event(b""), None);
-        assert_eq!(after_last_event(b"00000000-7"), Cursor::parse("00000000-7").ok());
+        assert_eq!(cursor_from_last_event_id(b""), None);
+        assert_eq!(cursor_from_last_event_id(b"00000000-7"), Cursor::parse("00000000-7").ok());
         for id in [&b"-1"[..], b"7", b"urn:uuid:5e94c686", b"1526919030474-55", b"\xff", "é".as_bytes()] {
-            assert_eq!(after_last_event(id), Some(Cursor::UNKNOWN), "{}", id.escape_ascii());
+            assert_eq!(cursor_from_last_event_id(id), Some(Cursor::UNKNOWN), "{}", id.escape_ascii());
         }
     }
 

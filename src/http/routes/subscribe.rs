@@ -37,13 +37,13 @@ use crate::node::stream::{KnownVersions, StreamRequest};
 use crate::node::{NotServing, PresenceTargets, Start, Stream};
 
 /// Limit on topics and patterns per stream. Each published message is matched against them.
-pub(super) const SELECTED_MAX: usize = 256;
+pub(super) const REQUESTED_SELECTORS_MAX: usize = 256;
 
 /// Limit on topics and patterns after they are narrowed to the caller's permissions. It is higher because a user also has the
 /// permissions for inboxes and those of anonymous clients.
-pub(super) const NARROWED_MAX: usize = 2 * SELECTED_MAX;
+pub(super) const AUTHORIZED_SELECTORS_MAX: usize = 2 * REQUESTED_SELECTORS_MAX;
 
-const TAIL_MAX: usize = 1_000;
+const TAIL_MESSAGES_MAX: usize = 1_000;
 
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -101,10 +101,11 @@ pub(crate) struct SelectionQuery {
 }
 
 impl FromParameters for StreamQuery {
-    /// Call it last: it discards unknown parameters, such as cache busters.
+    /// Parses the options of a stream. It must run after the other query parsers, because it discards all remaining
+    /// parameters.
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         let after = parameters.one("after")?.map(|after| start_position::parse(&after)).transpose()?;
-        let tail = parameters.count("tail", TAIL_MAX)?;
+        let tail = parameters.count("tail", TAIL_MESSAGES_MAX)?;
         if tail.is_some() && matches!(after, Some(After::Ago(_) | After::Absolute(Start::Earliest | Start::Since(_)))) {
             return Err(query::invalid("tail", "can't be combined with this `after`; leave one of them out"));
         }
@@ -144,8 +145,9 @@ impl FromParameters for SelectionQuery {
                 let detail = "Specify at least one `topic`, `match`, `presence` or `user`.";
                 return Err(Problem::of(ErrorCode::InvalidQuery, detail));
             }
-            selected if selected > SELECTED_MAX => {
-                let expected = format!("at most {SELECTED_MAX} of `topic`, `match`, `presence` and `user` together");
+            selected if selected > REQUESTED_SELECTORS_MAX => {
+                let expected =
+                    format!("at most {REQUESTED_SELECTORS_MAX} of `topic`, `match`, `presence` and `user` together");
                 return Err(query::invalid("topic", &expected));
             }
             _ => {}
@@ -161,9 +163,10 @@ impl FromParameters for SelectionQuery {
 }
 
 impl SelectionQuery {
-    /// Versions are valid in the epoch of the cursor in the same URL. `Last-Event-ID` doesn't count, since it can move to a
-    /// new epoch while the URL stays the same. A version that is empty or invalid only makes the node send that list.
-    fn known_versions(&self, after: After, epoch: Epoch) -> KnownVersions {
+    /// Parses `presenceVersions`: the versions of the member lists that the client already has. They are used only if
+    /// the `after` cursor in the same URL has the current epoch. `Last-Event-ID` can't show that, since it changes
+    /// while the URL doesn't. A list with an invalid version is sent in full.
+    fn known_presence_versions(&self, after: After, epoch: Epoch) -> KnownVersions {
         let is_valid = matches!(after, After::Absolute(Start::Cursor(cursor)) if cursor.epoch == epoch);
         if !is_valid {
             return KnownVersions::Nothing;
@@ -202,7 +205,8 @@ pub(crate) async fn one(
     let selection = Selection::topic(topic.clone());
     let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app)?;
 
-    // A cursor's position is only valid in its epoch: until a restore or recovery.
+    // If the client has already received the topic's final message, a 204 stops its `EventSource` from reconnecting.
+    // Only a cursor of the current epoch can show that.
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()
@@ -213,7 +217,8 @@ pub(crate) async fn one(
     let mut opened = app.open(StreamRequest { recheck_interval, ..request }, &requester).await;
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
-        // This node may not know a new topic yet, and an `EventSource` never retries after a 404.
+        // Confirm that the topic is missing before sending a 404: this node may lag behind, and an `EventSource` never
+        // retries after a 404.
         match app.node.has_topic(&topic).await {
             Some(true) => {}
             Some(false) if app.node.is_gone(&topic) => return Err(Problem::topic_gone()),
@@ -250,7 +255,7 @@ pub(crate) async fn many(
         return Err(query::invalid("format", "`raw` is for one topic; use `/topics/{topic}/sse`, or `text`"));
     }
 
-    let known_versions = selection.known_versions(query.after, app.node.epoch());
+    let known_versions = selection.known_presence_versions(query.after, app.node.epoch());
     let SelectionQuery { topics, patterns, presence, users, .. } = selection;
     let presence_targets =
         PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
@@ -258,7 +263,7 @@ pub(crate) async fn many(
     caller.check_presence(&presence_targets)?;
 
     let selection = Selection { topics: topics.into_iter().collect(), patterns: patterns.into_iter().collect() };
-    let asked = Names::from(&selection);
+    let requested_names = Names::from(&selection);
     let selection = caller.readable(selection)?;
     for topic in selection.topics.iter().filter(|topic| has_wildcard(topic.as_str())) {
         if app.node.has_topic(topic).await == Some(false) {
@@ -266,9 +271,9 @@ pub(crate) async fn many(
             return Err(Problem::of(ErrorCode::InvalidQuery, detail).with("parameter", "topic"));
         }
     }
-    if selection.topics.len() + selection.patterns.len() > NARROWED_MAX {
+    if selection.topics.len() + selection.patterns.len() > AUTHORIZED_SELECTORS_MAX {
         let expected = format!(
-            "at most {NARROWED_MAX} topics and patterns when combined with the token's patterns; make it more specific"
+            "at most {AUTHORIZED_SELECTORS_MAX} topics and patterns when combined with the token's patterns; make it more specific"
         );
         return Err(query::invalid("match", &expected));
     }
@@ -280,7 +285,7 @@ pub(crate) async fn many(
         &app,
         StreamRoute::Many,
         requester.kind,
-        Some(asked),
+        Some(requested_names),
         opened,
         &preamble(requester.kind),
         is_gzip,
@@ -365,13 +370,13 @@ impl App {
     }
 }
 
-/// The response to a request for a stream: its events, or that the client has to reconnect later. `asked` is the
+/// The response to a request for a stream: its events, or that the client has to reconnect later. `requested_names` is the
 /// stream's selection before it was narrowed to the token's rights.
 pub(crate) fn stream_response(
     app: &Arc<App>,
     route: StreamRoute,
     kind: RequestKind,
-    asked: Option<Names>,
+    requested_names: Option<Names>,
     opened: Result<Opened, OpenError>,
     preamble: &str,
     is_gzip: bool,
@@ -391,7 +396,7 @@ pub(crate) fn stream_response(
         Err(OpenError::Limit(limit)) => return RetryLater::new(kind).at_limit(limit).into_response(),
     };
 
-    stream.remember_start(asked);
+    stream.remember_start(requested_names);
     let events = Events::new(app, route, stream, permits, preamble, is_gzip);
     let encoding = is_gzip.then_some(AppendHeaders(gzip::HEADERS));
     let time = [(REPL_TIME, app.node.leader_time().to_string())];

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::subscribe::{NARROWED_MAX, SELECTED_MAX};
+use super::subscribe::{AUTHORIZED_SELECTORS_MAX, REQUESTED_SELECTORS_MAX};
 use crate::api::topics::TopicNameSchema;
 use crate::domain::{Pattern, Selection, TicketId, Timestamp, TopicName};
 use crate::http::access::Identified;
@@ -20,7 +20,7 @@ use crate::http::{App, ErrorCode, Problem, ticket};
 use crate::state::Ticket;
 
 /// Limit on all topics and patterns of a ticket together, since every node stores each ticket.
-const SELECTED_BYTES_MAX: usize = 16 * 1024;
+const TICKET_PATTERNS_BYTES_MAX: usize = 16 * 1024;
 
 const TTL_SECONDS_DEFAULT: u64 = 600;
 const TTL_SECONDS_MAX: u64 = 86_400;
@@ -64,8 +64,8 @@ pub(crate) async fn create(
     Identified { identity, expires_at: token_expires_at }: Identified,
     Json(new): Json<NewTicket>,
 ) -> Result<(StatusCode, Json<TicketBody>), Problem> {
-    let selection = requester.caller.readable(selection(&new)?)?;
-    let subscribe = patterns(selection)?;
+    let selection = requester.caller.readable(parse_selection(&new)?)?;
+    let subscribe = to_ticket_patterns(selection)?;
 
     let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
     if !(1..=TTL_SECONDS_MAX).contains(&life_seconds) {
@@ -83,10 +83,10 @@ pub(crate) async fn create(
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))
 }
 
-fn selection(new: &NewTicket) -> Result<Selection, Problem> {
+fn parse_selection(new: &NewTicket) -> Result<Selection, Problem> {
     let selected = new.topics.len() + new.patterns.len();
-    if !(1..=SELECTED_MAX).contains(&selected) {
-        let detail = format!("Name 1 to {SELECTED_MAX} `topics` and patterns (`match`) in all.");
+    if !(1..=REQUESTED_SELECTORS_MAX).contains(&selected) {
+        let detail = format!("Name 1 to {REQUESTED_SELECTORS_MAX} `topics` and patterns (`match`) in all.");
         return Err(Problem::of(ErrorCode::InvalidBody, detail));
     }
     Ok(Selection {
@@ -96,7 +96,7 @@ fn selection(new: &NewTicket) -> Result<Selection, Problem> {
 }
 
 /// The rights of a ticket. A topic name is a pattern that matches only itself, unless it contains `*`.
-fn patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
+fn to_ticket_patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
     let Selection { topics, patterns } = selection;
     if topics.iter().any(|topic| topic.as_str().contains('*')) {
         return Err(Problem::of(ErrorCode::InvalidTopicName, "A ticket can't have topic names that contain `*`."));
@@ -104,10 +104,11 @@ fn patterns(selection: Selection) -> Result<Vec<Pattern>, Problem> {
 
     let names = topics.iter().map(|topic| Pattern::parse(topic.as_str())).collect::<Result<Vec<_>, _>>()?;
     let all: Vec<Pattern> = names.into_iter().chain(patterns).collect();
-    if all.len() > NARROWED_MAX || all.iter().map(|pattern| pattern.as_str().len()).sum::<usize>() > SELECTED_BYTES_MAX
+    if all.len() > AUTHORIZED_SELECTORS_MAX
+        || all.iter().map(|pattern| pattern.as_str().len()).sum::<usize>() > TICKET_PATTERNS_BYTES_MAX
     {
         let detail = format!(
-            "A ticket holds {NARROWED_MAX} topics and patterns, of {SELECTED_BYTES_MAX} bytes in all. Name fewer, or make `match` \
+            "A ticket holds {AUTHORIZED_SELECTORS_MAX} topics and patterns, of {TICKET_PATTERNS_BYTES_MAX} bytes in all. Name fewer, or make `match` \
              more specific: it is combined with the token's patterns."
         );
         return Err(Problem::of(ErrorCode::InvalidBody, detail));

@@ -71,7 +71,8 @@ pub(crate) async fn list(
     requester: Requester,
     QueryString(query): QueryString<TopicsQuery>,
 ) -> Result<Response, Problem> {
-    let search = Search::new(requester.caller.visible_within(&Pattern::all())?).within(query.prefix, query.after);
+    let search =
+        Search::new(requester.caller.visible_patterns_within(&Pattern::all())?).within(query.prefix, query.after);
     app.node.catch_up_for_read(app.write_deadline()).await;
     let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.payer()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
@@ -105,11 +106,11 @@ pub(crate) async fn create(
     requester.caller.check_creation(&name)?;
 
     let _lock = app.lock_creation(&requester, vec![name.clone()]).await;
-    app.check_topic_rate(&requester, &name)?;
+    app.check_creation_rate_if_new(&requester, &name)?;
     let settings =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
             .into();
-    app.open_presence_log(&requester, &settings, Selection::topic(name.clone())).await?;
+    app.prepare_presence_log_topic(&requester, &settings, Selection::topic(name.clone())).await?;
 
     let charge = app.charge(&requester, &[(&name, &[])])?;
     let created = app.node.ensure_topic(name, settings, app.write_deadline()).await;
@@ -117,9 +118,9 @@ pub(crate) async fn create(
     match charge.settle(created)? {
         Created::New(topic) => {
             let location = [(LOCATION, path::topic_path(&topic.name))];
-            Ok((StatusCode::CREATED, location, Json(app.describe(topic))).into_response())
+            Ok((StatusCode::CREATED, location, Json(app.topic_body_after_write(topic))).into_response())
         }
-        Created::Existing(topic) => Ok(Json(app.describe(topic)).into_response()),
+        Created::Existing(topic) => Ok(Json(app.topic_body_after_write(topic)).into_response()),
     }
 }
 
@@ -149,9 +150,9 @@ pub(crate) async fn change(
     Json(change): Json<SettingsPatch>,
 ) -> Result<Json<TopicBody>, Problem> {
     let change = change.into();
-    app.open_presence_log(&requester, &change, Selection::topic(topic.name.clone())).await?;
+    app.prepare_presence_log_topic(&requester, &change, Selection::topic(topic.name.clone())).await?;
     let topic = app.node.configure_topic(topic.name, change, app.write_deadline()).await?;
-    Ok(Json(app.describe(topic)))
+    Ok(Json(app.topic_body_after_write(topic)))
 }
 
 /// Delete a topic
@@ -175,22 +176,22 @@ impl App {
         self.node.cluster_stream_counts(names, requester.payer()).await.unwrap_or_default()
     }
 
-    /// If a change names a presence log, checks that the requester may publish there, and creates it if a publish would.
-    /// `changed` selects the topics that the change is for.
-    pub(super) async fn open_presence_log(
+    /// If a settings change sets `presenceLog` (the topic that receives joins and leaves), checks the requester's
+    /// permissions, and creates that topic if a publish would. `changed_topics` selects the topics whose settings change.
+    pub(super) async fn prepare_presence_log_topic(
         &self,
         requester: &Requester,
         change: &SettingsChange,
-        changed: Selection,
+        changed_topics: Selection,
     ) -> Result<(), Problem> {
         let Some(Some(log)) = &change.presence_log else { return Ok(()) };
-        requester.caller.check_presence_log(log, &changed)?;
-        if changed.topics.contains(log) {
+        requester.caller.check_presence_log(log, &changed_topics)?;
+        if changed_topics.topics.contains(log) {
             return Ok(());
         }
 
         if self.counts_as_creation(&requester.caller, log) {
-            self.check_topic_rate(requester, log)?;
+            self.check_creation_rate_if_new(requester, log)?;
         }
         Ok(self.node.create_as_by_publish(log, self.write_deadline()).await?)
     }
@@ -208,8 +209,9 @@ impl App {
         })
     }
 
-    /// A topic after a write. Prefers local state, which includes the write and has more detail than a peer's reply.
-    fn describe(&self, info: TopicInfo) -> TopicBody {
+    /// Builds the response for a topic that was just created or changed. It prefers this node's state, which has more
+    /// detail than the result of a forwarded write.
+    fn topic_body_after_write(&self, info: TopicInfo) -> TopicBody {
         self.topic_body(self.node.topic_info(&info.name).unwrap_or(info))
     }
 

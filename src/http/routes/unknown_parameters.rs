@@ -17,7 +17,7 @@ const PARAMETERS: [&str; 11] =
 pub(super) const AFTER_SYNONYMS: [&str; 5] = ["cursor", "from", "offset", "since", "start"];
 
 /// Names under which tokens are put into URLs: by RFC 6750 (section 2.3), by Mercure, and by convention.
-const TOKENS: [&str; 4] = ["access_token", "authorization", "jwt", "token"];
+const TOKEN_PARAMETER_NAMES: [&str; 4] = ["access_token", "authorization", "jwt", "token"];
 
 /// Takes the last id out of a query, where polyfills put it: they can't send `Last-Event-ID` to another origin without a
 /// preflight. `lastEventId` is the name in event-source-polyfill and reconnecting-eventsource, `evs_last_event_id` that in
@@ -29,7 +29,7 @@ pub(super) fn last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
         letters.strip_prefix("evs").unwrap_or(&letters) == "lasteventid"
     };
     let ids = parameters.matching(is_last_event_id);
-    ids.into_iter().filter_map(|(_, id)| start_position::after_last_event(&id)).next_back()
+    ids.into_iter().filter_map(|(_, id)| start_position::cursor_from_last_event_id(&id)).next_back()
 }
 
 /// Ignores all remaining parameters.
@@ -37,18 +37,18 @@ pub(super) fn last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
 /// # Errors
 /// One of them resembles a parameter of the broker, or is a token.
 pub(super) fn ignore(parameters: &mut Parameters) -> Result<(), Problem> {
-    parameters.matching(|_| true).into_iter().try_for_each(|(name, value)| check(&name, &value))
+    parameters.matching(|_| true).into_iter().try_for_each(|(name, value)| reject_token_or_misspelling(&name, &value))
 }
 
-/// Like [`ignore`], but only for the parameters that no stream route defines.
+/// Discards the parameters that no stream route defines. Fails if one looks like a misspelling or a token.
 pub(super) fn ignore_unknown(parameters: &mut Parameters) -> Result<(), Problem> {
     let unknown = parameters.matching(|name| !PARAMETERS.contains(&name));
-    unknown.into_iter().try_for_each(|(name, value)| check(&name, &value))
+    unknown.into_iter().try_for_each(|(name, value)| reject_token_or_misspelling(&name, &value))
 }
 
-fn check(name: &str, value: &[u8]) -> Result<(), Problem> {
+fn reject_token_or_misspelling(name: &str, value: &[u8]) -> Result<(), Problem> {
     let refuse = |advice: &str| Err(query::invalid_with_advice(name, advice));
-    if TOKENS.iter().any(|token| name.eq_ignore_ascii_case(token)) || is_jwt(value) {
+    if TOKEN_PARAMETER_NAMES.iter().any(|token| name.eq_ignore_ascii_case(token)) || is_jwt(value) {
         return refuse("URLs end up in logs. Send the token as `Authorization: Bearer …`, or get a `ticket` for it.");
     }
     if let Some(parameter) = synonym(name, value) {
@@ -72,12 +72,12 @@ fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
 
 /// Whether a name may be a misspelling of one of ours: one mistake for every four letters. Several libraries write a list as
 /// `topic[]` or `topic[0]`.
-pub(super) fn is_similar(name: &str, ours: &str) -> bool {
+pub(super) fn is_similar(name: &str, known_name: &str) -> bool {
     let name = name.split('[').next().unwrap_or_default();
-    let mistakes = ours.len() / 4;
+    let mistakes = known_name.len() / 4;
     // Compare lengths first: the edit distance allocates, and takes O(n·m) time.
-    name.chars().count().abs_diff(ours.len()) <= mistakes
-        && strsim::osa_distance(&name.to_lowercase(), &ours.to_lowercase()) <= mistakes
+    name.chars().count().abs_diff(known_name.len()) <= mistakes
+        && strsim::osa_distance(&name.to_lowercase(), &known_name.to_lowercase()) <= mistakes
 }
 
 /// Whether this looks like a signed token: three parts, of which the first is a JSON object in base64.
@@ -96,7 +96,7 @@ mod tests {
         let others = "_ cb v t ts _t rnd time cache nocache sw-cache ngsw-bypass utm_source fbclid padding evs_preamble \
                       user_id from form state preference";
         for name in others.split(' ').chain([""]) {
-            assert_eq!(check(name, b"1"), Ok(()), "{name}");
+            assert_eq!(reject_token_or_misspelling(name, b"1"), Ok(()), "{name}");
         }
     }
 
@@ -114,7 +114,7 @@ mod tests {
             for name in names.split(' ') {
                 let expected = format!("Parameter `{name}`: did you mean `{meant}`?");
                 let expected = Problem::of(ErrorCode::InvalidQuery, expected).with("parameter", name);
-                assert_eq!(check(name, b"1"), Err(expected));
+                assert_eq!(reject_token_or_misspelling(name, b"1"), Err(expected));
             }
         }
     }
@@ -130,9 +130,9 @@ mod tests {
     fn a_token_is_refused_under_any_name() {
         let jwt = "eyJhbGciOiJIUzI1NiJ9.e30.x";
         for (name, value) in [("token", "x"), ("Access_Token", "x"), ("authorization", ""), ("s", jwt)] {
-            let code = check(name, value.as_bytes()).map_err(|problem| problem.error_code());
+            let code = reject_token_or_misspelling(name, value.as_bytes()).map_err(|problem| problem.error_code());
             assert_eq!(code, Err(ErrorCode::InvalidQuery), "{name}");
         }
-        assert!(check("auth", format!("Bearer {jwt}").as_bytes()).is_err());
+        assert!(reject_token_or_misspelling("auth", format!("Bearer {jwt}").as_bytes()).is_err());
     }
 }

@@ -66,16 +66,20 @@ pub(crate) async fn get(
         id: user.to_string(),
         streams: streams.into_iter().map(streams::with_node).collect(),
         more_streams: reports.iter().filter_map(|(_, report)| report.as_ref()).map(|report| report.unlisted).sum(),
-        revocation: app.node.revocation(&RevocationTarget::Subject(user.to_string())).and_then(revocations::listed),
-        // An admin sees the topics of all streams anyway.
+        revocation: app
+            .node
+            .revocation(&RevocationTarget::Subject(user.to_string()))
+            .and_then(revocations::to_listed_revocation),
+        // The user's topics aren't filtered by read permission, since an admin can see the topics of all streams
+        // anyway.
         presence: presence::of_user(&app, &Caller::Unrestricted, user),
-        history: history(&reports, app.node.epoch()),
-        nodes: reports.iter().map(|(node, report)| asked_node(*node, report.as_ref())).collect(),
+        history: merge_user_history(&reports, app.node.epoch()),
+        nodes: reports.iter().map(|(node, report)| node_response_summary(*node, report.as_ref())).collect(),
         verdict: question.map(|question| question.verdict(&reports, app.node.health_history().last_removal()).into()),
     }))
 }
 
-fn history(reports: &Reports, epoch: Epoch) -> Vec<UserRecord> {
+fn merge_user_history(reports: &Reports, epoch: Epoch) -> Vec<UserRecord> {
     let mut records = Vec::new();
     for (node, report) in reports {
         records.extend(report.iter().flat_map(|report| &report.records).map(|record| (*node, record)));
@@ -92,7 +96,7 @@ fn history(reports: &Reports, epoch: Epoch) -> Vec<UserRecord> {
     records.into_iter().map(body).collect()
 }
 
-fn asked_node(node: NodeId, report: Option<&NodeReport>) -> AskedNode {
+fn node_response_summary(node: NodeId, report: Option<&NodeReport>) -> AskedNode {
     AskedNode {
         node: node.get(),
         answered: report.is_some(),

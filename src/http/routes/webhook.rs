@@ -11,7 +11,7 @@ use crate::http::{App, Problem};
 use crate::node::Stuck;
 
 pub(super) async fn status(State(app): State<Arc<App>>) -> Result<Json<WebhookBody>, Problem> {
-    ask(&app, None).await
+    request_webhook_status(&app, None).await
 }
 
 /// Skips the message with this id if the webhook is stuck on it. Responds with the status from before the skip.
@@ -20,10 +20,10 @@ pub(super) async fn skip(
     Json(SkipBody { id }): Json<SkipBody>,
 ) -> Result<Json<WebhookBody>, Problem> {
     let id = Cursor::parse(&id).ok().filter(|id| id.epoch == app.node.epoch());
-    ask(&app, id.map(|id| id.position)).await
+    request_webhook_status(&app, id.map(|id| id.position)).await
 }
 
-async fn ask(app: &App, skip: Option<Position>) -> Result<Json<WebhookBody>, Problem> {
+async fn request_webhook_status(app: &App, skip: Option<Position>) -> Result<Json<WebhookBody>, Problem> {
     let (node, status) = app.node.ask_webhook(skip).await?;
     let stuck = |Stuck { position, topic }| StuckBody {
         id: Cursor { epoch: app.node.epoch(), position }.to_string(),

@@ -10,23 +10,27 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::idle::{IdleConnections, IdleMin};
+use super::idle::{IdleBeforeEviction, IdleConnections};
 use super::{CloseReason, Limits};
 use crate::http::limits::{ClientIp, ConcurrencyLimit, Limit, Permit, Remote, TokenBuckets};
 
 /// How many seconds' worth of new connections one address may open at once, as when an office comes back online.
-const BURST_SECONDS: f64 = 10.0;
+const CONNECTION_BURST_SECONDS: f64 = 10.0;
 
 /// A quarter of the connections, in total and per address, but at most this many, are reserved for requests other than
 /// streams.
-const RESERVED_MAX: usize = 100;
+const NON_STREAM_RESERVE_MAX: usize = 100;
 
-/// Behind a proxy, only a connection that has been idle for this long is evicted, since a request may be on its way over a newer
-/// one. Other clients get little time, or their silent connections would hold up the backlog.
-const IDLE_MIN: IdleMin = IdleMin { direct: EVICTION_INTERVAL, proxied: Duration::from_secs(1) };
+/// How long a connection must be idle before a full node behind a proxy evicts it. The proxy's connections get longer,
+/// since a recently used one may be about to carry a request. Direct ones get little time, so that they can't hold up
+/// waiting connections.
+const IDLE_BEFORE_EVICTION: IdleBeforeEviction =
+    IdleBeforeEviction { direct: EVICTION_INTERVAL, proxied: Duration::from_secs(1) };
 
-/// While no connection waits, a proxy keeps its idle ones, because an eviction can fail a publish that is on its way.
-const IDLE_MIN_WITH_ROOM: IdleMin = IdleMin { proxied: Duration::MAX, ..IDLE_MIN };
+/// The idle times for eviction while the node is only nearly full. A proxy's connections are then never evicted,
+/// because that could fail a publish in transit.
+const IDLE_BEFORE_EARLY_EVICTION: IdleBeforeEviction =
+    IdleBeforeEviction { proxied: Duration::MAX, ..IDLE_BEFORE_EVICTION };
 
 /// How often a waiting connection looks for an idle one to evict.
 pub(super) const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,43 +42,43 @@ pub(super) const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 /// next one.
 #[derive(Debug)]
 pub(super) struct Admission {
-    open: Quota,
-    with_streams: Quota,
-    new_per_ip: TokenBuckets<ClientIp>,
+    open: ConnectionLimit,
+    stream_connections: ConnectionLimit,
+    connection_rate_per_ip: TokenBuckets<ClientIp>,
     pub(super) idle: IdleConnections,
     is_behind_proxy: bool,
 }
 
 /// Counts a connection as open until it is dropped.
 #[derive(Debug)]
-pub(super) struct Admitted {
+pub(super) struct AdmittedConnection {
     _permit: OwnedSemaphorePermit,
-    pub(super) address: Option<AddressShare>,
+    pub(super) address: Option<PerIpCharges>,
 }
 
 /// A connection's share of the per-address limits.
 #[derive(Clone, Debug)]
-pub(super) struct AddressShare(Arc<Mutex<AddressCharges>>);
+pub(super) struct PerIpCharges(Arc<Mutex<PerIpChargeState>>);
 
 #[derive(Debug)]
-struct AddressCharges {
+struct PerIpChargeState {
     permit: Option<Permit<ClientIp>>,
     /// Whether the connection still counts against its address's rate of new connections.
-    has_token: bool,
+    counts_against_connection_rate: bool,
 }
 
 type Permits = (OwnedSemaphorePermit, Option<Permit<ClientIp>>);
 
-impl Drop for Admitted {
+impl Drop for AdmittedConnection {
     fn drop(&mut self) {
-        if let Some(share) = &self.address {
-            share.lock().permit = None;
+        if let Some(ip_charges) = &self.address {
+            ip_charges.lock().permit = None;
         }
     }
 }
 
-impl AddressShare {
-    fn lock(&self) -> MutexGuard<'_, AddressCharges> {
+impl PerIpCharges {
+    fn lock(&self) -> MutexGuard<'_, PerIpChargeState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -85,9 +89,12 @@ impl Admission {
         let max = limits.connections_max;
         let per_ip = limits.connections_per_address_max;
         Self {
-            open: Quota::new(max, per_ip),
-            with_streams: Quota::new(limits.stream_connections_max(), per_ip - reserved(per_ip)),
-            new_per_ip: TokenBuckets::new(per_second, per_second * BURST_SECONDS),
+            open: ConnectionLimit::new(max, per_ip),
+            stream_connections: ConnectionLimit::new(
+                limits.stream_connections_max(),
+                per_ip - reserved_for_non_streams(per_ip),
+            ),
+            connection_rate_per_ip: TokenBuckets::new(per_second, per_second * CONNECTION_BURST_SECONDS),
             idle: IdleConnections::default(),
             is_behind_proxy: false,
         }
@@ -97,10 +104,11 @@ impl Admission {
         Self { is_behind_proxy, ..self }
     }
 
-    /// Behind a proxy, waits until another connection fits. Calls `on_delay` for as long as no connection closes.
+    /// Behind a proxy, waits until the connection limit allows another connection, and evicts idle ones meanwhile.
+    /// Calls `on_delay` periodically while it waits.
     pub(super) async fn wait_for_room(&self, on_delay: impl Fn()) {
         while self.is_behind_proxy && self.open.all.available_permits() == 0 {
-            self.idle.close_one(IDLE_MIN);
+            self.idle.close_one(IDLE_BEFORE_EVICTION);
             if timeout(EVICTION_INTERVAL, self.open.all.acquire()).await.is_err() {
                 on_delay();
             }
@@ -113,57 +121,67 @@ impl Admission {
         !(remote.is_proxied && self.open.is_nearly_full())
     }
 
+    /// Applies the connection limits to a new connection, and evicts an idle one if a limit is nearly reached.
+    ///
     /// # Errors
-    /// The connection has to be closed at once, for this reason.
-    pub(super) fn admit(&self, Remote { rate_limit_ip, .. }: Remote) -> Result<Admitted, CloseReason> {
-        if rate_limit_ip.is_some_and(|ip| !self.new_per_ip.take(ip, 1)) {
+    /// A limit is exceeded, so the connection must be closed at once.
+    pub(super) fn admit(&self, Remote { rate_limit_ip, .. }: Remote) -> Result<AdmittedConnection, CloseReason> {
+        if rate_limit_ip.is_some_and(|ip| !self.connection_rate_per_ip.take(ip, 1)) {
             return Err(CloseReason::RateLimited);
         }
         let permits = self.open.acquire(rate_limit_ip);
 
         // Close an idle connection before the limit is reached, since closing takes a moment.
         if self.open.is_nearly_full() {
-            self.idle.close_one(if self.is_behind_proxy { IDLE_MIN_WITH_ROOM } else { IdleMin::default() });
+            self.idle.close_one(if self.is_behind_proxy {
+                IDLE_BEFORE_EARLY_EVICTION
+            } else {
+                IdleBeforeEviction::default()
+            });
         } else if let Some(ip) = rate_limit_ip.filter(|ip| self.open.is_nearly_full_for(*ip)) {
             self.idle.close_one_from(ip);
         }
 
         let (permit, address_permit) = permits?;
-        let share =
-            |permit| AddressShare(Arc::new(Mutex::new(AddressCharges { permit: Some(permit), has_token: true })));
-        Ok(Admitted { _permit: permit, address: address_permit.map(share) })
+        let ip_charges = |permit| {
+            PerIpCharges(Arc::new(Mutex::new(PerIpChargeState {
+                permit: Some(permit),
+                counts_against_connection_rate: true,
+            })))
+        };
+        Ok(AdmittedConnection { _permit: permit, address: address_permit.map(ip_charges) })
     }
 }
 
 impl Limits {
     /// How many connections may carry streams.
     pub(crate) fn stream_connections_max(&self) -> usize {
-        self.connections_max - reserved(self.connections_max)
+        self.connections_max - reserved_for_non_streams(self.connections_max)
     }
 }
 
-fn reserved(max: usize) -> usize {
+fn reserved_for_non_streams(max: usize) -> usize {
     // With a limit of one connection, nothing is reserved.
-    max.div_ceil(4).min(RESERVED_MAX).min(max.saturating_sub(1))
+    max.div_ceil(4).min(NON_STREAM_RESERVE_MAX).min(max.saturating_sub(1))
 }
 
 /// A connection limit, in total and per address.
 #[derive(Debug)]
-struct Quota {
+struct ConnectionLimit {
     all: Arc<Semaphore>,
     per_ip: Arc<ConcurrencyLimit<ClientIp>>,
-    /// Idle connections are evicted while fewer than this many connections are free. It is half of the reserve.
-    free_min: usize,
-    free_min_per_ip: usize,
+    /// Idle connections are evicted while fewer than this many connection permits are free.
+    free_permits_min: usize,
+    free_permits_min_per_ip: usize,
 }
 
-impl Quota {
+impl ConnectionLimit {
     fn new(max: usize, per_ip_max: usize) -> Self {
         Self {
             all: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))),
             per_ip: ConcurrencyLimit::new(per_ip_max),
-            free_min: reserved(max).div_ceil(2),
-            free_min_per_ip: reserved(per_ip_max).div_ceil(2),
+            free_permits_min: reserved_for_non_streams(max).div_ceil(2),
+            free_permits_min_per_ip: reserved_for_non_streams(per_ip_max).div_ceil(2),
         }
     }
 
@@ -174,11 +192,11 @@ impl Quota {
     }
 
     fn is_nearly_full(&self) -> bool {
-        self.all.available_permits() < self.free_min
+        self.all.available_permits() < self.free_permits_min
     }
 
     fn is_nearly_full_for(&self, ip: ClientIp) -> bool {
-        self.per_ip.available(&ip) < self.free_min_per_ip
+        self.per_ip.available(&ip) < self.free_permits_min_per_ip
     }
 }
 
@@ -190,20 +208,20 @@ pub(crate) struct ConnectionAdmission(Arc<Connection>);
 #[derive(Debug)]
 struct Connection {
     admission: Arc<Admission>,
-    address: Option<(ClientIp, AddressShare)>,
+    address: Option<(ClientIp, PerIpCharges)>,
     stream_permits: Mutex<Option<Permits>>,
 }
 
 impl ConnectionAdmission {
-    pub(super) fn new(admission: &Arc<Admission>, remote: Remote, share: Option<AddressShare>) -> Self {
+    pub(super) fn new(admission: &Arc<Admission>, remote: Remote, ip_charges: Option<PerIpCharges>) -> Self {
         let admission = Arc::clone(admission);
-        let address = remote.rate_limit_ip.zip(share);
+        let address = remote.rate_limit_ip.zip(ip_charges);
         Self(Arc::new(Connection { admission, address, stream_permits: Mutex::default() }))
     }
 
     /// Admits a stream of this client. Through a proxy, each stream counts as a connection of its client, and has a permit for that.
     pub(crate) fn admit_stream(&self, client: Option<ClientIp>) -> Result<Option<Permit<ClientIp>>, Limit> {
-        let quota = &self.0.admission.with_streams;
+        let quota = &self.0.admission.stream_connections;
         let is_direct = self.0.address.is_some();
         let acquire = |ip| quota.per_ip.acquire(ip).ok_or(Limit::ConnectionsPerAddress);
         let forwarded = if is_direct { None } else { client.map(acquire).transpose()? };
@@ -217,23 +235,27 @@ impl ConnectionAdmission {
         Ok(forwarded)
     }
 
-    /// Counts a request as a stream until the result is dropped, so that it can wait without using up the reserve.
+    /// Counts a waiting request against the limit on stream connections until the result is dropped, so that it doesn't
+    /// occupy a connection reserved for other requests.
     pub(crate) fn admit_pending_stream(&self) -> Result<Option<OwnedSemaphorePermit>, Limit> {
         let is_counted = self.0.stream_permits.lock().unwrap_or_else(PoisonError::into_inner).is_some();
         if is_counted {
             return Ok(None);
         }
-        Arc::clone(&self.0.admission.with_streams.all).try_acquire_owned().map(Some).map_err(|_| Limit::Connections)
+        Arc::clone(&self.0.admission.stream_connections.all)
+            .try_acquire_owned()
+            .map(Some)
+            .map_err(|_| Limit::Connections)
     }
 
     /// Exempts the connection from its address's connection rate, once a request has shown the token of a publisher or a
     /// service: many backends open a connection for each request. A service's connection is also exempt from the per-address
     /// limit on open connections.
-    pub(crate) fn recognize_backend(&self, is_service: bool) {
-        let Some((ip, share)) = &self.0.address else { return };
-        let mut charges = share.lock();
-        if std::mem::take(&mut charges.has_token) {
-            self.0.admission.new_per_ip.give_back(ip);
+    pub(crate) fn exempt_backend_from_ip_limits(&self, is_service: bool) {
+        let Some((ip, ip_charges)) = &self.0.address else { return };
+        let mut charges = ip_charges.lock();
+        if std::mem::take(&mut charges.counts_against_connection_rate) {
+            self.0.admission.connection_rate_per_ip.give_back(ip);
         }
         if is_service {
             charges.permit = None;
@@ -253,7 +275,10 @@ mod tests {
         Proxies::default().remote(([10, 0, 0, last], 7).into())
     }
 
-    fn connect(admission: &Arc<Admission>, remote: Remote) -> Result<(ConnectionAdmission, Admitted), CloseReason> {
+    fn connect(
+        admission: &Arc<Admission>,
+        remote: Remote,
+    ) -> Result<(ConnectionAdmission, AdmittedConnection), CloseReason> {
         let admitted = admission.admit(remote)?;
         Ok((ConnectionAdmission::new(admission, remote, admitted.address.clone()), admitted))
     }
@@ -264,7 +289,7 @@ mod tests {
         let admission = Arc::new(Admission::new(&limits));
         let backend = |is_service| {
             let (connection, admitted) = connect(&admission, remote(1))?;
-            (0..2).for_each(|_| connection.recognize_backend(is_service));
+            (0..2).for_each(|_| connection.exempt_backend_from_ip_limits(is_service));
             Ok(admitted)
         };
         (0..100).for_each(|_| drop(backend(false).expect("more than the burst")));
@@ -283,7 +308,7 @@ mod tests {
         let proxy = Remote { rate_limit_ip: None, is_proxied: true, ..remote(1) };
         let _pooled = admission.admit(proxy).expect("there is room");
         let idle = admission.idle.add(proxy, true, Instant::now());
-        advance(IDLE_MIN.proxied).await;
+        advance(IDLE_BEFORE_EVICTION.proxied).await;
 
         let _last = admission.admit(proxy).expect("there is room");
         assert_eq!(idle.closed().now_or_never(), None);
@@ -331,7 +356,7 @@ mod tests {
         assert_eq!(admitted(&admission(20, 100), 1), (20, 15));
         assert_eq!(admitted(&admission(100, 20), 1), (20, 15), "of one address");
         assert_eq!(admitted(&admission(1, 1), 1), (1, 1));
-        assert_eq!(reserved(10_000), RESERVED_MAX);
+        assert_eq!(reserved_for_non_streams(10_000), NON_STREAM_RESERVE_MAX);
     }
 
     #[test]

@@ -55,7 +55,8 @@ impl http_body::Body for RequestBody {
 /// The body of a response. Its request is in flight until the body is dropped.
 #[derive(Debug)]
 pub(super) struct ResponseBody {
-    /// This is `None` for a stream that takes over the connection, whose chunks bypass hyper.
+    /// The body for hyper to write. It is `None` for an SSE stream that writes directly to the socket after the
+    /// headers.
     body: Option<Body>,
     _in_flight: InFlight,
 }
@@ -65,7 +66,8 @@ impl ResponseBody {
         Self { body: Some(body), _in_flight: in_flight }
     }
 
-    /// Lets hyper write the headers of a chunked response, and then wait.
+    /// Creates a body that never yields, so that hyper writes only the headers. The SSE stream then writes directly to
+    /// the socket.
     pub(super) fn head_only(in_flight: InFlight) -> Self {
         Self { body: None, _in_flight: in_flight }
     }

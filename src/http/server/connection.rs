@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::admission::{AddressShare, ConnectionAdmission};
+use super::admission::{ConnectionAdmission, PerIpCharges};
 use super::body::{RequestBody, ResponseBody, StreamBody};
 use super::connection_state::ConnectionState;
 use super::drive::{Protocol, drive};
@@ -31,8 +31,8 @@ use super::stream_socket::StreamSocket;
 use super::{CloseReason, HEAD_BYTES_MAX, Server, Service, ServiceResponse};
 use crate::http::limits::Remote;
 
-/// The SSE stream that takes over a connection.
-type NextStream<S> = Arc<Mutex<Option<S>>>;
+/// The slot in which a request handler leaves an SSE stream, which gets the socket once hyper has encoded the headers.
+type StreamHandoverSlot<S> = Arc<Mutex<Option<S>>>;
 
 struct Http1<'a, I, C: HttpService<Incoming>> {
     connection: Pin<&'a mut http1::Connection<TokioIo<SharedSocket<I>>, C>>,
@@ -40,7 +40,8 @@ struct Http1<'a, I, C: HttpService<Incoming>> {
     state: &'a ConnectionState,
 }
 
-/// Serves requests until the response to one is a stream, which takes over the connection.
+/// Serves HTTP/1 requests until one opens an SSE stream. Then takes the socket back from hyper, and returns a writer
+/// for that stream.
 ///
 /// # Errors
 /// The connection was closed.
@@ -48,7 +49,7 @@ pub(super) async fn run<S, I>(
     socket: I,
     first_bytes: Vec<u8>,
     remote: Remote,
-    share: Option<AddressShare>,
+    ip_charges: Option<PerIpCharges>,
     server: &Arc<Server<S>>,
 ) -> Result<SseWriter<StreamSocket<I>, S::Stream>, CloseReason>
 where
@@ -56,8 +57,8 @@ where
     I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let state = Arc::new(ConnectionState::new(&server.limits));
-    let next = NextStream::default();
-    let admission = ConnectionAdmission::new(&server.admission, remote, share);
+    let next = StreamHandoverSlot::default();
+    let admission = ConnectionAdmission::new(&server.admission, remote, ip_charges);
     let service = service_fn(|request: Request<Incoming>| {
         handle(request, remote, &state, &admission, Arc::clone(&next), Arc::clone(server))
     });
@@ -75,7 +76,7 @@ where
         refuse_head(&mut socket, &read_buf, server).await;
     }
 
-    // Lingering may take long, and needs no buffer.
+    // Free the read buffer now, because draining the client's remaining input before the close may take a long time.
     drop(read_buf);
     if outcome == Err(CloseReason::HeadersTooLarge) || outcome == Err(CloseReason::Client) && state.has_unread_body() {
         server.abort.run_until_cancelled(linger(&mut socket)).await;
@@ -87,31 +88,33 @@ where
     Ok(SseWriter { transport, stream, abort: server.abort.clone() })
 }
 
-/// Rejects an oversized request head. `beginning` is the part that was read.
-async fn refuse_head<S: Service, I: AsyncWrite + Unpin>(socket: &mut I, beginning: &[u8], server: &Server<S>) {
-    let url_bytes = beginning.iter().position(|byte| *byte == b'\n').unwrap_or(beginning.len());
-    let response = server.service.head_too_large(beginning.len() >= HEAD_BYTES_MAX && url_bytes > HEAD_BYTES_MAX / 2);
+/// Rejects an oversized request head. `partial_head` is the part that was read.
+async fn refuse_head<S: Service, I: AsyncWrite + Unpin>(socket: &mut I, partial_head: &[u8], server: &Server<S>) {
+    let url_bytes = partial_head.iter().position(|byte| *byte == b'\n').unwrap_or(partial_head.len());
+    let response =
+        server.service.head_too_large(partial_head.len() >= HEAD_BYTES_MAX && url_bytes > HEAD_BYTES_MAX / 2);
     let write = async {
         socket.write_all(&response).await?;
         socket.shutdown().await
     };
-    // The client may have gone.
+    // A failed write is ignored, since the client may have disconnected and the connection is closing anyway.
     let _ = timeout(server.limits.write_stall_timeout, write).await;
 }
 
-/// Handles a request. Over HTTP/1.1, hyper writes only the head of a stream.
+/// Handles one request. For an SSE stream over HTTP/1.1, hyper gets only the response headers, and the stream is stored
+/// in `next`.
 fn handle<S: Service>(
     request: Request<Incoming>,
     remote: Remote,
     state: &Arc<ConnectionState>,
     admission: &ConnectionAdmission,
-    next: NextStream<S::Stream>,
+    next: StreamHandoverSlot<S::Stream>,
     server: Arc<Server<S>>,
 ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + use<S> {
     let version = request.version();
     let in_flight = state.begin_request(version);
     let (mut head, body) = request.into_parts();
-    server.identify(&mut head, remote, admission);
+    server.attach_client_info(&mut head, remote, admission);
     let (body, is_read) = RequestBody::new(body);
     let state = Arc::clone(state);
 
@@ -144,8 +147,8 @@ fn handle<S: Service>(
             }
         };
 
-        // The task tracker closes after the listener, so a client that reconnects at that point is refused rather than
-        // reset.
+        // During shutdown, clients are told to close only once the listener is closed (`tasks.is_closed()`). A
+        // reconnect is then cleanly refused instead of being reset.
         if is_last || server.tasks.is_closed() || !server.admission.allows_keep_alive(remote) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -184,8 +187,8 @@ where
 
 fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    // A client that has closed its side may still wait for the response, unless that is a stream.
-    // The socket refuses a head that is too large one byte before hyper would, because hyper's response has no body.
+    // Half-close is allowed, since a client that has finished sending may still wait for its response. hyper's buffer
+    // is one byte above our header limit, so that our descriptive error is sent instead of hyper's empty one.
     builder.timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX + 1).half_close(true);
     builder
 }

@@ -27,13 +27,13 @@ pub(super) struct ConnectionState {
     is_stalled: AtomicBool,
     is_head_too_large: AtomicBool,
     has_unread_body: AtomicBool,
-    is_write_only: AtomicBool,
+    are_reads_paused: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Activity {
     requests_in_flight: usize,
-    /// Bytes read since the last request began, while none was in flight.
+    /// The bytes received so far of the next request's line and headers, for enforcing their size limit.
     head_bytes: usize,
     /// Whether the next byte begins a request head. This is never set over HTTP/2, where the byte may begin a ping.
     expects_head: bool,
@@ -66,7 +66,7 @@ impl ConnectionState {
             is_stalled: AtomicBool::new(false),
             is_head_too_large: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
-            is_write_only: AtomicBool::new(false),
+            are_reads_paused: AtomicBool::new(false),
         }
     }
 
@@ -81,18 +81,18 @@ impl ConnectionState {
     }
 
     /// Runs `write` while reads from the socket return `Pending`. The task that was waiting to read keeps its wakeup.
-    pub(super) fn write_only<T>(&self, write: impl FnOnce() -> T) -> T {
-        self.is_write_only.store(true, Ordering::Relaxed);
+    pub(super) fn with_reads_paused<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.are_reads_paused.store(true, Ordering::Relaxed);
         let result = write();
-        self.is_write_only.store(false, Ordering::Relaxed);
+        self.are_reads_paused.store(false, Ordering::Relaxed);
         result
     }
 
-    pub(super) fn is_write_only(&self) -> bool {
-        self.is_write_only.load(Ordering::Relaxed)
+    pub(super) fn are_reads_paused(&self) -> bool {
+        self.are_reads_paused.load(Ordering::Relaxed)
     }
 
-    pub(super) fn bytes_read(&self, count: usize) {
+    pub(super) fn record_bytes_read(&self, count: usize) {
         let mut activity = self.activity();
         activity.has_read = true;
         if activity.requests_in_flight == 0 {
@@ -110,7 +110,7 @@ impl ConnectionState {
     }
 
     /// The bytes remaining under the header size limit `max`.
-    pub(super) fn readable(&self, max: usize) -> usize {
+    pub(super) fn remaining_head_bytes(&self, max: usize) -> usize {
         let activity = self.activity();
         if activity.requests_in_flight > 0 { usize::MAX } else { max.saturating_sub(activity.head_bytes) }
     }
@@ -124,7 +124,7 @@ impl ConnectionState {
     }
 
     /// Records a flush of the socket, which shows that hyper's own buffers are empty.
-    pub(super) fn flushed(&self) {
+    pub(super) fn mark_flushed(&self) {
         self.is_flushed.store(true, Ordering::Relaxed);
     }
 
@@ -133,7 +133,7 @@ impl ConnectionState {
         self.activity().requests_in_flight == 0 && self.is_flushed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn write_stalled(&self) {
+    pub(super) fn mark_write_stalled(&self) {
         self.is_stalled.store(true, Ordering::Relaxed);
     }
 
@@ -146,7 +146,8 @@ impl ConnectionState {
         self.has_unread_body.load(Ordering::Relaxed)
     }
 
-    /// Whether hyper was given the head of a stream that will take over the connection.
+    /// Whether hyper was given the response headers of an SSE stream whose events will be written directly to the
+    /// socket.
     pub(super) fn has_stream_head(&self) -> bool {
         self.is_stream.load(Ordering::Relaxed)
     }
@@ -171,7 +172,7 @@ impl ConnectionState {
     }
 
     fn activity(&self) -> MutexGuard<'_, Activity> {
-        // Nothing panics while it is locked.
+        // Poisoning can be ignored, because no code panics while it holds this lock.
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -211,7 +212,8 @@ impl Drop for InFlight {
         activity.expects_head = self.is_http1;
         activity.deadline = Instant::now() + self.state.idle_timeout;
 
-        // HTTP/1 responses end while the connection is polled, which then looks at `deadline` anyway.
+        // Wake the connection's task so that it starts its idle timer. Only HTTP/2 needs this, since an HTTP/1 response
+        // ends within that task.
         let is_idle = activity.requests_in_flight == 0;
         let waker = if is_idle { activity.waker.take() } else { None };
         drop(activity);
@@ -246,18 +248,18 @@ mod tests {
             ..Limits::default()
         }));
         advance(SECOND).await;
-        state.bytes_read(1);
+        state.record_bytes_read(1);
         assert_eq!(seconds_left(&state), Some(9), "the first head has to be complete 10 s after the start");
         let request = state.begin_request(Version::HTTP_11);
         assert_eq!(seconds_left(&state), None);
-        state.bytes_read(1);
+        state.record_bytes_read(1);
         drop(request);
         assert_eq!(seconds_left(&state), Some(60));
         advance(30 * SECOND).await;
-        state.bytes_read(1);
+        state.record_bytes_read(1);
         assert_eq!(seconds_left(&state), Some(10));
         advance(SECOND).await;
-        state.bytes_read(1);
+        state.record_bytes_read(1);
         assert_eq!(seconds_left(&state), Some(9), "more bytes don't extend it");
     }
 
@@ -266,7 +268,7 @@ mod tests {
         let state = Arc::new(ConnectionState::new(&Limits { idle_timeout: 60 * SECOND, ..Limits::default() }));
         drop(state.begin_request(Version::HTTP_2));
         advance(SECOND).await;
-        state.bytes_read(1);
+        state.record_bytes_read(1);
         assert_eq!(seconds_left(&state), Some(59));
     }
 }

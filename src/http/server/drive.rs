@@ -20,11 +20,11 @@ pub(super) trait Protocol {
     fn shut_down(&mut self);
 }
 
-/// Polls a connection until a stream takes it over. After `closing`, requests in flight still complete; after `abort`,
-/// they are dropped.
+/// Runs a connection, and enforces its timeouts and the server's shutdown. Returns `Ok` when the socket is to be handed
+/// to an SSE stream.
 ///
 /// # Errors
-/// The connection has ended, or is to be closed.
+/// The connection has ended, or must be closed.
 pub(super) async fn drive<S>(
     connection: &mut impl Protocol,
     state: &ConnectionState,

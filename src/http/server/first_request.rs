@@ -26,7 +26,7 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     let deadline = Instant::now() + server.limits.head_timeout;
     let idle = server.admission.idle.add(remote, false, deadline);
     tokio::select! {
-        // A request that has arrived is answered.
+        // Reading comes first, so that a request that has already arrived is served despite an eviction or a shutdown.
         biased;
         head = timeout_at(deadline, read_head(socket)) => head.map_err(|_| CloseReason::Idle)?.ok_or(CloseReason::Client),
         () = idle.closed() => Err(CloseReason::Idle),
@@ -45,26 +45,26 @@ pub(super) fn asks_for_stream(head: &[u8]) -> bool {
 async fn read_head<I: AsyncRead + Unpin>(socket: &mut I) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(BUFFER_BYTES);
     loop {
-        let checked = bytes.len();
+        let checked_bytes = bytes.len();
         if socket.read_buf(&mut bytes).await.ok()? == 0 {
             return None;
         }
-        if is_enough(&bytes, checked) {
+        if is_ready_to_parse(&bytes, checked_bytes) {
             return Some(bytes);
         }
     }
 }
 
-/// Whether the bytes contain a whole head, exceed the limit, or aren't HTTP. Earlier calls have examined the first `checked`
+/// Whether the bytes contain a whole head, exceed the limit, or aren't HTTP. Earlier calls have examined the first `checked_bytes`
 /// bytes.
-fn is_enough(bytes: &[u8], checked: usize) -> bool {
+fn is_ready_to_parse(bytes: &[u8], checked_bytes: usize) -> bool {
     // The preface of HTTP/2 has a blank line in its middle.
     if PREFACE.starts_with(bytes) {
         return bytes == PREFACE;
     }
 
     // Like hyper, this accepts lines that end without CR.
-    let new = bytes.get(checked.saturating_sub(2)..).unwrap_or_default();
+    let new = bytes.get(checked_bytes.saturating_sub(2)..).unwrap_or_default();
     let starts_blank_line = |start: usize| matches!(new.get(start..), Some([b'\n', ..] | [b'\r', b'\n', ..]));
     if memchr::memchr_iter(b'\n', new).any(|line_end| starts_blank_line(line_end + 1)) {
         return true;

@@ -18,26 +18,27 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
 use super::admission::EVICTION_INTERVAL;
-use super::idle::{IdleConnections, IdleMin};
+use super::idle::{IdleBeforeEviction, IdleConnections};
 use super::linger::linger;
 use super::{CloseReason, Limits, Server, Service};
 use crate::http::limits::Remote;
 use crate::tls::{AcceptError, Acceptor, Handshake, TlsSocket};
 
-/// How many handshakes may be unfinished for each of [`Limits::handshakes_max`].
-const UNFINISHED_PER_RUNNING: usize = 11;
+/// The limit on unfinished TLS handshakes, as a multiple of the number that may use the CPU at once
+/// ([`Limits::handshakes_max`]).
+const PENDING_HANDSHAKES_PER_CPU_PERMIT: usize = 11;
 
 /// The part of [`Limits::handshake_timeout`] in which a connection may be admitted. The rest is for completing the handshake.
-const ADMISSION_SHARE: f64 = 0.8;
+const ADMISSION_FRACTION_OF_TIMEOUT: f64 = 0.8;
 
 /// A listener's certificate, and the limits on its handshakes.
 #[derive(Debug)]
 pub(super) struct Handshakes {
     acceptor: Acceptor,
     /// Has a permit for each ClientHello that may be answered at the same time.
-    running: Semaphore,
+    cpu_permits: Semaphore,
     /// Has a permit for each handshake that may be unfinished.
-    slots: Arc<Semaphore>,
+    pending_handshake_slots: Arc<Semaphore>,
     /// The connections with unfinished handshakes, in the order of their eviction.
     unfinished: IdleConnections,
 }
@@ -47,8 +48,10 @@ impl Handshakes {
         let semaphore = |permits: usize| Semaphore::new(permits.min(Semaphore::MAX_PERMITS));
         Self {
             acceptor,
-            running: semaphore(limits.handshakes_max),
-            slots: Arc::new(semaphore(limits.handshakes_max.saturating_mul(UNFINISHED_PER_RUNNING))),
+            cpu_permits: semaphore(limits.handshakes_max),
+            pending_handshake_slots: Arc::new(semaphore(
+                limits.handshakes_max.saturating_mul(PENDING_HANDSHAKES_PER_CPU_PERMIT),
+            )),
             unfinished: IdleConnections::default(),
         }
     }
@@ -56,10 +59,12 @@ impl Handshakes {
     /// Waits until there is room for another handshake, and evicts the oldest one if necessary.
     pub(super) async fn acquire_slot(&self) -> OwnedSemaphorePermit {
         loop {
-            if self.slots.available_permits() == 0 {
-                self.unfinished.close_one(IdleMin::default());
+            if self.pending_handshake_slots.available_permits() == 0 {
+                self.unfinished.close_one(IdleBeforeEviction::default());
             }
-            if let Ok(slot) = timeout(EVICTION_INTERVAL, Arc::clone(&self.slots).acquire_owned()).await {
+            if let Ok(slot) =
+                timeout(EVICTION_INTERVAL, Arc::clone(&self.pending_handshake_slots).acquire_owned()).await
+            {
                 return slot.expect("the semaphore is never closed");
             }
         }
@@ -95,25 +100,31 @@ impl Handshakes {
         let started = Instant::now();
         let mut deadline = started + time_limit;
 
-        let mut handshake = match timeout_at(deadline, self.acceptor.begin(socket)).await.map_err(failed)? {
-            Ok(handshake) => handshake,
-            Err(AcceptError::Plain(socket)) => return Err(reject_plain_http(socket, server).await),
-            Err(AcceptError::Handshake(error)) => return Err(failed(error)),
-        };
+        let mut handshake =
+            match timeout_at(deadline, self.acceptor.begin(socket)).await.map_err(log_handshake_failure)? {
+                Ok(handshake) => handshake,
+                Err(AcceptError::Plain(socket)) => return Err(reject_plain_http(socket, server).await),
+                Err(AcceptError::Handshake(error)) => return Err(log_handshake_failure(error)),
+            };
 
-        while timeout_at(deadline, handshake.read_hello()).await.map_err(failed)?.map_err(failed)? {
+        while timeout_at(deadline, handshake.read_hello())
+            .await
+            .map_err(log_handshake_failure)?
+            .map_err(log_handshake_failure)?
+        {
             if remote.is_proxied {
-                // A proxy waits for as long as it wants to, and the wait doesn't count towards the timeout.
+                // A proxy would turn a failed handshake into a 502, so it may wait for admission indefinitely, and the
+                // deadline is extended by the wait.
                 let queued = Instant::now();
                 self.answer_hello(&mut handshake, Duration::MAX, server).await?;
                 deadline += queued.elapsed();
             } else {
-                let wait_max = time_limit.mul_f64(ADMISSION_SHARE).saturating_sub(started.elapsed());
+                let wait_max = time_limit.mul_f64(ADMISSION_FRACTION_OF_TIMEOUT).saturating_sub(started.elapsed());
                 self.answer_hello(&mut handshake, wait_max, server).await?;
             }
         }
 
-        timeout_at(deadline, handshake.finish()).await.map_err(failed)?.map_err(failed)
+        timeout_at(deadline, handshake.finish()).await.map_err(log_handshake_failure)?.map_err(log_handshake_failure)
     }
 
     /// Answers a ClientHello once it is admitted, unless the client has given up by then.
@@ -135,12 +146,12 @@ impl Handshakes {
             permit = admitted => permit?,
         };
 
-        let _running = self.running.acquire().await.expect("the semaphore is never closed");
+        let _running = self.cpu_permits.acquire().await.expect("the semaphore is never closed");
         let answered = match permit {
             Some(mut permit) => permit.run(|| handshake.process()),
             None => handshake.process(),
         };
-        answered.map_err(failed)
+        answered.map_err(log_handshake_failure)
     }
 }
 
@@ -159,7 +170,7 @@ async fn reject_plain_http<S: Service>(mut socket: TcpStream, server: &Server<S>
     CloseReason::Handshake
 }
 
-fn failed(error: impl Error + 'static) -> CloseReason {
+fn log_handshake_failure(error: impl Error + 'static) -> CloseReason {
     debug!(error = &error as &dyn Error, "TLS handshake failed");
     CloseReason::Handshake
 }

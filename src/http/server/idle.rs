@@ -16,41 +16,41 @@ pub(super) struct IdleConnections(Mutex<EvictionQueue>);
 
 /// How long a connection must have been idle to be evicted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct IdleMin {
+pub(super) struct IdleBeforeEviction {
     pub(super) direct: Duration,
     pub(super) proxied: Duration,
 }
 
 #[derive(Debug, Default)]
 struct EvictionQueue {
-    last_number: u64,
-    by_rank: BTreeMap<Rank, Entry>,
-    by_ip: BTreeSet<(ClientIp, Rank)>,
+    last_sequence_number: u64,
+    by_rank: BTreeMap<EvictionRank, Entry>,
+    by_ip: BTreeSet<(ClientIp, EvictionRank)>,
 }
 
 #[derive(Debug)]
 struct Entry {
     ip: Option<ClientIp>,
-    since: Instant,
+    idle_since: Instant,
     waker: Waker,
 }
 
 impl EvictionQueue {
-    fn first_idle_for(&self, min: IdleMin) -> Option<Rank> {
+    fn first_evictable(&self, min: IdleBeforeEviction) -> Option<EvictionRank> {
         // A proxy opens a connection only to send a request, so it is not evicted before its first one.
         let classes = [(false, false, min.direct), (false, true, min.direct), (true, true, min.proxied)];
         classes.into_iter().find_map(|(is_proxied, had_request, idle_min)| {
-            let rank = |number| Rank { is_proxied, had_request, number };
+            let rank = |sequence_number| EvictionRank { is_proxied, had_request, sequence_number };
             let (oldest, entry) = self.by_rank.range(rank(0)..=rank(u64::MAX)).next()?;
-            (entry.since.elapsed() >= idle_min).then_some(*oldest)
+            (entry.idle_since.elapsed() >= idle_min).then_some(*oldest)
         })
     }
 
-    fn first_from_address(&self, ip: ClientIp) -> Option<Rank> {
-        self.by_ip.range((ip, Rank::default())..).next().filter(|(from, _)| *from == ip).map(|(_, rank)| *rank)
+    fn first_from_address(&self, ip: ClientIp) -> Option<EvictionRank> {
+        self.by_ip.range((ip, EvictionRank::default())..).next().filter(|(from, _)| *from == ip).map(|(_, rank)| *rank)
     }
 
-    fn remove(&mut self, rank: Rank) -> Option<Waker> {
+    fn remove(&mut self, rank: EvictionRank) -> Option<Waker> {
         let Entry { ip, waker, .. } = self.by_rank.remove(&rank)?;
         if let Some(ip) = ip {
             self.by_ip.remove(&(ip, rank));
@@ -62,10 +62,10 @@ impl EvictionQueue {
 /// Eviction order: first connections that never had a request, then by age. So a client that only opens
 /// connections can't displace those that are in use. The connections of trusted proxies come last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct EvictionRank {
     is_proxied: bool,
     had_request: bool,
-    number: u64,
+    sequence_number: u64,
 }
 
 impl IdleConnections {
@@ -73,16 +73,16 @@ impl IdleConnections {
     pub(super) fn add(&self, remote: Remote, had_request: bool, deadline: Instant) -> Idle<'_> {
         let Remote { rate_limit_ip: ip, is_proxied, .. } = remote;
         let mut queue = self.lock();
-        queue.last_number += 1;
-        let rank = Rank { is_proxied, had_request, number: queue.last_number };
-        queue.by_rank.insert(rank, Entry { ip, since: Instant::now(), waker: Waker::noop().clone() });
+        queue.last_sequence_number += 1;
+        let rank = EvictionRank { is_proxied, had_request, sequence_number: queue.last_sequence_number };
+        queue.by_rank.insert(rank, Entry { ip, idle_since: Instant::now(), waker: Waker::noop().clone() });
         queue.by_ip.extend(ip.map(|ip| (ip, rank)));
         Idle { connections: self, rank, deadline }
     }
 
     /// Closes the first connection in eviction order that has been idle for at least this long.
-    pub(super) fn close_one(&self, idle_min: IdleMin) {
-        self.close(|queue| queue.first_idle_for(idle_min));
+    pub(super) fn close_one(&self, idle_min: IdleBeforeEviction) {
+        self.close(|queue| queue.first_evictable(idle_min));
     }
 
     /// Closes the first connection from this address in eviction order.
@@ -90,7 +90,7 @@ impl IdleConnections {
         self.close(|queue| queue.first_from_address(ip));
     }
 
-    fn close(&self, choose: impl FnOnce(&EvictionQueue) -> Option<Rank>) {
+    fn close(&self, choose: impl FnOnce(&EvictionQueue) -> Option<EvictionRank>) {
         let mut queue = self.lock();
         if let Some(waker) = choose(&queue).and_then(|rank| queue.remove(rank)) {
             waker.wake();
@@ -106,7 +106,7 @@ impl IdleConnections {
 #[derive(Debug)]
 pub(super) struct Idle<'a> {
     connections: &'a IdleConnections,
-    rank: Rank,
+    rank: EvictionRank,
     pub(super) deadline: Instant,
 }
 
@@ -151,7 +151,7 @@ mod tests {
         let (old, unused) = (add(true), add(false));
         tokio::time::advance(second).await;
         let idle = [old, unused, add(true), connections.add(remote(None, false), true, Instant::now())];
-        (0..3).for_each(|_| connections.close_one(IdleMin { direct: Duration::ZERO, proxied: second }));
+        (0..3).for_each(|_| connections.close_one(IdleBeforeEviction { direct: Duration::ZERO, proxied: second }));
         assert_eq!(
             idle.map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready()),
             [true, false, false, true]
@@ -165,13 +165,13 @@ mod tests {
         let idle = [a, b, a, b].map(|ip| connections.add(remote(Some(ip), false), true, Instant::now()));
         let closed = || idle.each_ref().map(|idle| idle.poll_close(&Context::from_waker(Waker::noop())).is_ready());
         let silent = connections.add(remote(Some(a), false), false, Instant::now());
-        connections.close_one(IdleMin::default());
+        connections.close_one(IdleBeforeEviction::default());
         assert!(silent.poll_close(&Context::from_waker(Waker::noop())).is_ready());
         assert_eq!(closed(), [false; 4]);
         connections.close_one_from(b);
         assert_eq!(closed(), [false, true, false, false]);
-        connections.close_one(IdleMin::default());
-        connections.close_one(IdleMin::default());
+        connections.close_one(IdleBeforeEviction::default());
+        connections.close_one(IdleBeforeEviction::default());
         assert_eq!(closed(), [true, true, true, false]);
         connections.close_one_from(a);
         assert_eq!(closed(), [true, true, true, false], "none of this address is left");

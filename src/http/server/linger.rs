@@ -12,10 +12,10 @@ use tokio::time::timeout;
 /// How long a client may go on sending after the last response, and how long it may pause. As in nginx
 /// (`lingering_time`, `lingering_timeout`).
 const TIMEOUT: Duration = Duration::from_secs(30);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const READ_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How much a client may send after the last response. It is enough for a photo that is published by mistake.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
+const DISCARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Ignores what the client still sends, until it closes the connection or has reached a limit.
 ///
@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// the connection: many clients write the whole request first, and would see a broken pipe instead of the response (RFC
 /// 9112, section 9.6).
 pub(super) async fn linger(socket: &mut (impl AsyncRead + Unpin)) {
-    linger_with(|cx| {
+    discard_remaining_input(|cx| {
         let mut buffer = [MaybeUninit::uninit(); 16 * 1024];
         let mut buffer = ReadBuf::uninit(&mut buffer);
         let read = ready!(Pin::new(&mut *socket).poll_read(cx, &mut buffer));
@@ -32,12 +32,13 @@ pub(super) async fn linger(socket: &mut (impl AsyncRead + Unpin)) {
     .await;
 }
 
-/// As [`linger`], for any source. `poll_ignore` returns how many bytes it has ignored, or `None` at the end.
-pub(super) async fn linger_with(mut poll_ignore: impl FnMut(&mut Context<'_>) -> Poll<Option<usize>>) {
+/// Discards input until it ends, or a time or size limit is reached. `poll_discard` returns how many bytes it has
+/// discarded, or `None` at the end.
+pub(super) async fn discard_remaining_input(mut poll_discard: impl FnMut(&mut Context<'_>) -> Poll<Option<usize>>) {
     let ignore = async {
         let mut ignored = 0;
-        while ignored < BYTES_MAX
-            && let Ok(Some(bytes)) = timeout(PAUSE_MAX, poll_fn(&mut poll_ignore)).await
+        while ignored < DISCARDED_BYTES_MAX
+            && let Ok(Some(bytes)) = timeout(READ_IDLE_TIMEOUT, poll_fn(&mut poll_discard)).await
         {
             ignored += bytes;
         }
@@ -62,11 +63,11 @@ mod tests {
 
         let (_silent, mut socket) = duplex(1);
         linger(&mut socket).await;
-        assert_eq!(started.elapsed(), PAUSE_MAX);
+        assert_eq!(started.elapsed(), READ_IDLE_TIMEOUT);
 
         let (mut slow, mut socket) = duplex(1);
         let trickle = async {
-            let mut pace = interval(PAUSE_MAX / 2);
+            let mut pace = interval(READ_IDLE_TIMEOUT / 2);
             while slow.write_all(b"x").await.is_ok() {
                 pace.tick().await;
             }

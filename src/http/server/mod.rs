@@ -50,7 +50,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 pub(super) use self::admission::ConnectionAdmission;
-use self::admission::{AddressShare, Admission, Admitted};
+use self::admission::{Admission, AdmittedConnection, PerIpCharges};
 use self::handshake::Handshakes;
 use super::limits::{Limit, Proxies, Remote};
 use crate::broker::{Chunk, Sink};
@@ -63,7 +63,7 @@ use crate::tls::Acceptor;
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// How long to wait after running out of file descriptors. New connections wait in the backlog.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How much unsent data the kernel buffers for a connection. By default it can be megabytes, which would add up, and
 /// delay noticing that a client doesn't read.
@@ -132,18 +132,19 @@ pub(super) trait Service: Send + Sync + 'static {
     /// The whole response, as bytes, to a request whose head is too large.
     fn head_too_large(&self, is_url_too_long: bool) -> Vec<u8>;
 
-    /// The overload control that admits TLS handshakes. A node that is starting has none, and no users to protect.
+    /// The overload control that admits TLS handshakes. With `None`, as while the node starts, handshakes skip that
+    /// control.
     fn overload(&self) -> Option<&Overload> {
         None
     }
 
-    /// Called once for each accepted connection.
+    /// Reports that a connection was accepted, for the metrics.
     fn connection_opened(&self) {}
 
     /// Called repeatedly while a connection waits because of [`Limits::connections_max`].
     fn connection_delayed(&self, _: Remote) {}
 
-    /// Called once for each accepted connection.
+    /// Reports that an accepted connection was closed, and why. It is called exactly once per connection.
     fn connection_closed(&self, _: Remote, _: CloseReason) {}
 }
 
@@ -267,7 +268,7 @@ pub(super) async fn run(
                 continue;
             }
         };
-        if let Err(error) = configure(&socket, &limits) {
+        if let Err(error) = configure_socket(&socket, &limits) {
             debug!(error = &error as &dyn Error, "can't configure a socket");
         }
 
@@ -327,7 +328,7 @@ struct Server<S> {
 struct Connection<S: Service> {
     remote: Remote,
     reason: CloseReason,
-    admitted: Option<Admitted>,
+    admitted: Option<AdmittedConnection>,
     server: Arc<Server<S>>,
 }
 
@@ -342,7 +343,8 @@ impl<S: Service> Connection<S> {
                 let server = Arc::clone(&self.server);
                 server.tasks.spawn_on(self.serve_http2(socket, first_bytes), &server.stream_runtime);
             }
-            // A stream stays on these threads: when thousands reconnect at once, publishes must not queue behind them.
+            // A stream request stays on the stream runtime, so that publishes don't queue behind thousands of
+            // reconnecting streams.
             Ok(first_bytes) if first_request::asks_for_stream(&first_bytes) => {
                 Box::pin(self.serve_requests(socket, first_bytes)).await;
             }
@@ -360,17 +362,17 @@ impl<S: Service> Connection<S> {
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let server = Arc::clone(&self.server);
-        let has_writes = Arc::<AtomicBool>::default();
-        let flag = Arc::clone(&has_writes);
+        let has_mutating_requests = Arc::<AtomicBool>::default();
+        let flag = Arc::clone(&has_mutating_requests);
         let mut serve = Box::pin(async move {
-            let reason = http2::run(socket, first_bytes, self.remote, self.address_share(), flag, &self.server).await;
+            let reason = http2::run(socket, first_bytes, self.remote, self.ip_charges(), flag, &self.server).await;
             self.close(reason);
         });
 
         async move {
             let must_move = poll_fn(|cx| match serve.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(false),
-                Poll::Pending if has_writes.load(Ordering::Relaxed) => Poll::Ready(true),
+                Poll::Pending if has_mutating_requests.load(Ordering::Relaxed) => Poll::Ready(true),
                 Poll::Pending => Poll::Pending,
             });
             if must_move.await {
@@ -383,7 +385,7 @@ impl<S: Service> Connection<S> {
     where
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        match connection::run(socket, first_bytes, self.remote, self.address_share(), &self.server).await {
+        match connection::run(socket, first_bytes, self.remote, self.ip_charges(), &self.server).await {
             Err(reason) => self.close(reason),
             // The stream moves to a new, smaller task, since there may be thousands of mostly idle streams.
             Ok(mut writer) => {
@@ -393,7 +395,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    fn address_share(&self) -> Option<AddressShare> {
+    fn ip_charges(&self) -> Option<PerIpCharges> {
         self.admitted.as_ref().and_then(|admitted| admitted.address.clone())
     }
 
@@ -410,16 +412,17 @@ impl<S: Service> Drop for Connection<S> {
     }
 }
 
-fn configure(socket: &TcpStream, limits: &Limits) -> io::Result<()> {
-    // Otherwise a small write may wait 40 ms for the acknowledgement of the previous one.
+fn configure_socket(socket: &TcpStream, limits: &Limits) -> io::Result<()> {
+    // Disable Nagle's algorithm, which can delay a small write by 40 ms until the previous one is acknowledged.
     socket.set_nodelay(true)?;
-    // A phone that loses its network closes nothing, and the kernel keeps accepting writes. By default, it gives up
-    // after some 15 minutes.
+    // Bound how much data the kernel queues, and for how long. By default it takes some 15 minutes to give up on a
+    // client that has lost its network.
     platform::limit_send_queue(socket, UNSENT_BYTES_MAX, limits.write_stall_timeout)
 }
 
 impl<S: Service> Server<S> {
-    /// Accepts a connection, and waits until the node has room for it if it must not be closed: see [`admission`].
+    /// Accepts the next connection. A full node behind a proxy then waits for a free slot, since closing the connection
+    /// would cause a 502.
     async fn next_connection(&self, listener: &TcpListener) -> (TcpStream, Remote) {
         let (socket, address) = accept(listener).await;
         let remote = self.proxies.remote(address);
@@ -428,7 +431,7 @@ impl<S: Service> Server<S> {
     }
 
     /// Tells the routes who sent a request. Inserting an extension allocates, so this is done only for requests that need it.
-    fn identify(&self, head: &mut Parts, remote: Remote, admission: &ConnectionAdmission) {
+    fn attach_client_info(&self, head: &mut Parts, remote: Remote, admission: &ConnectionAdmission) {
         let client = self.proxies.client(remote, &head.headers);
         if client.rate_limit_ip.is_some()
             || client.is_proxied
@@ -460,7 +463,7 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
                     warn!(error = &error as &dyn Error, "can't accept connections, retrying");
                     failed = true;
                 }
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::socket::Socket;
 
-/// The socket is closed with the last clone.
+/// A cloneable handle to a socket, which is closed when the last clone is dropped.
 #[derive(Debug)]
 pub(super) struct SharedSocket<I>(Arc<Mutex<Socket<I>>>);
 
@@ -35,7 +35,7 @@ impl<I: Unpin> SharedSocket<I> {
 }
 
 impl<I: AsyncRead + Unpin> SharedSocket<I> {
-    /// See [`Socket::poll_closed`].
+    /// Returns `Ready` once the client has closed its side of the connection.
     pub(super) fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.lock().poll_closed(cx)
     }

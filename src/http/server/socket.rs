@@ -22,32 +22,32 @@ const READ_AHEAD_BYTES_MAX: usize = 16 * 1024;
 pub(super) struct Socket<S> {
     inner: S,
     /// The bytes that were read ahead from `inner`. Reads return them first.
-    first_bytes: Bytes,
+    read_ahead: Bytes,
     state: Arc<ConnectionState>,
     /// Limit on bytes read before hyper has parsed a complete request head.
     head_bytes_max: usize,
     stall_timeout: Duration,
     /// The stall timer, which runs while a write is blocked.
-    stall: Option<Pin<Box<Sleep>>>,
-    /// The response head of a stream that takes over the connection. It is sent later, together with the first events.
+    stall_timer: Option<Pin<Box<Sleep>>>,
+    /// The response headers of an SSE stream. They are held back, so that they share one write with the first events.
     stream_head: Vec<u8>,
 }
 
 impl<S: Unpin> Socket<S> {
     pub(super) fn new(
         inner: S,
-        first_bytes: Vec<u8>,
+        read_ahead: Vec<u8>,
         state: Arc<ConnectionState>,
         head_bytes_max: usize,
         stall_timeout: Duration,
     ) -> Self {
         Self {
             inner,
-            first_bytes: first_bytes.into(),
+            read_ahead: read_ahead.into(),
             state,
             head_bytes_max,
             stall_timeout,
-            stall: None,
+            stall_timer: None,
             stream_head: Vec::new(),
         }
     }
@@ -57,13 +57,15 @@ impl<S: Unpin> Socket<S> {
         (self.inner, self.stream_head)
     }
 
-    /// Makes hyper give up the connection, whose task then responds with a problem.
+    /// Records that the request's headers are too large, and returns an error that stops hyper. The connection's task
+    /// then sends the error response.
     fn reject_head(&self) -> io::Error {
         self.state.head_too_large();
         io::Error::new(io::ErrorKind::InvalidData, "the head of a request is too large")
     }
 
-    /// hyper answers more than 100 headers by itself, without a body, and has no hook to change that response.
+    /// Blocks the empty 431 response that hyper writes for more than 100 headers, so that a descriptive error can be
+    /// sent instead. hyper has no hook for this.
     fn intercept_empty_431(&self, output: &[u8]) -> io::Result<()> {
         let is_431 = output.starts_with(b"HTTP/1.1 431 ") || output.starts_with(b"HTTP/1.0 431 ");
         if is_431 && self.state.is_between_responses() { Err(self.reject_head()) } else { Ok(()) }
@@ -72,20 +74,20 @@ impl<S: Unpin> Socket<S> {
     /// Records a timeout error as a stall. The kernel has the same timeout as the stall timer, and may fire first.
     fn report_timeout<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if matches!(&result, Poll::Ready(Err(error)) if CloseReason::from(error) == CloseReason::Stalled) {
-            self.state.write_stalled();
+            self.state.mark_write_stalled();
         }
         result
     }
 
     fn check_stall<T>(&mut self, cx: &mut Context<'_>, write: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if write.is_ready() {
-            self.stall = None;
+            self.stall_timer = None;
             return self.report_timeout(write);
         }
 
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(self.stall_timeout)));
-        std::task::ready!(stall.as_mut().poll(cx));
-        self.state.write_stalled();
+        let stall_timer = self.stall_timer.get_or_insert_with(|| Box::pin(sleep(self.stall_timeout)));
+        std::task::ready!(stall_timer.as_mut().poll(cx));
+        self.state.mark_write_stalled();
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client doesn't read")))
     }
 }
@@ -94,33 +96,33 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     /// Ready when the client has closed its side. What it has sent before is kept for later reads.
     pub(super) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut buffer = [0; 1024];
-        while self.first_bytes.len() < READ_AHEAD_BYTES_MAX {
+        while self.read_ahead.len() < READ_AHEAD_BYTES_MAX {
             let mut buf = ReadBuf::new(&mut buffer);
             let read = Pin::new(&mut self.inner).poll_read(cx, &mut buf);
             if std::task::ready!(self.report_timeout(read)).is_err() || buf.filled().is_empty() {
                 return Poll::Ready(());
             }
-            self.first_bytes = [&self.first_bytes, buf.filled()].concat().into();
+            self.read_ahead = [&self.read_ahead, buf.filled()].concat().into();
         }
         Poll::Pending
     }
 
     fn read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.first_bytes.is_empty() {
+        if self.read_ahead.is_empty() {
             return Pin::new(&mut self.inner).poll_read(cx, buf);
         }
-        let count = self.first_bytes.len().min(buf.remaining());
-        buf.put_slice(&self.first_bytes.split_to(count));
+        let count = self.read_ahead.len().min(buf.remaining());
+        buf.put_slice(&self.read_ahead.split_to(count));
         Poll::Ready(Ok(()))
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.state.is_write_only() {
+        if self.state.are_reads_paused() {
             return Poll::Pending;
         }
-        let readable = self.state.readable(self.head_bytes_max);
+        let readable = self.state.remaining_head_bytes(self.head_bytes_max);
         if readable == 0 {
             return Poll::Ready(Err(self.reject_head()));
         }
@@ -139,7 +141,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
 
         let count = buf.filled().len() - before;
         if count > 0 {
-            self.state.bytes_read(count);
+            self.state.record_bytes_read(count);
         }
         self.report_timeout(read)
     }
@@ -177,7 +179,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flush = Pin::new(&mut self.inner).poll_flush(cx);
         if flush.is_ready() {
-            self.state.flushed();
+            self.state.mark_flushed();
         }
         self.check_stall(cx, flush)
     }

@@ -12,7 +12,8 @@ use crate::broker::{Chunk, Sink};
 
 /// What carries a stream once its head is sent: a connection of HTTP/1.1, or a stream of HTTP/2.
 pub(super) trait Transport: Sink + 'static {
-    /// Writes a chunk after all that the broker has sent. Fails if the client has gone, or doesn't read for too long.
+    /// Writes a chunk, after finishing any write that the broker has started directly. Fails if the client has gone, or
+    /// doesn't read for too long.
     fn write(&self, chunk: &Chunk) -> impl Future<Output = Result<(), CloseReason>> + Send;
 
     /// Ready when nothing more can be written.

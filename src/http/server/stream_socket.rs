@@ -28,10 +28,10 @@ use crate::broker::{Chunk, Sink};
 use crate::domain::Position;
 
 /// How much a client may send after its request. It is ignored: some clients pipeline a request or two.
-const IGNORED_BYTES_MAX: usize = 16 * 1024;
+const DISCARDED_INPUT_BYTES_MAX: usize = 16 * 1024;
 
-/// The socket is uncorked once it has collected this much. A chunk of this size is never copied.
-const CORKED_BYTES_MAX: usize = 4 * 1024;
+/// The size limit of the buffer that combines a stream's headers and first chunks into one write.
+const FIRST_WRITE_BYTES_MAX: usize = 4 * 1024;
 
 static LAST_CHUNK: Bytes = Bytes::from_static(b"0\r\n\r\n");
 
@@ -41,11 +41,13 @@ pub(super) struct StreamSocket<I>(Mutex<State<I>>);
 #[derive(Debug)]
 struct State<I> {
     io: I,
-    /// The bytes that were collected so far. This is empty once the socket is uncorked.
-    corked: Vec<u8>,
-    /// The outcome of the last write. Boxed, since most streams never have anything unsent.
+    /// The response headers and first chunks, buffered so that they take one write. It is empty after that write has
+    /// begun.
+    first_write_buffer: Vec<u8>,
+    /// The bytes of the last write that the socket hasn't accepted yet, or the write's error. They are boxed, since
+    /// most streams never have any.
     unsent: Result<Option<Box<Unsent>>, CloseReason>,
-    ignored_bytes: usize,
+    discarded_input_bytes: usize,
     stall_timeout: Duration,
     /// Wakes the stream's task.
     task: Waker,
@@ -55,16 +57,16 @@ struct State<I> {
 #[derive(Debug)]
 struct Unsent {
     bytes: Bytes,
-    stall: Pin<Box<Sleep>>,
+    stall_timer: Pin<Box<Sleep>>,
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
     pub(super) fn new(io: I, head: Vec<u8>, stall_timeout: Duration) -> Self {
         Self(Mutex::new(State {
             io,
-            corked: head,
+            first_write_buffer: head,
             unsent: Ok(None),
-            ignored_bytes: 0,
+            discarded_input_bytes: 0,
             stall_timeout,
             task: Waker::noop().clone(),
         }))
@@ -76,8 +78,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
         poll_fn(|cx| {
             let mut state = self.lock();
             if !has_begun {
-                if !state.corked.is_empty() && state.corked.len() + bytes.len() <= CORKED_BYTES_MAX {
-                    state.corked.extend_from_slice(bytes);
+                if !state.first_write_buffer.is_empty()
+                    && state.first_write_buffer.len() + bytes.len() <= FIRST_WRITE_BYTES_MAX
+                {
+                    state.first_write_buffer.extend_from_slice(bytes);
                     return Poll::Ready(Ok(()));
                 }
                 ready!(state.poll_flush(cx))?;
@@ -109,10 +113,10 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for StreamSoc
 
         // Only reading shows that the client has closed the connection.
         let mut buffer = [0; 1024];
-        while state.ignored_bytes <= IGNORED_BYTES_MAX {
+        while state.discarded_input_bytes <= DISCARDED_INPUT_BYTES_MAX {
             let mut buf = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut state.io).poll_read(cx, &mut buf)) {
-                Ok(()) if !buf.filled().is_empty() => state.ignored_bytes += buf.filled().len(),
+                Ok(()) if !buf.filled().is_empty() => state.discarded_input_bytes += buf.filled().len(),
                 Ok(()) => break,
                 Err(error) => return Poll::Ready(CloseReason::from(&error)),
             }
@@ -148,7 +152,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
 
 impl<I: AsyncWrite + Unpin> State<I> {
     fn is_flushed(&self) -> bool {
-        self.corked.is_empty() && matches!(self.unsent, Ok(None))
+        self.first_write_buffer.is_empty() && matches!(self.unsent, Ok(None))
     }
 
     /// Writes as much as is possible without waiting, and keeps the rest.
@@ -158,16 +162,16 @@ impl<I: AsyncWrite + Unpin> State<I> {
         self.unsent = match unconstrained(poll_fn(|cx| poll_write_all(&mut self.io, cx, &mut rest))).now_or_never() {
             Some(written) => written.map(|()| None),
             None => {
-                let stall = Box::pin(sleep(self.stall_timeout));
-                Ok(Some(Box::new(Unsent { bytes: bytes.slice_ref(rest), stall })))
+                let stall_timer = Box::pin(sleep(self.stall_timeout));
+                Ok(Some(Box::new(Unsent { bytes: bytes.slice_ref(rest), stall_timer })))
             }
         };
     }
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
-        if !self.corked.is_empty() {
-            let corked = Bytes::from(mem::take(&mut self.corked));
-            self.begin_write(&corked);
+        if !self.first_write_buffer.is_empty() {
+            let first_write_buffer = Bytes::from(mem::take(&mut self.first_write_buffer));
+            self.begin_write(&first_write_buffer);
         }
 
         let Some(unsent) = self.unsent.as_mut().map_err(|reason| *reason)? else { return Poll::Ready(Ok(())) };
@@ -178,9 +182,9 @@ impl<I: AsyncWrite + Unpin> State<I> {
         }
 
         if unsent.bytes.len() < before {
-            unsent.stall.as_mut().reset(Instant::now() + self.stall_timeout);
+            unsent.stall_timer.as_mut().reset(Instant::now() + self.stall_timeout);
         }
-        unsent.stall.as_mut().poll(cx).map(|()| Err(CloseReason::Stalled))
+        unsent.stall_timer.as_mut().poll(cx).map(|()| Err(CloseReason::Stalled))
     }
 }
 

@@ -11,7 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::http::server::linger::linger_with;
+use crate::http::server::linger::discard_remaining_input;
 
 pub(super) struct RequestBody {
     /// This is `None` only while the body is being dropped.
@@ -66,7 +66,9 @@ impl Drop for RequestBody {
         if let Some(mut stream) = self.stream.take_if(|stream| !stream.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(linger_with(move |cx| poll_data(&mut stream, cx).map(|data| Some(data?.ok()?.len()))));
+            runtime.spawn(discard_remaining_input(move |cx| {
+                poll_data(&mut stream, cx).map(|data| Some(data?.ok()?.len()))
+            }));
         }
     }
 }

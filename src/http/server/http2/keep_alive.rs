@@ -11,9 +11,9 @@ use crate::http::server::connection_state::ConnectionState;
 /// The longest interval between two pings, and the timeout for the answer to each.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 
-/// After this time, the next ping joins any other write. It is just below the default `--keep-alive`, so that the ping and
-/// the heartbeat of an idle stream take one write.
-const PIGGYBACK_AFTER: Duration = Duration::from_secs(14);
+/// This long after the last ping, the next ping is sent early along with any other write. The value is just below the
+/// default `--keep-alive`, so that a ping shares a write with an idle stream's heartbeat.
+const EARLY_PING_AFTER: Duration = Duration::from_secs(14);
 
 pub(super) struct KeepAlive {
     pings: PingPong,
@@ -32,8 +32,8 @@ impl KeepAlive {
     }
 
     /// Queues a ping if one will soon be due. Call it before a write.
-    pub(super) fn piggyback(&mut self, state: &ConnectionState) {
-        if self.last_ping.elapsed() >= PIGGYBACK_AFTER {
+    pub(super) fn ping_early_if_nearly_due(&mut self, state: &ConnectionState) {
+        if self.last_ping.elapsed() >= EARLY_PING_AFTER {
             self.ping_if_answered(state);
         }
     }

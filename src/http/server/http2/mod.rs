@@ -27,7 +27,7 @@ use tracing::debug;
 use self::keep_alive::PING_INTERVAL;
 use self::shared::SharedConnection;
 use crate::http::limits::Remote;
-use crate::http::server::admission::{AddressShare, ConnectionAdmission};
+use crate::http::server::admission::{ConnectionAdmission, PerIpCharges};
 use crate::http::server::connection_state::ConnectionState;
 use crate::http::server::drive::{Protocol, drive};
 use crate::http::server::linger::linger;
@@ -49,30 +49,32 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for I {}
 
-/// Serves requests until the connection is closed. `first_bytes` begin with the [`PREFACE`], so the handshake waits for nothing.
-/// `has_writes` is set once a request may change something. Another task may then take over the future.
+/// Serves requests until the connection is closed. `first_bytes` must begin with the [`PREFACE`]. `has_mutating_requests` is set
+/// at the first request with an unsafe method such as POST, so that the caller can move this future to the request
+/// runtime.
 pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     socket: I,
     first_bytes: Vec<u8>,
     remote: Remote,
-    share: Option<AddressShare>,
-    has_writes: Arc<AtomicBool>,
+    ip_charges: Option<PerIpCharges>,
+    has_mutating_requests: Arc<AtomicBool>,
     server: &Arc<Server<S>>,
 ) -> impl Future<Output = CloseReason> + use<S, I> {
     let state = Arc::new(ConnectionState::new(&server.limits));
-    // `h2` limits the size of heads.
+    // The socket needs no limit on the size of request headers, because `h2` enforces its own.
     let socket = Socket::new(socket, first_bytes, Arc::clone(&state), usize::MAX, server.limits.write_stall_timeout);
     let mut socket = SharedSocket::new(socket);
 
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
-        // Behind a proxy, all clients of a connection may give up on a busy node at once. Beyond this, `h2` closes it.
+        // `h2` closes a connection if too many requests are reset before they are accepted. The limit is raised,
+        // because all clients on a proxy's connection may cancel at once when the node is busy.
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).expect("a small constant"))
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .handshake(socket.clone());
-    let admission = ConnectionAdmission::new(&server.admission, remote, share);
+    let admission = ConnectionAdmission::new(&server.admission, remote, ip_charges);
     let mut handshake = Box::pin(handshake);
     let server = Arc::clone(server);
 
@@ -88,7 +90,7 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
 
         let client = Client { remote, admission, state: &state, server: &server };
         let ping_timer = Box::pin(sleep(PING_INTERVAL));
-        let mut http2 = Http2 { connection, ping_timer, client, has_writes, has_yielded: false };
+        let mut http2 = Http2 { connection, ping_timer, client, has_mutating_requests, has_yielded: false };
         let reason = drive(&mut http2, &state, remote, &server).await.err().unwrap_or(CloseReason::Client);
         drop(http2);
 
@@ -103,7 +105,7 @@ struct Http2<'a, S, I: Io> {
     connection: Arc<SharedConnection<I>>,
     ping_timer: Pin<Box<Sleep>>,
     client: Client<'a, S>,
-    has_writes: Arc<AtomicBool>,
+    has_mutating_requests: Arc<AtomicBool>,
     has_yielded: bool,
 }
 
@@ -131,21 +133,22 @@ impl<S, I: Io> Http2<'_, S, I> {
 impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         if self.poll_ping_timeout(cx).is_ready() {
-            self.client.state.write_stalled();
+            self.client.state.mark_write_stalled();
             return Poll::Ready(CloseReason::Stalled);
         }
 
         // A busy connection yields once, so that frames accumulate. On the stream runtime, this task would otherwise run
         // right after the task that woke it, and write each frame separately.
-        self.has_yielded =
-            !self.has_yielded && self.connection.has_many_responses() && !self.has_writes.load(Ordering::Relaxed);
+        self.has_yielded = !self.has_yielded
+            && self.connection.has_many_responses()
+            && !self.has_mutating_requests.load(Ordering::Relaxed);
         if self.has_yielded {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
 
         while let Some((request, respond)) = ready!(self.connection.poll_accept(cx)) {
-            self.has_writes.fetch_or(!request.method().is_safe(), Ordering::Relaxed);
+            self.has_mutating_requests.fetch_or(!request.method().is_safe(), Ordering::Relaxed);
             request::spawn(request, respond, &self.connection, &self.client);
         }
         Poll::Ready(CloseReason::Client)

@@ -31,26 +31,26 @@ pub(super) fn spawn<S: Service, I: Io>(
     connection: &Arc<SharedConnection<I>>,
     client: &Client<'_, S>,
 ) {
-    if connection.responses() >= TASKS_MAX {
+    if connection.responses_in_flight() >= TASKS_MAX {
         return respond.send_reset(Reason::REFUSED_STREAM);
     }
 
     let in_flight = client.state.begin_request(Version::HTTP_2);
     let server = Arc::clone(client.server);
     let (mut head, stream) = request.into_parts();
-    server.identify(&mut head, client.remote, &client.admission);
+    server.attach_client_info(&mut head, client.remote, &client.admission);
 
     // When thousands of streams reconnect at once, publishes must not queue behind their requests.
     let is_stream = head.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
     let runtime = if is_stream { &client.server.stream_runtime } else { &client.server.request_runtime };
 
-    let (body, is_body_wanted) = RequestBody::new(&head.headers, stream);
+    let (body, first_body_read) = RequestBody::new(&head.headers, stream);
     let request = Request::from_parts(head, Body::new(body));
     let connection = Arc::clone(connection);
     let handle = async move {
         let response = tokio::select! {
             biased;
-            () = until_reset(&mut respond, is_body_wanted) => return,
+            () = until_reset(&mut respond, first_body_read) => return,
             response = server.service.handle(request) => response,
         };
 
@@ -91,15 +91,15 @@ pub(super) fn spawn<S: Service, I: Io>(
 
 /// Waits until the client resets the request. Meanwhile, sends `100 Continue` when the route first reads the body, if the
 /// client expects that.
-async fn until_reset(respond: &mut SendResponse<Data>, is_body_wanted: Option<oneshot::Receiver<()>>) {
-    if let Some(is_body_wanted) = is_body_wanted {
+async fn until_reset(respond: &mut SendResponse<Data>, first_body_read: Option<oneshot::Receiver<()>>) {
+    if let Some(first_body_read) = first_body_read {
         tokio::select! {
             _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
-            Ok(()) = is_body_wanted => {}
+            Ok(()) = first_body_read => {}
         }
         let mut interim = Response::new(());
         *interim.status_mut() = StatusCode::CONTINUE;
-        // It fails only after a reset.
+        // Sending fails only if the client has reset the request, which the next poll detects.
         let _ = respond.send_informational(interim);
     }
     let _ = poll_fn(|cx| respond.poll_reset(cx)).await;

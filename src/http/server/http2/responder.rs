@@ -22,7 +22,7 @@ use crate::http::server::CloseReason;
 use crate::http::server::connection_state::InFlight;
 use crate::http::server::sse_writer::Transport;
 
-/// A response whose head is queued.
+/// Writes the body of an HTTP/2 response whose headers have already been queued.
 pub(super) struct Responder<I> {
     stream: Mutex<SendStream<Data>>,
     unsent: Arc<Unsent>,
@@ -112,7 +112,7 @@ impl<I: Io> Responder<I> {
                 if self.unsent_bytes() < before { Poll::Ready(Ok(())) } else { self.poll_closed(cx).map(Err) }
             });
 
-            // Boxed, since most writes don't wait.
+            // The timeout future is boxed to keep the enclosing future small, since most writes never wait.
             let Ok(progress) = Box::pin(timeout(self.stall_timeout, progress)).await else {
                 self.reset(Reason::CANCEL);
                 return Err(CloseReason::Stalled);

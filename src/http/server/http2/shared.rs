@@ -20,16 +20,17 @@ use crate::http::server::CloseReason;
 use crate::http::server::connection_state::ConnectionState;
 use crate::http::server::shared_socket::SharedSocket;
 
-/// With more responses in flight, as on a proxy's connection, frames are left to the connection's task, which writes those of
-/// many responses at once.
-const DIRECT_RESPONSES_MAX: usize = 4;
+/// Up to this many concurrent responses write their own frames to the socket. With more, as on a proxy's connection,
+/// the connection's task writes the frames in batches.
+const DIRECT_WRITE_RESPONSES_MAX: usize = 4;
 
 tokio::task_local! {
     /// This is set while a task queues a frame that it will then write itself.
-    static WILL_WRITE: ();
+    static IS_WRITING_DIRECTLY: ();
 }
 
-/// The connection's task holds one reference, and so does each response in flight.
+/// An HTTP/2 connection that is shared by its own task and by its responses in flight, each of which holds one `Arc`
+/// reference.
 pub(super) struct SharedConnection<I> {
     /// This is `None` once the connection is closed.
     connection: Mutex<Option<Connection<SharedSocket<I>, Data>>>,
@@ -37,7 +38,7 @@ pub(super) struct SharedConnection<I> {
     state: Arc<ConnectionState>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
-    target: Arc<ConnectionWaker>,
+    connection_waker: Arc<ConnectionWaker>,
 }
 
 /// Wakes a task, unless the cause is a frame that is about to be written anyway.
@@ -50,7 +51,7 @@ impl Wake for ConnectionWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if WILL_WRITE.try_with(|()| ()).is_err() {
+        if IS_WRITING_DIRECTLY.try_with(|()| ()).is_err() {
             self.0.wake();
         }
     }
@@ -58,39 +59,45 @@ impl Wake for ConnectionWaker {
 
 impl<I: Io> SharedConnection<I> {
     pub(super) fn new(mut connection: Connection<SharedSocket<I>, Data>, state: Arc<ConnectionState>) -> Self {
-        let target = Arc::<ConnectionWaker>::default();
+        let connection_waker = Arc::<ConnectionWaker>::default();
         let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here")).into();
-        Self { connection: Mutex::new(Some(connection)), keep_alive, state, task: Arc::clone(&target).into(), target }
+        Self {
+            connection: Mutex::new(Some(connection)),
+            keep_alive,
+            state,
+            task: Arc::clone(&connection_waker).into(),
+            connection_waker,
+        }
     }
 
     /// Reads and writes on behalf of the connection's task. Returns the next request, or `None` once the connection has
     /// ended.
     pub(super) fn poll_accept(&self, cx: &Context<'_>) -> Poll<Option<(Request<RecvStream>, SendResponse<Data>)>> {
-        self.target.0.register(cx.waker());
+        self.connection_waker.0.register(cx.waker());
         let mut connection = self.lock();
         let Some(connection) = connection.as_mut() else { return Poll::Ready(None) };
         let accepted = ready!(connection.poll_accept(&mut Context::from_waker(&self.task)));
         Poll::Ready(accepted.and_then(|accepted| accepted.inspect_err(log_failure).ok()))
     }
 
-    /// Calls `queue`, which queues frames, and writes them if that is possible without waiting. Otherwise the connection's
+    /// Calls `queue_frames`, which queues frames, and writes them if that is possible without waiting. Otherwise the connection's
     /// task does. Nothing is read, so what a client sends costs only that task's time.
-    pub(super) fn write<T>(self: &Arc<Self>, queue: impl FnOnce() -> T) -> T {
+    pub(super) fn write<T>(self: &Arc<Self>, queue_frames: impl FnOnce() -> T) -> T {
         if self.has_many_responses() {
-            return queue();
+            return queue_frames();
         }
         let Ok(mut slot) = self.connection.try_lock() else {
-            return queue();
+            return queue_frames();
         };
-        let Some(connection) = slot.as_mut() else { return queue() };
+        let Some(connection) = slot.as_mut() else { return queue_frames() };
 
-        let queued = WILL_WRITE.sync_scope((), || {
-            self.keep_alive.lock().piggyback(&self.state);
-            queue()
+        let queued = IS_WRITING_DIRECTLY.sync_scope((), || {
+            self.keep_alive.lock().ping_early_if_nearly_due(&self.state);
+            queue_frames()
         });
 
         let mut cx = Context::from_waker(&self.task);
-        if let Poll::Ready(ended) = self.state.write_only(|| connection.poll_closed(&mut cx)) {
+        if let Poll::Ready(ended) = self.state.with_reads_paused(|| connection.poll_closed(&mut cx)) {
             if let Err(error) = &ended {
                 log_failure(error);
             }
@@ -100,19 +107,20 @@ impl<I: Io> SharedConnection<I> {
         queued
     }
 
-    /// See [`KeepAlive::check`].
+    /// Queues a keep-alive ping if one is due. Returns when to check again, or `None` if the client has stopped
+    /// answering.
     pub(super) fn check_keep_alive(&self) -> Option<Instant> {
         self.keep_alive.lock().check(&self.state)
     }
 
     /// How many requests are being handled, or have a response in flight.
-    pub(super) fn responses(self: &Arc<Self>) -> usize {
+    pub(super) fn responses_in_flight(self: &Arc<Self>) -> usize {
         Arc::strong_count(self) - 1
     }
 
-    /// Whether frames are left to the connection's task.
+    /// Whether so many responses are in flight that the connection's task should write their frames in batches.
     pub(super) fn has_many_responses(self: &Arc<Self>) -> bool {
-        self.responses() > DIRECT_RESPONSES_MAX
+        self.responses_in_flight() > DIRECT_WRITE_RESPONSES_MAX
     }
 
     /// The reason to report for a response that was cut off by its client or its connection.
