@@ -29,12 +29,12 @@ impl fmt::Display for StartAdvice {
                  one without it, keep the directory, stop all nodes, and recover the one with the most data. For this node, \
                  that is {recover}."
             ),
-            Remedy::StartOthers => write!(
+            Remedy::StartOtherNodes => write!(
                 f,
                 "Start another node of the cluster, and then this one. If all others are lost for good, restore a backup, or \
                  run {recover}."
             ),
-            Remedy::MoveAside => write!(
+            Remedy::MoveDataDirAside => write!(
                 f,
                 "Nothing was deleted. Once the directory is moved aside, start this node with an empty one and --join. To keep \
                  this node's history instead of the cluster's, stop all nodes, and run {recover}."

@@ -9,7 +9,7 @@ use super::limits::{Limit, RateLimitKey};
 use super::requester::Requester;
 use super::{App, ErrorCode, Problem};
 use crate::domain::{Timestamp, TopicName};
-use crate::node::{Addition, CreationLock, Stored};
+use crate::node::{CreationLock, Stored, WriteGrowth};
 use crate::state::TopicMessages;
 
 /// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so nothing is refunded.
@@ -19,7 +19,7 @@ pub(super) struct Charge<'a> {
     app: &'a App,
     /// The user who was charged, or `None` if the requester has no quotas.
     user: Option<RateLimitKey>,
-    addition: Addition,
+    addition: WriteGrowth,
 }
 
 impl App {
@@ -44,7 +44,7 @@ impl App {
         requester: &Requester,
         messages_by_topic: &[TopicMessages<'_>],
     ) -> Result<Charge<'_>, Problem> {
-        let addition = self.node.growth().addition(messages_by_topic);
+        let addition = self.node.growth().estimate_growth(messages_by_topic);
         let user = if has_quotas(&requester.caller) { requester.limit_key() } else { None };
 
         if let Some(user) = &user {

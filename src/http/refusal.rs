@@ -97,7 +97,7 @@ impl App {
 
         if is_for_reading && let Some(user) = user {
             let refusal = Refusal { is_for_ticket, asked, reason };
-            self.node.remember(&user, Event::Refused { refusal, count: 1, first: Timestamp::now() });
+            self.node.record_user_event(&user, Event::Refused { refusal, count: 1, first: Timestamp::now() });
         }
     }
 
@@ -124,11 +124,7 @@ impl App {
 
         let is_unverified = code.status() == StatusCode::UNAUTHORIZED && hidden_reason.is_none();
         let is_doubtful = is_unverified || matches!(code, ErrorCode::OutcomeUnknown | ErrorCode::Internal);
-        self.node.remember_refused_publish(
-            topics,
-            if is_doubtful { Source::Doubtful } else { Source::Request },
-            reason,
-        );
+        self.node.record_refused_publish(topics, if is_doubtful { Source::Doubtful } else { Source::Request }, reason);
     }
 }
 

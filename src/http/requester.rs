@@ -15,7 +15,7 @@ use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
 use crate::node::Payer;
-use crate::node::stream::{MissingCheck, Subscriber};
+use crate::node::stream::{Subscriber, UnverifiedSession};
 use crate::node::write::WriteError;
 use crate::state::log::Refusal;
 
@@ -29,7 +29,7 @@ pub(super) struct Requester {
     /// The handle to the connection's admission permits. It is `None` if the request didn't come from the listener, or
     /// doesn't need them.
     pub(super) connection: Option<ConnectionAdmission>,
-    missing_check: Option<MissingCheck>,
+    unverified_session: Option<UnverifiedSession>,
 }
 
 impl FromRequestParts<Arc<App>> for Requester {
@@ -50,14 +50,14 @@ impl Requester {
             remote.rate_limit_ip = None;
         }
 
-        let missing_check = session::missing_check(&caller, parts);
+        let unverified_session = session::missing_check(&caller, parts);
         Self {
             caller,
             kind: RequestKind::of(parts),
             is_service,
             remote,
             connection: parts.extensions.get().cloned(),
-            missing_check,
+            unverified_session,
         }
     }
 
@@ -90,7 +90,7 @@ impl Requester {
             allowed: self.subscribe_permissions(),
             address,
             payer: self.payer(),
-            missing_check: self.missing_check,
+            unverified_session: self.unverified_session,
         }
     }
 

@@ -4,7 +4,7 @@
 //! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
 //! checks permissions before any write that isn't idempotent.
 //!
-//! If a session can't be checked, a stream of public topics is served anonymously, and is later [asked to reconnect](MissingCheck).
+//! If a session can't be checked, a stream of public topics is served anonymously, and is later [asked to reconnect](UnverifiedSession).
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -31,7 +31,7 @@ use super::server::ConnectionAdmission;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
-use crate::node::stream::{MissingCheck, PollToken};
+use crate::node::stream::{PollToken, UnverifiedSession};
 
 /// Per-request state that authentication fills in, so that [`route`] can forward the application's cookies and retry a
 /// denied request.
@@ -133,7 +133,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let kind = RequestKind::of(parts);
     let overload = kind.is_stream().then(|| app.node.overload());
     let _permit = if kind.is_stream() { admit_pending_stream(app, parts)? } else { None };
-    let _pending = overload.map(|overload| overload.pending_users());
+    let _pending = overload.map(|overload| overload.track_pending_users());
 
     let will_retry = kind.is_stream() && kind != RequestKind::RawStream;
     let session = forward_auth.session(credentials, arrival, poll_series_key(parts).as_deref());
@@ -159,7 +159,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
         if let (Some(context), Unavailable::Overloaded) = (context, unavailable) {
             // A stream whose session couldn't be checked may be served anonymously, and must later reconnect for
             // another check. That delay grows with the time for which the application hasn't responded.
-            let backoff = forward_auth.silence().clamp(MissingCheck::BACKOFF_MIN, MissingCheck::BACKOFF_MAX);
+            let backoff = forward_auth.silence().clamp(UnverifiedSession::BACKOFF_MIN, UnverifiedSession::BACKOFF_MAX);
             context.auth_retry_delay.get_or_init(|| wait + backoff);
         }
 
@@ -182,13 +182,13 @@ fn poll_series_key(parts: &Parts) -> Option<String> {
 
 /// If the caller is treated as anonymous only because their cookies can't be checked right now, returns whether the
 /// check failed or was skipped.
-pub(super) fn missing_check(caller: &Caller, parts: &Parts) -> Option<MissingCheck> {
+pub(super) fn missing_check(caller: &Caller, parts: &Parts) -> Option<UnverifiedSession> {
     if !matches!(caller, Caller::Unidentified(_, problem) if problem.error_code() == ErrorCode::NotReady) {
         return None;
     }
     let auth_retry_delay =
         parts.extensions.get::<Arc<SessionContext>>().and_then(|context| context.auth_retry_delay.get());
-    Some(auth_retry_delay.map_or(MissingCheck::Failed, |&retry_after| MissingCheck::Skipped { retry_after }))
+    Some(auth_retry_delay.map_or(UnverifiedSession::Failed, |&retry_after| UnverifiedSession::Skipped { retry_after }))
 }
 
 /// Reserves a stream connection before the forward-auth call, so that a full node doesn't call the application for a

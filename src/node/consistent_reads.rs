@@ -42,7 +42,7 @@ impl Node {
     /// Whether this node has been without a leader for longer than an election takes. Time in which its process was paused
     /// doesn't count, since the leader may be there as soon as the node runs again.
     pub(super) fn is_leaderless(&self) -> bool {
-        // The first condition saves most reads from building the cluster state.
+        // Leader contact is checked first because it is cheap, so most reads never compute the cluster state.
         !self.inner.consensus.has_leader_contact() && self.inner.observer.state().local.is_leaderless
     }
 

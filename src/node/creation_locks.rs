@@ -23,7 +23,7 @@ pub(crate) struct CreationLock<'a> {
 }
 
 impl Node {
-    /// Locks those of the topics that are still missing once no other write is creating them.
+    /// Waits until no other write is creating any of `topics`, and then locks the topics that still don't exist.
     pub(crate) async fn lock_creation(&self, mut topics: Vec<TopicName>) -> CreationLock<'_> {
         loop {
             topics.retain(|topic| !self.knows_topic(topic));

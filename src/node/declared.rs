@@ -24,10 +24,10 @@ use crate::health::Finding;
 use crate::state::log::Command;
 
 /// How often the policies are compared with the declared ones while the node's startup waits for them.
-const INTERVAL_AT_START: Duration = Duration::from_millis(25);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The longest time that startup waits for the declared policies.
-const START_DELAY_MAX: Duration = Duration::from_secs(10);
+const STARTUP_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Declarations {
@@ -38,7 +38,8 @@ pub(super) struct Declarations {
 
 impl Declarations {
     pub(super) fn new(consensus: Consensus, settings: Arc<NodeSettings>) -> Self {
-        // The encoding of commands is stable, and the same for all spellings of a policy.
+        // Nodes compare their declared policies by hash. The policies are hashed as encoded commands, because that
+        // encoding is stable and doesn't depend on how the configuration spells a policy.
         let mut hash = Sha256::new();
         for (pattern, policy) in settings.policies.clone() {
             hash.update(Command::SetPolicy { pattern, policy }.encode().as_bytes());
@@ -56,14 +57,14 @@ impl Declarations {
         self.rollout.lock().finding(cluster, self.settings.move_window)
     }
 
-    /// Keeps the declared policies set. Never completes if there are any.
+    /// Writes each declared policy that the replicated state lacks. Runs forever, unless no policy is declared.
     pub(super) async fn run(self: Arc<Self>, observer: Arc<Observer>, writer: Arc<Writer>) {
         while !self.settings.policies.is_empty() {
             let unset = self.next_unset_policy();
             let cluster = observer.state();
             let may_set = self.rollout.lock().step(&cluster, unset.is_none());
             if may_set && let Some((pattern, policy)) = unset {
-                match Box::pin(self.set(&writer, pattern, policy)).await {
+                match Box::pin(self.write_policy(&writer, pattern, policy)).await {
                     Ok(()) => continue,
                     Err(error @ (WriteError::Refused(_) | WriteError::NotUpgraded { .. })) => {
                         self.rollout.lock().record_refusal(format!("{:?}: {error}", pattern.as_str()), Instant::now());
@@ -75,24 +76,24 @@ impl Declarations {
             if cluster.local.has_started_serving {
                 observer.next_state().await;
             } else {
-                sleep(INTERVAL_AT_START).await;
+                sleep(STARTUP_POLL_INTERVAL).await;
             }
         }
     }
 
-    /// Waits until the declared policies are set or their rollout is blocked, for at most [`START_DELAY_MAX`]. A topic
+    /// Waits until the declared policies are set or their rollout is blocked, for at most [`STARTUP_WAIT_MAX`]. A topic
     /// that is created before then wouldn't get its policy's settings.
     pub(super) async fn wait_until_settled(&self) {
         let settled = async {
             while self.next_unset_policy().is_some() && !self.rollout.lock().is_blocked() {
-                sleep(INTERVAL_AT_START).await;
+                sleep(STARTUP_POLL_INTERVAL).await;
             }
         };
-        let _ = timeout(START_DELAY_MAX, settled).await;
+        let _ = timeout(STARTUP_WAIT_MAX, settled).await;
     }
 
-    /// The next declared policy that the state lacks. Policies with a presence log come last, since another policy may
-    /// apply to the log's topic.
+    /// The next declared policy that the state lacks. Policies that name a presence log (a topic that records joins and
+    /// leaves) come last, since setting one creates that topic, to which another policy may apply.
     fn next_unset_policy(&self) -> Option<(&Pattern, &TopicPolicy)> {
         let declared = self.settings.policies.iter();
         let unset = declared.filter(|(pattern, policy)| !self.has_policy(pattern, policy));
@@ -103,10 +104,11 @@ impl Declarations {
         self.consensus.replica().read(|machine| machine.has_policy(pattern, policy))
     }
 
-    async fn set(&self, writer: &Writer, pattern: &Pattern, policy: &TopicPolicy) -> Result<(), WriteError> {
+    async fn write_policy(&self, writer: &Writer, pattern: &Pattern, policy: &TopicPolicy) -> Result<(), WriteError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
 
-        // A new leader may not have applied the policy yet, and a former leader may not know that it was replaced.
+        // Catch up and check again, because this node's view may be stale: the policy may already be committed, or
+        // another node may have become the leader.
         writer.read_barrier(deadline).await?;
         if self.has_policy(pattern, policy) || !self.consensus.is_leader() {
             return Ok(());
@@ -135,7 +137,7 @@ impl Node {
 
     /// Delays a write that may create a topic while this node's startup [waits for the declared
     /// policies](Declarations::wait_until_settled).
-    pub(super) async fn hold_for_policies(&self, deadline: Instant) -> Result<(), WriteError> {
+    pub(super) async fn wait_for_declared_policies(&self, deadline: Instant) -> Result<(), WriteError> {
         if self.inner.settings.policies.is_empty()
             || self.has_started_serving()
             || self.inner.declarations.next_unset_policy().is_none()

@@ -1,4 +1,5 @@
-//! Counts what is added to the cluster through this node. While the cluster is nearly full, the nodes exchange their counts.
+//! Counts the bytes and topics that are added through this node, so that a health warning about a nearly full cluster
+//! can name the users and topics that fill it. The nodes exchange their counts only while there is such a warning.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -13,14 +14,14 @@ use crate::domain::{NewMessage, TopicName};
 use crate::health::{Finding, Growth, Ranking};
 use crate::state::TopicMessages;
 
-/// The counts are halved this often, so that recent growth stands out.
-const HALF_LIFE: Duration = Duration::from_secs(6 * 3_600);
+/// The counts of added bytes and topics are halved this often, so that recent growth outweighs old growth.
+const GROWTH_COUNT_HALF_LIFE: Duration = Duration::from_secs(6 * 3_600);
 
 /// What a write would add to the cluster, as far as this node knows.
 #[derive(Debug, Default)]
-pub(crate) struct Addition {
+pub(crate) struct WriteGrowth {
     stored_bytes: Vec<(TopicName, usize)>,
-    created: BTreeSet<TopicName>,
+    created_topics: BTreeSet<TopicName>,
 }
 
 #[derive(Debug)]
@@ -32,23 +33,23 @@ pub(crate) struct GrowthTracker {
 #[derive(Debug)]
 struct RecentGrowth {
     growth: Growth,
-    halved: Instant,
+    last_halved_at: Instant,
 }
 
-impl Addition {
+impl WriteGrowth {
     pub(crate) fn bytes(&self) -> usize {
         self.stored_bytes.iter().map(|(_, bytes)| bytes).sum()
     }
 
     pub(crate) fn topics(&self) -> usize {
-        self.created.len()
+        self.created_topics.len()
     }
 }
 
 impl RecentGrowth {
-    fn current(&mut self) -> &mut Growth {
-        while self.halved.elapsed() >= HALF_LIFE {
-            self.halved += HALF_LIFE;
+    fn decayed_counts(&mut self) -> &mut Growth {
+        while self.last_halved_at.elapsed() >= GROWTH_COUNT_HALF_LIFE {
+            self.last_halved_at += GROWTH_COUNT_HALF_LIFE;
             for ranking in self.growth.rankings() {
                 ranking.reduce(|_, sum| sum / 2);
             }
@@ -59,18 +60,21 @@ impl RecentGrowth {
 
 impl GrowthTracker {
     pub(super) fn new(consensus: Consensus) -> Self {
-        Self { consensus, recent: Mutex::new(RecentGrowth { growth: Growth::default(), halved: Instant::now() }) }
+        Self {
+            consensus,
+            recent: Mutex::new(RecentGrowth { growth: Growth::default(), last_halved_at: Instant::now() }),
+        }
     }
 
     /// Estimates what a publish would add. Duplicates add no bytes, and neither do messages for a topic that retains
     /// nothing.
-    pub(crate) fn addition(&self, parts: &[TopicMessages<'_>]) -> Addition {
-        let mut addition = Addition::default();
+    pub(crate) fn estimate_growth(&self, parts: &[TopicMessages<'_>]) -> WriteGrowth {
+        let mut addition = WriteGrowth::default();
         self.consensus.replica().read(|machine| {
             for &(topic, messages) in parts {
                 let retention = machine.topic_info(topic).map(|topic| topic.settings.retention);
                 if retention.is_none() {
-                    addition.created.insert(topic.clone());
+                    addition.created_topics.insert(topic.clone());
                 }
                 if retention.is_none_or(|retention| !retention.keeps_nothing()) {
                     let new = messages.iter().filter(|message| !machine.has_keys(topic, slice::from_ref(message)));
@@ -81,10 +85,10 @@ impl GrowthTracker {
         addition
     }
 
-    /// Adds a write to the counts. `user` is `None` for a backend.
-    pub(crate) fn record(&self, user: Option<&str>, addition: &Addition) {
+    /// Counts the bytes and topics that a write has added, by user and by topic. `user` is `None` for a backend.
+    pub(crate) fn record(&self, user: Option<&str>, addition: &WriteGrowth) {
         let mut recent = self.recent.lock();
-        let growth = recent.current();
+        let growth = recent.decayed_counts();
         if let Some(user) = user {
             growth.bytes_by_user.add(user, addition.bytes() as u64);
             growth.topics_by_user.add(user, addition.topics() as u64);
@@ -93,27 +97,27 @@ impl GrowthTracker {
         for (topic, bytes) in &addition.stored_bytes {
             growth.bytes_by_topic.add(topic.as_str(), *bytes as u64);
         }
-        for topic in &addition.created {
+        for topic in &addition.created_topics {
             growth.topics_by_prefix.add(topic.as_str().split_inclusive(':').next().unwrap_or_default(), 1);
         }
     }
 
-    /// Fills in the cause of this node's findings about growth. Returns this node's own counts if any node has such a
-    /// finding.
-    pub(super) fn explain(&self, cluster: &ClusterState, findings: &mut [Finding]) -> Option<Growth> {
+    /// Adds the users and topics that have grown most to this node's health warnings about a filling cluster. If any
+    /// node has such a warning, returns this node's growth counts, which are sent to the other nodes.
+    pub(super) fn add_causes_to_findings(&self, cluster: &ClusterState, findings: &mut [Finding]) -> Option<Growth> {
         let reports = cluster.others().filter_map(|member| member.report.as_deref());
         let reported = reports.clone().flat_map(|report| &report.findings);
         if !findings.iter().chain(reported).any(|finding| finding.code.is_about_growth()) {
             return None;
         }
 
-        let mut own = self.recent.lock().current().clone();
-        self.summarize(&mut own);
+        let mut own = self.recent.lock().decayed_counts().clone();
+        self.cap_and_keep_largest_counts(&mut own);
         let mut all = own.clone();
         for growth in reports.filter_map(|report| report.growth.clone()) {
             all.merge(growth);
         }
-        self.summarize(&mut all);
+        self.cap_and_keep_largest_counts(&mut all);
 
         for finding in findings.iter_mut().filter(|finding| finding.code.is_about_growth()) {
             finding.cause = all.cause(finding.code);
@@ -122,7 +126,7 @@ impl GrowthTracker {
     }
 
     /// Caps each topic's growth at its current size, and keeps only the largest counts.
-    fn summarize(&self, growth: &mut Growth) {
+    fn cap_and_keep_largest_counts(&self, growth: &mut Growth) {
         let held = |name: &str| {
             let name = TopicName::parse(name).ok()?;
             Some(self.consensus.replica().read(|machine| machine.topic_info(&name))?.bytes)

@@ -76,7 +76,7 @@ impl Node {
             let page = replica.read(|machine| machine.history(topic, range, limit));
             let page = page.ok_or(HistoryError::TopicNotFound)?;
 
-            // Each slot is a message in memory, or its location in the store.
+            // If more messages follow, the next page continues from this page's last message.
             let next = if page.more { page.slots.last().map(MessageSource::position) } else { None };
             if let Some(messages) = load(replica, page.slots).await? {
                 return Ok(HistoryPage { messages, next });
@@ -134,7 +134,8 @@ fn in_memory(source: MessageSource) -> Option<Arc<Message>> {
 fn read(replica: &Replica, sources: Vec<MessageSource>) -> Result<Option<Vec<Arc<Message>>>, ReadError> {
     let store = replica.store();
     let mut messages = Vec::with_capacity(sources.len());
-    // For each topic, the messages of the last row (key-value record in the store) that were not returned yet.
+    // A row of the store holds several messages. Each topic's last decoded row is cached here, so that it is decoded
+    // only once.
     let mut rows: BTreeMap<TopicId, BTreeMap<Position, Message>> = BTreeMap::new();
     for source in sources {
         match source {

@@ -14,24 +14,24 @@ use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 
 /// How often the leader looks for expired messages and idempotency keys.
-const TICK_INTERVAL: Duration = Duration::from_millis(500);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The interval between ticks while expiry work remains and checkpoints keep up.
-const TICK_PAUSE: Duration = Duration::from_millis(10);
+/// The delay before the next expiry command while more has expired than one command can remove.
+const EXPIRY_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
-const LIMITS_INTERVAL: Duration = Duration::from_millis(100);
+const LIMITS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// While this node is the leader, proposes a tick, which advances the state machine's time, whenever something has expired.
 /// Never completes.
 pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<Capacity>) {
-    let mut ticks = ticker(TICK_INTERVAL);
+    let mut ticks = ticker(EXPIRY_CHECK_INTERVAL);
     loop {
         ticks.tick().await;
         // Every node reads the clock, even if nothing expires, because that is how jumps of the system clock are
         // detected.
         let now = consensus.clock().now();
         let is_due = || consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
-        if !consensus.is_leader() || !is_due() || !capacity.admit_change(Instant::now() + TICK_INTERVAL).await {
+        if !consensus.is_leader() || !is_due() || !capacity.admit_change(Instant::now() + EXPIRY_CHECK_INTERVAL).await {
             continue;
         }
 
@@ -41,7 +41,7 @@ pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<Capacity
             && is_due()
             && consensus.replica().read(Machine::changed_rows) < CheckpointOptions::default().rows
         {
-            ticks.reset_after(TICK_PAUSE);
+            ticks.reset_after(EXPIRY_BACKLOG_INTERVAL);
         }
     }
 }
@@ -49,7 +49,7 @@ pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<Capacity
 /// While this node is the leader, keeps idempotency keys and tombstones within their limits. Never completes.
 pub(super) async fn enforce_limits(writer: Arc<Writer>) {
     let Writer { consensus, formats, settings, .. } = &*writer;
-    let mut ticks = ticker(LIMITS_INTERVAL);
+    let mut ticks = ticker(LIMITS_CHECK_INTERVAL);
     loop {
         ticks.tick().await;
         apply_limits(&writer).await;
@@ -61,10 +61,11 @@ pub(super) async fn enforce_limits(writer: Arc<Writer>) {
     }
 }
 
-/// On the leader, replicates the configured limits if they differ from the state's, or if a limit is reached and fair
-/// eviction needs a newer format. If the write fails, the next call tries again.
+/// On the leader, writes the configured limits (such as `--max-members`) to the replicated state if they differ from
+/// it. Also writes them if a limit is reached, since that enables the data format in which eviction is fair. If the
+/// write fails, the next call tries again.
 pub(super) async fn apply_limits(writer: &Writer) {
-    static WARNED: Once = Once::new();
+    static OLD_NODE_WARNING: Once = Once::new();
     let Writer { consensus, formats, settings, .. } = writer;
     if !consensus.is_leader() {
         return;
@@ -75,7 +76,7 @@ pub(super) async fn apply_limits(writer: &Writer) {
     let (differ, is_full) =
         consensus.replica().read(|machine| (machine.limits() != limits, machine.needs_fair_eviction()));
     if differ && formats.has_node_older_than(format) {
-        WARNED.call_once(|| {
+        OLD_NODE_WARNING.call_once(|| {
                 warn!(
                     "--max-members, --max-tickets, --max-revocations and --mercure-max-subscriptions keep their defaults until \
                  all nodes run repl {} or later",

@@ -11,7 +11,7 @@ use super::cluster::ephemeral::remove_absent_nodes;
 use super::cluster::initial_format;
 use super::cluster::second_cluster::SeedWatcher;
 use super::cluster::starting_members::StartWatcher;
-use super::overload::Step;
+use super::overload::AdmissionStage;
 use super::presence::reconcile::PresenceReporter;
 use super::{Bootstrap, HealthHistory, Inner, Node, Role, housekeeping};
 use crate::consensus::{Consensus, Expelled, Fault, Leadership, Peers};
@@ -19,7 +19,7 @@ use crate::domain::NodeId;
 
 impl Node {
     /// Starts all background tasks of the node, each with the handles that it needs.
-    pub(super) fn spawn_tasks(&self, bootstrap: Bootstrap, unidentified: Peers) {
+    pub(super) fn spawn_tasks(&self, bootstrap: Bootstrap, unidentified_peers: Peers) {
         let inner = &*self.inner;
         let Inner {
             tasks,
@@ -47,10 +47,10 @@ impl Node {
             cluster: consensus.cluster(),
             observer: observer.clone(),
             bootstrap: bootstrap.clone(),
-            peers: unidentified.clone(),
+            peers: unidentified_peers.clone(),
         };
         tasks.spawn("start watcher", start_watcher.run());
-        let seed_watcher = SeedWatcher { consensus: consensus.clone(), bootstrap, peers: unidentified };
+        let seed_watcher = SeedWatcher { consensus: consensus.clone(), bootstrap, peers: unidentified_peers };
         tasks.spawn("seed watcher", seed_watcher.run(settings.clone()));
         tasks.spawn("cluster observer", observer.clone().run(tasks.clone()));
         tasks.spawn(
@@ -72,8 +72,8 @@ impl Node {
         tasks.spawn("presence expiry", inner.presence_expiry.clone().run(inner.presence.clone(), tasks.clone()));
         {
             let _stream_threads = settings.fan_out.enter();
-            tasks.spawn("handshake admission", inner.overload.clone().run_rounds(Step::Handshake));
-            tasks.spawn("stream admission", inner.overload.clone().run_rounds(Step::OpenStream));
+            tasks.spawn("handshake admission", inner.overload.clone().run_budget_refills(AdmissionStage::Handshake));
+            tasks.spawn("stream admission", inner.overload.clone().run_budget_refills(AdmissionStage::OpenStream));
         }
         tasks.spawn("migration pacing", balancer.clone().pace_migrations());
         tasks.spawn("rebalancer", balancer.clone().rebalance_to_new_nodes());
@@ -89,7 +89,7 @@ impl Node {
     }
 
     pub(super) fn has_started_serving(&self) -> bool {
-        // The token is a latch: cancelling it sets the flag.
+        // `serving` is a cancellation token that is used as a flag: "cancelled" means that serving has begun.
         self.inner.serving.is_cancelled()
     }
 
@@ -157,7 +157,7 @@ async fn watch_leadership(
             && from != leader
             && serving.is_cancelled()
         {
-            let reason = why_replaced(&consensus, from, term).map(|reason| format!(": node {from} {reason}"));
+            let reason = leader_change_reason(&consensus, from, term).map(|reason| format!(": node {from} {reason}"));
             history.record_event(format!(
                 "Leadership moved from node {from} to node {leader}{}.",
                 reason.unwrap_or_default()
@@ -175,7 +175,7 @@ async fn watch_leadership(
 }
 
 /// Why the leader of a term was replaced. Unknown to learners: only voters are notified of a leadership transfer.
-fn why_replaced(consensus: &Consensus, leader: NodeId, term: u64) -> Option<&'static str> {
+fn leader_change_reason(consensus: &Consensus, leader: NodeId, term: u64) -> Option<&'static str> {
     let is_voter =
         consensus.members_with_roles().iter().any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
     if consensus.was_transferred(term) {

@@ -5,7 +5,7 @@
 //! in the first third. Streams that are still open in the second half are closed one by one, and their clients reconnect
 //! elsewhere as after any other disconnect.
 //!
-//! About [`STREAMS_AT_ONCE`] streams move at a time. The rest are notified in *groups* as the moving streams close. A
+//! About [`MOVING_STREAMS_MAX`] streams move at a time. The rest are notified in *groups* as the moving streams close. A
 //! client closes its stream once it has opened the next one, so streams move no faster than the target nodes accept
 //! them.
 
@@ -24,75 +24,78 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::control::isolation::{Evacuation, StreamAction};
 
 /// How many streams may be moving to other nodes at the same time.
-const STREAMS_AT_ONCE: u32 = 10_000;
+const MOVING_STREAMS_MAX: u32 = 10_000;
 
-/// New streams join the groups in turn. There is one for each value of a byte.
-const GROUPS: u16 = 256;
+/// The number of groups into which streams are divided, so that a migration can move one group at a time. A group's
+/// number is a `u8`.
+const STREAM_GROUP_COUNT: u16 = 256;
 
-/// How often a migration checks whether the next group can be notified.
-const PACE_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a migration checks whether it can tell the next group of streams to move.
+const NEXT_GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Where streams go, and by when.
+/// One operation that moves streams from this node to other nodes: its targets, its time limit and its progress.
 #[derive(Debug)]
 pub(super) struct StreamMigration {
     /// URLs of the target nodes.
     nodes: Mutex<Vec<String>>,
-    pub(super) streams: Streams,
+    pub(super) streams: MigrationScope,
     pub(super) window: Duration,
-    begun: Instant,
-    /// How many streams were told to move.
-    asked: AtomicU64,
+    started_at: Instant,
+    /// How many streams this migration has told to reconnect to another node.
+    streams_told_to_move: AtomicU64,
     /// The streams that were told to move and are still open. All rebalancings share one tracker.
     moving: TaskTracker,
 }
 
-/// Which streams move.
+/// Selects the streams that a migration sends to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Streams {
+pub(super) enum MigrationScope {
     All,
-    /// Up to `count` streams that are not pinned. An automatic rebalancing takes only streams that were opened in
-    /// generation `opened_by` or earlier.
+    /// Moves up to `count` streams to even out the nodes' load. An automatic rebalancing sets `max_generation` to leave
+    /// newer streams alone, so that a client that comes back isn't moved again.
     Surplus {
         count: u64,
-        opened_by: Option<Generation>,
+        max_generation: Option<Generation>,
     },
-    /// The streams that an isolated node sends away.
+    /// Moves streams away because this node is cut off from the rest of the cluster.
     Isolated(Evacuation),
 }
 
-impl Streams {
+impl MigrationScope {
     fn count_max(self) -> u64 {
         if let Self::Surplus { count, .. } = self { count } else { u64::MAX }
     }
 }
 
-/// Identifies the period between two migrations by the number of migrations before it.
+/// The number of migrations that had begun at some moment. It tells whether a stream was opened before or after a given
+/// migration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
 pub(super) struct Generation(u32);
 
 impl StreamMigration {
-    /// The nodes in a random order, for one stream to try.
+    /// The URLs of the target nodes, shuffled so that the moving clients spread evenly over them.
     pub(super) fn nodes(&self) -> Vec<String> {
-        let mut nodes = self.nodes.lock().expect(LOCK).clone();
+        let mut nodes = self.nodes.lock().expect(LOCK_NOT_POISONED).clone();
         fastrand::shuffle(&mut nodes);
         nodes
     }
 
     pub(super) fn set_nodes(&self, nodes: Vec<String>) {
-        *self.nodes.lock().expect(LOCK) = nodes;
+        *self.nodes.lock().expect(LOCK_NOT_POISONED) = nodes;
     }
 
-    pub(super) fn asked(&self) -> u64 {
-        self.asked.load(Ordering::Relaxed)
+    pub(super) fn streams_told_to_move(&self) -> u64 {
+        self.streams_told_to_move.load(Ordering::Relaxed)
     }
 
-    /// A random time in the second half of the window, at which to close a stream that is notified now.
-    pub(super) fn end(&self) -> Instant {
+    /// When to close a stream that is told to move now, if its client doesn't leave by itself. The time is random
+    /// within the second half of `window`, so that clients don't all reconnect at once.
+    pub(super) fn random_close_time(&self) -> Instant {
         Instant::now() + self.window.mul_f64(0.5 + 0.5 * fastrand::f64())
     }
 
-    fn has_room(&self) -> bool {
-        self.moving.len() < STREAMS_AT_ONCE as usize
+    fn can_move_more_streams(&self) -> bool {
+        self.moving.len() < MOVING_STREAMS_MAX as usize
     }
 }
 
@@ -102,16 +105,16 @@ pub(super) struct StreamMigrations {
     latest: Mutex<Option<Arc<StreamMigration>>>,
     /// The number of migrations so far. Lets streams check for a new one without the lock.
     count: AtomicU32,
-    /// One notifier per group, which wakes the group's streams.
-    groups: Vec<Arc<Notify>>,
+    /// One notifier per group of streams. It wakes the group's streams when it is their turn to move.
+    group_notifiers: Vec<Arc<Notify>>,
     next_group: AtomicU8,
-    /// The groups below this number have yet to be told of the latest migration.
+    /// How many groups of streams have yet to be told of the latest migration. Groups are told in descending order.
     pending_groups: watch::Sender<u16>,
     streams: TaskTracker,
-    /// The streams that no rebalancing moves.
-    pinned: TaskTracker,
+    /// Counts the streams that are exempt from load rebalancing, such as raw streams.
+    exempt_from_rebalancing: TaskTracker,
     /// The open streams that a rebalancing has told to move.
-    rebalancing: TaskTracker,
+    rebalancing_streams: TaskTracker,
 }
 
 impl Default for StreamMigrations {
@@ -119,12 +122,12 @@ impl Default for StreamMigrations {
         Self {
             latest: Mutex::default(),
             count: AtomicU32::default(),
-            groups: (0..GROUPS).map(|_| Arc::default()).collect(),
+            group_notifiers: (0..STREAM_GROUP_COUNT).map(|_| Arc::default()).collect(),
             next_group: AtomicU8::default(),
             pending_groups: watch::Sender::default(),
             streams: TaskTracker::new(),
-            pinned: TaskTracker::new(),
-            rebalancing: TaskTracker::new(),
+            exempt_from_rebalancing: TaskTracker::new(),
+            rebalancing_streams: TaskTracker::new(),
         }
     }
 }
@@ -135,41 +138,43 @@ impl StreamMigrations {
     }
 
     /// How many more streams can be asked to move if this node has `surplus` streams too many.
-    pub(super) fn movable(&self, surplus: u64) -> u64 {
-        let unpinned = self.streams.len().saturating_sub(self.pinned.len()) as u64;
-        surplus.min(unpinned).saturating_sub(self.rebalancing.len() as u64)
+    pub(super) fn movable_stream_count(&self, surplus: u64) -> u64 {
+        let unpinned = self.streams.len().saturating_sub(self.exempt_from_rebalancing.len()) as u64;
+        surplus.min(unpinned).saturating_sub(self.rebalancing_streams.len() as u64)
     }
 
-    /// Sends streams to these nodes within a window.
-    pub(super) fn begin(&self, nodes: Vec<String>, streams: Streams, window: Duration) -> Arc<StreamMigration> {
+    /// Starts a migration of `streams` to the given node URLs. Each notified stream has `window` to reconnect.
+    pub(super) fn begin(&self, nodes: Vec<String>, streams: MigrationScope, window: Duration) -> Arc<StreamMigration> {
         let migration = Arc::new(StreamMigration {
             nodes: Mutex::new(nodes),
             streams,
             window,
-            begun: Instant::now(),
-            asked: AtomicU64::default(),
-            moving: if matches!(streams, Streams::Surplus { .. }) {
-                self.rebalancing.clone()
+            started_at: Instant::now(),
+            streams_told_to_move: AtomicU64::default(),
+            moving: if matches!(streams, MigrationScope::Surplus { .. }) {
+                self.rebalancing_streams.clone()
             } else {
                 TaskTracker::new()
             },
         });
 
-        // Notify as many groups at once as fit into `STREAMS_AT_ONCE`. The others are left to `pace`.
+        // Notify as many groups of streams right away as fit into `MOVING_STREAMS_MAX`. `notify_pending_groups` notifies
+        // the others later.
         let open = self.streams.len() as u64;
         let notified_streams = |pending_groups: u16| {
-            (open * u64::from(GROUPS - pending_groups) / u64::from(GROUPS)).min(streams.count_max())
+            (open * u64::from(STREAM_GROUP_COUNT - pending_groups) / u64::from(STREAM_GROUP_COUNT))
+                .min(streams.count_max())
         };
-        let fits = |pending_groups: &u16| notified_streams(*pending_groups) <= u64::from(STREAMS_AT_ONCE);
-        let pending_groups = (0..GROUPS).find(fits).unwrap_or(GROUPS);
+        let fits = |pending_groups: &u16| notified_streams(*pending_groups) <= u64::from(MOVING_STREAMS_MAX);
+        let pending_groups = (0..STREAM_GROUP_COUNT).find(fits).unwrap_or(STREAM_GROUP_COUNT);
 
-        let mut latest = self.latest.lock().expect(LOCK);
+        let mut latest = self.latest.lock().expect(LOCK_NOT_POISONED);
         *latest = Some(Arc::clone(&migration));
         self.pending_groups.send_replace(pending_groups);
         self.count.fetch_add(1, Ordering::Release);
         drop(latest);
 
-        for group in self.groups.iter().skip(pending_groups.into()) {
+        for group in self.group_notifiers.iter().skip(pending_groups.into()) {
             group.notify_waiters();
         }
         migration
@@ -185,51 +190,52 @@ impl StreamMigrations {
         }
     }
 
-    /// Waits until all groups were notified of the latest migration, and then for `window`.
+    /// Waits until all streams have been told of the latest migration, and the last ones have had `window` to move.
     pub(super) async fn wait_for_last_window(&self, window: Duration) {
         let _ = self.pending_groups.subscribe().wait_for(|pending_groups| *pending_groups == 0).await;
         sleep(window).await;
     }
 
-    /// Creates the listener for a new stream, which holds it while it is open.
+    /// Creates the listener through which a new stream learns of migrations. The stream counts as open until it drops
+    /// the listener.
     pub(super) fn listen(&self) -> MigrationListener {
-        let opened = self.generation();
+        let generation_at_open = self.generation();
         let group = self.next_group.fetch_add(1, Ordering::Relaxed);
-        let begun = self.group_notified(group);
+        let notified = self.group_notified(group);
         let open = self.streams.token();
         MigrationListener {
-            begun,
+            notified,
             group,
-            opened,
-            seen: opened,
+            generation_at_open,
+            last_seen_generation: generation_at_open,
             action: StreamAction::Keep,
-            _open: open,
-            pinned: None,
+            _open_stream_token: open,
+            exempt_from_rebalancing: None,
             moving: None,
         }
     }
 
     fn group_notified(&self, group: u8) -> Pin<Box<OwnedNotified>> {
-        Box::pin(Arc::clone(self.groups.get(usize::from(group)).expect("one for each byte")).notified_owned())
+        Box::pin(Arc::clone(self.group_notifiers.get(usize::from(group)).expect("one for each byte")).notified_owned())
     }
 
     /// Notifies the waiting groups one at a time, whenever few enough streams are moving and the target nodes
-    /// `can_take` more. The last group's window ends within `window_max` in any case. Never completes.
-    pub(super) async fn pace<F: Future<Output = bool>>(
+    /// `targets_have_room` more. The last group's window ends within `window_max` in any case. Never completes.
+    pub(super) async fn notify_pending_groups<F: Future<Output = bool>>(
         &self,
         window_max: Duration,
-        can_take: impl Fn(Arc<StreamMigration>) -> F,
+        targets_have_room: impl Fn(Arc<StreamMigration>) -> F,
     ) {
         let mut changes = self.pending_groups.subscribe();
         while let Ok(pending_groups) =
             changes.wait_for(|pending_groups| *pending_groups > 0).await.map(|pending_groups| *pending_groups)
         {
-            let Some(migration) = self.latest.lock().expect(LOCK).clone() else { return };
-            let time_left = window_max.saturating_sub(migration.window + migration.begun.elapsed());
+            let Some(migration) = self.latest.lock().expect(LOCK_NOT_POISONED).clone() else { return };
+            let time_left = window_max.saturating_sub(migration.window + migration.started_at.elapsed());
             let turn = async {
-                sleep(PACE_INTERVAL).await;
-                while !(can_take(Arc::clone(&migration)).await && migration.has_room()) {
-                    sleep(PACE_INTERVAL).await;
+                sleep(NEXT_GROUP_CHECK_INTERVAL).await;
+                while !(targets_have_room(Arc::clone(&migration)).await && migration.can_move_more_streams()) {
+                    sleep(NEXT_GROUP_CHECK_INTERVAL).await;
                 }
             };
             tokio::select! {
@@ -241,7 +247,7 @@ impl StreamMigrations {
 
             self.pending_groups.send_modify(|pending_groups| *pending_groups = pending_groups.saturating_sub(1));
             let next_group = usize::from(*self.pending_groups.borrow());
-            if let Some(group) = self.groups.get(next_group) {
+            if let Some(group) = self.group_notifiers.get(next_group) {
                 group.notify_waiters();
             }
         }
@@ -251,69 +257,75 @@ impl StreamMigrations {
 /// Notifies one stream of migrations.
 #[derive(Debug)]
 pub(super) struct MigrationListener {
-    begun: Pin<Box<OwnedNotified>>,
+    notified: Pin<Box<OwnedNotified>>,
     group: u8,
-    opened: Generation,
-    /// The generation in which the stream was opened or last handled a migration.
-    seen: Generation,
-    /// What the last evacuation has decided for this stream.
+    generation_at_open: Generation,
+    /// The node's count of migrations when the stream last handled one, or was opened. A higher count means a new
+    /// migration.
+    last_seen_generation: Generation,
+    /// Whether this stream was last told to stay, move or close because its node is cut off from the cluster.
     action: StreamAction,
-    _open: TaskTrackerToken,
-    pinned: Option<TaskTrackerToken>,
+    _open_stream_token: TaskTrackerToken,
+    exempt_from_rebalancing: Option<TaskTrackerToken>,
     moving: Option<TaskTrackerToken>,
 }
 
 impl MigrationListener {
     /// Completes when the stream's group is told of a migration.
-    pub(super) async fn begun(&mut self, migrations: &StreamMigrations) {
-        self.begun.as_mut().await;
+    pub(super) async fn wait_for_migration(&mut self, migrations: &StreamMigrations) {
+        self.notified.as_mut().await;
         // Re-armed before the stream checks for the migration, so that none is missed.
-        self.begun = migrations.group_notified(self.group);
+        self.notified = migrations.group_notified(self.group);
     }
 
-    /// The latest migration, if this stream hasn't seen it, its group has been notified, and the migration still needs
-    /// streams of its generation.
-    pub(super) fn take(&mut self, migrations: &StreamMigrations) -> Option<Arc<StreamMigration>> {
-        if migrations.generation() == self.seen {
+    /// Returns the latest migration once, when it is this stream's turn to move. Skips a rebalancing that has moved
+    /// enough streams, or that moves only older streams.
+    pub(super) fn take_new_migration(&mut self, migrations: &StreamMigrations) -> Option<Arc<StreamMigration>> {
+        if migrations.generation() == self.last_seen_generation {
             return None;
         }
 
-        let latest = migrations.latest.lock().expect(LOCK);
+        let latest = migrations.latest.lock().expect(LOCK_NOT_POISONED);
         if u16::from(self.group) < *migrations.pending_groups.borrow() {
             return None;
         }
 
-        self.seen = migrations.generation();
+        self.last_seen_generation = migrations.generation();
         latest.clone().filter(|migration| match migration.streams {
-            Streams::Surplus { count, opened_by } => {
-                migration.asked() < count && opened_by.is_none_or(|opened_by| self.opened <= opened_by)
+            MigrationScope::Surplus { count, max_generation } => {
+                migration.streams_told_to_move() < count
+                    && max_generation.is_none_or(|max_generation| self.generation_at_open <= max_generation)
             }
-            Streams::All | Streams::Isolated(_) => true,
+            MigrationScope::All | MigrationScope::Isolated(_) => true,
         })
     }
 
     /// Returns whether the migration needs another stream. If so, this stream counts as moving until it is closed.
-    pub(super) fn follow(&mut self, migration: &StreamMigration) -> bool {
-        let one_more = |asked| (asked < migration.streams.count_max()).then_some(asked + 1);
-        let is_needed = migration.asked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
+    pub(super) fn try_enlist_in(&mut self, migration: &StreamMigration) -> bool {
+        let one_more = |streams_told_to_move| {
+            (streams_told_to_move < migration.streams.count_max()).then_some(streams_told_to_move + 1)
+        };
+        let is_needed =
+            migration.streams_told_to_move.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
         if is_needed {
             self.moving = Some(migration.moving.token());
         }
         is_needed
     }
 
-    /// Records what an evacuation decides for this stream. Returns whether that differs from the previous decision.
+    /// Records whether a node that is cut off from the cluster keeps, moves or closes this stream. Returns whether that
+    /// differs from the previous decision.
     pub(super) fn update_action(&mut self, action: StreamAction) -> bool {
         mem::replace(&mut self.action, action) != action
     }
 
-    /// Counts the stream as one that no rebalancing moves.
-    pub(super) fn pin(&mut self, migrations: &StreamMigrations) {
-        self.pinned = Some(migrations.pinned.token());
+    /// Counts the stream as exempt from load rebalancing.
+    pub(super) fn mark_exempt_from_rebalancing(&mut self, migrations: &StreamMigrations) {
+        self.exempt_from_rebalancing = Some(migrations.exempt_from_rebalancing.token());
     }
 }
 
-const LOCK: &str = "nothing panics while it is held";
+const LOCK_NOT_POISONED: &str = "nothing panics while it is held";
 
 #[cfg(test)]
 mod tests {
@@ -329,7 +341,9 @@ mod tests {
     fn count_migrating(streams: &mut [MigrationListener], migrations: &StreamMigrations) -> usize {
         streams
             .iter_mut()
-            .filter_map(|stream| stream.take(migrations).filter(|migration| stream.follow(migration)))
+            .filter_map(|stream| {
+                stream.take_new_migration(migrations).filter(|migration| stream.try_enlist_in(migration))
+            })
             .count()
     }
 
@@ -338,13 +352,13 @@ mod tests {
         let migrations = StreamMigrations::default();
         let mut streams: Vec<_> = (0..1_000).map(|_| migrations.listen()).collect();
         assert_eq!(count_migrating(&mut streams, &migrations), 0);
-        migrations.begin(Vec::new(), Streams::Surplus { count: 250, opened_by: None }, WINDOW);
+        migrations.begin(Vec::new(), MigrationScope::Surplus { count: 250, max_generation: None }, WINDOW);
         assert_eq!(count_migrating(&mut streams, &migrations), 250);
-        streams[999].pin(&migrations);
-        assert_eq!([250, 300, 1_000].map(|surplus| migrations.movable(surplus)), [0, 50, 749]);
+        streams[999].mark_exempt_from_rebalancing(&migrations);
+        assert_eq!([250, 300, 1_000].map(|surplus| migrations.movable_stream_count(surplus)), [0, 50, 749]);
         assert_eq!(count_migrating(&mut streams, &migrations), 0);
-        assert!(migrations.listen().take(&migrations).is_none(), "it was opened later");
-        migrations.begin(Vec::new(), Streams::All, WINDOW);
+        assert!(migrations.listen().take_new_migration(&migrations).is_none(), "it was opened later");
+        migrations.begin(Vec::new(), MigrationScope::All, WINDOW);
         assert_eq!(count_migrating(&mut streams, &migrations), 1_000);
     }
 
@@ -352,10 +366,10 @@ mod tests {
     fn a_stream_that_comes_back_is_not_asked_again() {
         let migrations = StreamMigrations::default();
         let (mut old, first) = (migrations.listen(), migrations.generation());
-        migrations.begin(Vec::new(), Streams::Surplus { count: 0, opened_by: Some(first) }, WINDOW);
+        migrations.begin(Vec::new(), MigrationScope::Surplus { count: 0, max_generation: Some(first) }, WINDOW);
         let mut returned = migrations.listen();
-        migrations.begin(Vec::new(), Streams::Surplus { count: 1, opened_by: Some(first) }, WINDOW);
-        assert!(old.take(&migrations).is_some() && returned.take(&migrations).is_none());
+        migrations.begin(Vec::new(), MigrationScope::Surplus { count: 1, max_generation: Some(first) }, WINDOW);
+        assert!(old.take_new_migration(&migrations).is_some() && returned.take_new_migration(&migrations).is_none());
     }
 
     #[test]
@@ -363,25 +377,25 @@ mod tests {
         let migrations = StreamMigrations::default();
         let mut stream = migrations.listen();
         for _ in 0..2 {
-            assert!(stream.begun(&migrations).now_or_never().is_none());
-            migrations.begin(Vec::new(), Streams::All, WINDOW);
-            assert!(stream.begun(&migrations).now_or_never().is_some());
-            assert!(stream.take(&migrations).is_some());
+            assert!(stream.wait_for_migration(&migrations).now_or_never().is_none());
+            migrations.begin(Vec::new(), MigrationScope::All, WINDOW);
+            assert!(stream.wait_for_migration(&migrations).now_or_never().is_some());
+            assert!(stream.take_new_migration(&migrations).is_some());
         }
     }
 
     /// The most of 25,600 streams that are on the move at a time, and the seconds until all were told. Each second, up to
     /// `rate` of them close.
-    async fn drain(rate: usize, can_take: bool, window_max: Duration) -> (usize, u64) {
+    async fn drain(rate: usize, targets_have_room: bool, window_max: Duration) -> (usize, u64) {
         let migrations = StreamMigrations::default();
         let (mut waiting, mut moving) = (Vec::from_iter((0..25_600).map(|_| migrations.listen())), Vec::new());
-        migrations.begin(Vec::new(), Streams::All, WINDOW);
+        migrations.begin(Vec::new(), MigrationScope::All, WINDOW);
         let (begun, mut most) = (Instant::now(), 0);
         let streams = async {
             while !waiting.is_empty() {
                 let mut pending_groups = migrations.pending_groups.subscribe();
                 let is_told = |stream: &mut MigrationListener| {
-                    stream.take(&migrations).is_some_and(|migration| stream.follow(&migration))
+                    stream.take_new_migration(&migrations).is_some_and(|migration| stream.try_enlist_in(&migration))
                 };
                 moving.extend(waiting.extract_if(.., is_told));
                 most = most.max(moving.len());
@@ -393,7 +407,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = migrations.pace(window_max, |_| ready(can_take)) => unreachable!("it never completes"),
+            () = migrations.notify_pending_groups(window_max, |_| ready(targets_have_room)) => unreachable!("it never completes"),
             () = streams => (most, begun.elapsed().as_secs() - 1),
         }
     }
@@ -410,26 +424,26 @@ mod tests {
     async fn a_migration_that_replaces_another_does_not_wait_for_the_targets_of_that_one() {
         let migrations = StreamMigrations::default();
         let _streams = Vec::from_iter((0..25_600).map(|_| migrations.listen()));
-        let can_take = |migration: Arc<StreamMigration>| ready(migration.nodes.lock().unwrap()[0] == "empty");
+        let targets_have_room = |migration: Arc<StreamMigration>| ready(migration.nodes.lock().unwrap()[0] == "empty");
         let replace = async {
-            migrations.begin(vec!["overloaded".to_owned()], Streams::All, WINDOW);
-            sleep(3 * PACE_INTERVAL / 2).await;
-            migrations.begin(vec!["empty".to_owned()], Streams::All, WINDOW);
+            migrations.begin(vec!["overloaded".to_owned()], MigrationScope::All, WINDOW);
+            sleep(3 * NEXT_GROUP_CHECK_INTERVAL / 2).await;
+            migrations.begin(vec!["empty".to_owned()], MigrationScope::All, WINDOW);
             let (begun, mut pending_groups) = (Instant::now(), migrations.pending_groups.subscribe());
             pending_groups.changed().await.unwrap();
             begun.elapsed()
         };
         tokio::select! {
-            () = migrations.pace(100 * WINDOW, can_take) => unreachable!("it never completes"),
-            waited = replace => assert_eq!(waited, PACE_INTERVAL),
+            () = migrations.notify_pending_groups(100 * WINDOW, targets_have_room) => unreachable!("it never completes"),
+            waited = replace => assert_eq!(waited, NEXT_GROUP_CHECK_INTERVAL),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn streams_are_closed_in_the_second_half_of_the_window() {
-        let migration = StreamMigrations::default().begin(Vec::new(), Streams::All, WINDOW);
+        let migration = StreamMigrations::default().begin(Vec::new(), MigrationScope::All, WINDOW);
         for _ in 0..100 {
-            let end = migration.end() - migration.begun;
+            let end = migration.random_close_time() - migration.started_at;
             assert!((WINDOW / 2..=WINDOW).contains(&end), "{end:?}");
         }
     }

@@ -83,8 +83,8 @@ pub(crate) use self::cluster::wire;
 pub(crate) use self::creation_locks::CreationLock;
 use self::creation_locks::CreationLocks;
 use self::declared::Declarations;
-pub(crate) use self::growth::Addition;
 use self::growth::GrowthTracker;
+pub(crate) use self::growth::WriteGrowth;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;
@@ -103,7 +103,7 @@ pub use self::stream::{NotServing, Start, Stream, StreamAuth, StreamMetadata, St
 pub use self::topics::SubscriberCount;
 pub(crate) use self::users::UserReports;
 use self::webhook::WebhookState;
-pub(crate) use self::webhook::{Stuck, WebhookLoss, WebhookStatus};
+pub(crate) use self::webhook::{StuckDelivery, WebhookLoss, WebhookStatus};
 pub use self::write::Stored;
 use self::write::Writer;
 pub(crate) use self::write::batches::{BatchError, FeedError};
@@ -154,7 +154,7 @@ struct Inner {
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
     rollback_warning: rollback::RollbackWarning,
-    windows: stream::WindowBudget,
+    replay_memory_budget: stream::ReplayMemoryBudget,
     observer: Arc<Observer>,
     formats: Arc<Formats>,
     health_history: Arc<HealthHistory>,
@@ -163,8 +163,8 @@ struct Inner {
     capacity: Arc<Capacity>,
     upkeep: cluster::repair::Upkeep,
     backups: Arc<cluster::backup::Backups>,
-    /// The rate limit on the work that each [`Payer`] may cause.
-    work_budgets: TokenBuckets<u64>,
+    /// Limits the CPU time that each client may use for long operations, such as searches.
+    client_cpu_budgets: TokenBuckets<u64>,
     overload: Arc<Overload>,
     /// When the leader was last asked for its commit index on behalf of readers, and its response.
     last_commit_progress: Mutex<Option<(Instant, Option<Progress>)>>,
@@ -238,8 +238,8 @@ impl Node {
         by_policy.unwrap_or(self.topic_defaults().auto_create)
     }
 
-    /// Whether the sender of this topic's messages is set by the node, and not by the publisher.
-    pub(crate) fn has_sender(&self, topic: &TopicName) -> bool {
+    /// Whether the node stamps this topic's messages with their sender, so that a publisher can't forge it.
+    pub(crate) fn stamps_sender(&self, topic: &TopicName) -> bool {
         self.topic_defaults().inboxes && topic.is_inbox()
             || self.inner.settings.sender_patterns.iter().any(|pattern| pattern.matches(topic))
     }
@@ -254,11 +254,11 @@ impl Node {
         }
     }
 
-    async fn wait_until_leading(&self, leads: bool) {
+    async fn wait_until_leading(&self, should_lead: bool) {
         let consensus = &self.inner.consensus;
         loop {
             let known = consensus.leadership();
-            if (known.leader == Some(consensus.node())) == leads {
+            if (known.leader == Some(consensus.node())) == should_lead {
                 return;
             }
             if !consensus.leadership_changed(&known).await {

@@ -28,8 +28,13 @@ impl Node {
         }
     }
 
-    /// See [`policy_drift::report`].
-    pub(crate) async fn warn_of_older_topics(&self, pattern: &Pattern, policy: &TopicPolicy) -> Option<String> {
+    /// Logs and returns a warning if an existing topic differs from a policy that was just set, since policies apply
+    /// only to new topics.
+    pub(crate) async fn warn_if_existing_topics_differ(
+        &self,
+        pattern: &Pattern,
+        policy: &TopicPolicy,
+    ) -> Option<String> {
         policy_drift::report(&self.inner.consensus, pattern, policy).await
     }
 

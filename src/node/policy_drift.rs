@@ -20,7 +20,7 @@ pub(super) async fn report(consensus: &Consensus, pattern: &Pattern, policy: &To
     let warning = format!(
         "Existing topics, such as `{topic}`, keep their settings. To update them, run `repl topic set --match {} {}`.",
         shell_quoted(pattern.as_str()),
-        options_for(&policy.settings)
+        cli_options_for(&policy.settings)
     );
     warn!(pattern = pattern.as_str(), "{warning}");
     Some(warning)
@@ -51,7 +51,7 @@ async fn first_differing_topic(consensus: &Consensus, pattern: &Pattern, policy:
 }
 
 /// The options of `repl topic set` that make this change.
-fn options_for(SettingsChange { retention, presence, presence_log, expiry, end }: &SettingsChange) -> String {
+fn cli_options_for(SettingsChange { retention, presence, presence_log, expiry, end }: &SettingsChange) -> String {
     let options = [
         retention.max_messages.map(|count| format!("--max-messages {count}")),
         retention.max_bytes.map(|bytes| format!("--max-bytes {bytes}B")),

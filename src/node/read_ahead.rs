@@ -12,20 +12,20 @@ use tracing::{info, warn};
 use super::{Node, ticker};
 use crate::domain::Position;
 
-/// How often a flush checks the webhook's progress.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a leader that is about to step down checks whether the webhook has delivered its buffered outbox rows.
+const FLUSH_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Tracks the rows that may exist only in the webhook's buffer. The outbox locks this value while it publishes, so
-/// holding the lock pauses the outbox.
+/// Tracks the published outbox rows that their topics may have evicted, so that only the webhook's buffer still has
+/// them. The outbox locks this value while it publishes, so holding the lock pauses the outbox.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAheadRows {
-    /// An upper bound for the positions of the rows that exist only in the buffer.
+    /// An upper bound for the positions of the outbox rows that only the webhook's buffer still has.
     pub(crate) last: Position,
 }
 
 impl Node {
     /// Waits until the outbox may publish. On a stopping node it never completes: the rows are safe in their table.
-    pub(crate) async fn outbox_permit(&self) -> MutexGuard<'_, ReadAheadRows> {
+    pub(crate) async fn wait_until_outbox_may_publish(&self) -> MutexGuard<'_, ReadAheadRows> {
         let rows = self.inner.read_ahead_rows.lock().await;
         if self.inner.drain.has_begun() {
             drop(rows);
@@ -44,7 +44,7 @@ impl Node {
             info!("waiting for the webhook to deliver outbox rows that their topics no longer keep");
         }
 
-        let mut checks = ticker(CHECK_INTERVAL);
+        let mut checks = ticker(FLUSH_CHECK_INTERVAL);
         while is_pending() {
             if self.webhook().status().is_down || Instant::now() >= deadline {
                 warn!("no longer waiting for the webhook, whose receiver may miss outbox rows");

@@ -7,26 +7,27 @@ use super::NodeError;
 use crate::consensus::{RecoveryError, SnapshotError, StartError};
 use crate::storage::{DataDir, DataDirError, LogError, StoreError};
 
-/// The step that gets a node running again.
+/// What an operator should do about a node that fails to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
-    /// The data is damaged, and no other node has it.
+    /// Run `repl recover`, because the data is damaged and no other node has it.
     Recover,
-    /// The data is damaged, and the cluster has other nodes.
+    /// Rejoin with an empty data directory, because the data is damaged and the cluster has other nodes.
     Replace,
-    /// The store is lost, and the other nodes didn't respond.
-    StartOthers,
-    /// The data is intact, but the cluster has continued with another history.
-    MoveAside,
+    /// Start another node first, because this node has lost its store and must fetch a copy.
+    StartOtherNodes,
+    /// Move the data directory aside and rejoin, because its history has diverged from the cluster's.
+    MoveDataDirAside,
     UseOtherRelease,
-    /// The operating system has refused a read or a write.
+    /// Check the volume's mount, space and permissions, because a read or a write has failed.
     FixVolume,
     StopOtherProcess,
     ChooseOtherDirectory,
 }
 
 impl Remedy {
-    /// Returns `None` if the error isn't about the data, or names its own remedy.
+    /// The remedy for a startup error. Returns `None` if the error isn't about the data, or if its message already
+    /// gives advice.
     pub(crate) fn of_start(error: &NodeError, data_dir: &Path) -> Option<Self> {
         Some(match error {
             NodeError::DataDir(error) => Self::of_data_dir(error, data_dir),
@@ -56,7 +57,7 @@ impl Remedy {
 
     fn of_checkpoint(error: &RecoveryError, data_dir: &Path) -> Self {
         match error {
-            RecoveryError::Lost { .. } if has_peers(data_dir) => Self::StartOthers,
+            RecoveryError::Lost { .. } if has_peers(data_dir) => Self::StartOtherNodes,
             RecoveryError::Lost { .. } | RecoveryError::LogMissing { .. } => Self::of_damage(data_dir),
             RecoveryError::Store(StoreError::Locked { .. }) => Self::StopOtherProcess,
             RecoveryError::Store(StoreError::Version { .. })

@@ -15,11 +15,13 @@ use crate::domain::{ClockOffset, RevocationTarget, Timestamp, TokenIdentity};
 use crate::state::log::Command;
 use crate::state::{Machine, Revocation};
 
-/// How long before the end of a second the revocation of a subject is sent to the leader.
-const LEAD_TIME: Duration = Duration::from_millis(100);
+/// A subject is revoked this long before the end of a second. Tokens are dated in whole seconds, so new tokens from the
+/// rest of that second are invalid too.
+const REVOKE_BEFORE_SECOND_ENDS: Duration = Duration::from_millis(100);
 
-/// How far the issuer's clock may be behind.
-const ISSUER_LAG_MAX: Duration = Duration::from_millis(25);
+/// How far the token issuer's clock may be behind this node's. The wait for new tokens to be valid after a revocation
+/// is longer by this much.
+const ISSUER_CLOCK_LAG_MAX: Duration = Duration::from_millis(25);
 
 impl Node {
     /// Revokes tokens until the given time. A node that has applied the revocation sends nothing more to their holders.
@@ -33,14 +35,14 @@ impl Node {
         until: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A new leader may not have replicated its limits yet.
+        // A new leader may not have replicated `--max-revocations` yet, against which this write is checked.
         apply_limits(self.writer()).await;
         let until = self.inner.consensus.clock().to_log_time(until);
         self.write(&Command::Revoke { whom: target, until }, deadline).await.map(|_| ())
     }
 
-    /// Like [`Self::add_revocation`], but ensures that tokens signed after it returns are valid. This takes up to a
-    /// second longer than the write.
+    /// Revokes a subject's existing tokens, and returns once newly signed tokens would be valid. Tokens are dated in
+    /// whole seconds, so this takes up to a second longer than the write.
     pub(crate) async fn revoke_subject(
         &self,
         subject: String,
@@ -53,7 +55,7 @@ impl Node {
         // A separate task completes the revocation even if the client disconnects.
         let revoked = tokio::spawn(async move {
             let now = Timestamp::now();
-            sleep(now.next_second().minus(LEAD_TIME).since(now)).await;
+            sleep(now.next_second().minus(REVOKE_BEFORE_SECOND_ENDS).since(now)).await;
             node.add_revocation(target, until, Instant::now() + timeout).await
         });
         revoked.await.map_err(|_| WriteError::Unknown { waited: timeout })??;
@@ -67,12 +69,19 @@ impl Node {
     pub(crate) async fn wait_until_new_tokens_are_valid(&self, subject: String) {
         if let Some(Revocation { revoked_at, .. }) = self.revocation(&RevocationTarget::Subject(subject)) {
             let now = Timestamp::now();
-            sleep(revoked_at.min(now.plus(LEAD_TIME)).next_second().plus(ISSUER_LAG_MAX).since(now)).await;
+            sleep(
+                revoked_at.min(now.plus(REVOKE_BEFORE_SECOND_ENDS)).next_second().plus(ISSUER_CLOCK_LAG_MAX).since(now),
+            )
+            .await;
         }
     }
 
     /// Lifts a revocation, which makes its tokens valid again. Returns whether the revocation existed.
-    pub(crate) async fn lift(&self, target: RevocationTarget, deadline: Instant) -> Result<bool, WriteError> {
+    pub(crate) async fn lift_revocation(
+        &self,
+        target: RevocationTarget,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
         self.read_barrier(deadline).await?;
         if self.revocation(&target).is_none() {
             return Ok(false);
@@ -89,7 +98,7 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.revocation(target))
     }
 
-    /// Ends the streams whose [keys](crate::domain::TokenKey) were removed.
+    /// Ends the streams whose tokens were signed with a [key](crate::domain::TokenKey) that has been removed.
     pub(crate) fn end_streams_of_removed_keys(&self) {
         self.inner.consensus.replica().signal_all_credentials();
     }
@@ -103,18 +112,20 @@ impl Node {
             return false;
         }
 
-        let identity = self.with_log_time(identity);
+        let identity = self.with_issue_time_in_cluster_time(identity);
         replica.read(|machine| machine.is_revoked(&identity))
     }
 
-    /// While log time is ahead, revocations are dated in the future, and would lock out users who sign in after them.
-    /// So a token issued after the last revocation gets the current log time as its issue time.
-    pub(super) fn with_log_time(&self, identity: &TokenIdentity) -> TokenIdentity {
+    /// Adjusts a token's issue time for comparison with revocations. If cluster time is ahead of the real time,
+    /// revocations are dated in the future, and would also cover newer tokens. A token issued after the last revocation
+    /// therefore counts as issued at the current cluster time.
+    pub(super) fn with_issue_time_in_cluster_time(&self, identity: &TokenIdentity) -> TokenIdentity {
         let consensus = &self.inner.consensus;
         let now = Timestamp::now();
         let last_revocation = now.minus(consensus.replica().last_revocation().elapsed());
 
-        // A token from the future means that this machine's clock is behind, not that the log is ahead.
+        // A token that is dated in the future is not adjusted: it suggests that this machine's clock is behind, rather
+        // than that cluster time is ahead.
         let since_then = last_revocation..=now.plus(ClockOffset::TOLERANCE);
         let is_newer = identity.issued_at.is_some_and(|issued_at| since_then.contains(&issued_at));
 

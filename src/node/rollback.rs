@@ -8,14 +8,16 @@ use crate::domain::Position;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A rate-limited warning. Any client can make up a cursor, so the node takes no other action.
+/// A rate-limited warning that the data may have been rolled back, because a client's cursor is ahead of the cluster.
+/// Any client can make up a cursor, so the node takes no other action.
 #[derive(Debug, Default)]
 pub(super) struct RollbackWarning {
     logged_at: Mutex<Option<Instant>>,
 }
 
 impl RollbackWarning {
-    /// Reports a cursor of this epoch whose position the leader has not reached.
+    /// Warns that a client has resumed from a position that the cluster hasn't reached, unless a warning was logged
+    /// recently.
     pub(super) fn report(&self, position: Position) {
         let mut logged_at = self.logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {

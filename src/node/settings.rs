@@ -19,7 +19,7 @@ use crate::state::{DedupWindow, Limits, Machine, Quotas};
 use crate::tls::MutualTls;
 use crate::trace::Tracer;
 
-/// What [`super::Node::open`] needs.
+/// The configuration with which a node is started.
 #[derive(Debug)]
 pub(crate) struct NodeSettings {
     pub(crate) data_dir: PathBuf,
@@ -48,7 +48,8 @@ pub(crate) struct NodeSettings {
     pub(crate) key_window: DedupWindow,
     /// Limits to the size of the state. The leader's setting applies.
     pub(crate) quotas: Quotas,
-    /// The limits that the leader writes into the replicated state.
+    /// The limits on presence members, tickets, revocations and Mercure subscriptions. The leader replicates its own
+    /// values.
     pub(crate) limits: Limits,
     /// The limit for the idempotency keys of all topics together. The leader's setting applies.
     pub(crate) keys_max: u64,
@@ -60,7 +61,7 @@ pub(crate) struct NodeSettings {
     pub(crate) erasure: Erasure,
     pub(crate) new_topics: TopicDefaults,
     pub(crate) policies: DeclaredPolicies,
-    /// The topics, besides inboxes, whose messages name their senders.
+    /// The topics in which the node stamps each message with its sender, as it does in per-user inbox topics.
     pub(crate) sender_patterns: Vec<Pattern>,
     /// The values that must be the same on all nodes, by flag. They are sent to the other nodes, so they must contain
     /// no secret.
@@ -76,9 +77,10 @@ pub(crate) struct NodeSettings {
     pub(crate) keep_alive: Duration,
     /// The drain window: how long streams have to move to another node.
     pub(crate) move_window: Duration,
-    /// The time limit for moving all streams, if there are too many for one window.
+    /// The time limit for moving all streams to other nodes, if there are too many to move at once.
     pub(crate) move_window_max: Duration,
-    /// Whether streams are closed even if the node can't tell that another node is ready for them.
+    /// Whether a node that is cut off from the cluster closes its streams even if it can't tell that another node is
+    /// ready for them.
     pub(crate) close_streams_when_cut_off: bool,
     /// Counts client connections, for load balancing between nodes.
     pub(crate) connections: Connections,
@@ -120,7 +122,7 @@ impl TopicDefaults {
         if is_created { Some(self.settings(name)) } else { None }
     }
 
-    /// See [`Machine::missing_topic_has_presence`].
+    /// Whether the subscribers of a topic that doesn't exist count as its presence members, given these defaults.
     pub(super) fn missing_topic_has_presence(&self, machine: &Machine, name: &TopicName) -> bool {
         machine.missing_topic_has_presence(name, self.settings(name), self.on_publish(machine, name).is_some())
     }

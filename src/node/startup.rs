@@ -24,7 +24,7 @@ use super::declared::Declarations;
 use super::growth::GrowthTracker;
 use super::migration::StreamMigrations;
 use super::overload::Overload;
-use super::pacing::WORK_PER_SECOND;
+use super::pacing::WORK_UNITS_PER_SECOND;
 use super::presence::LocalPresence;
 use super::stream::FrameCache;
 use super::write::forward::Forwarder;
@@ -75,7 +75,7 @@ pub enum NodeError {
     Stopped,
 }
 
-const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The id of a cluster's first node.
 pub(super) const FIRST_NODE: NodeId = NodeId::new(1);
@@ -123,7 +123,8 @@ impl Node {
 
         let peers = peers_of(identity);
         let log = startup.open_log()?;
-        // A node with peers and an empty log has lost its log. It must not bootstrap the cluster again, or vote twice.
+        // Saved peer addresses prove that the node has been in a cluster, so an empty Raft log means that the log was
+        // lost. Starting anyway could bootstrap the cluster again, or cast a second vote in a term.
         if log.state().is_blank() && !startup.dir.peers().is_empty() {
             return Err(NodeError::LogMissing { dir: startup.settings.data_dir, node });
         }
@@ -156,7 +157,7 @@ impl Node {
         let options = startup.consensus_options(identity, peers);
         let consensus =
             Box::pin(Consensus::launch(options, settings.erasure, recovered, sink, initial_members, tasks)).await?;
-        startup.retire_plan(planned, node)?;
+        startup.save_peers_and_delete_bootstrap_plan(planned, node)?;
 
         let node = startup.into_node(epoch, consensus, broker, &bootstrap, has_joined);
         node.warn_if_not_ephemeral();
@@ -186,13 +187,14 @@ impl Startup {
             if let Some(peers) = &peers {
                 make_room_to_start(&self.dir, peers).await?;
             }
-            sleep(SPACE_RETRY_INTERVAL).await;
+            sleep(DISK_SPACE_RETRY_INTERVAL).await;
         }
         lacks_space.store(false, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Checks that the stored identity still has its log, and that the seeds don't lead to another cluster.
+    /// Checks that a restarting node still has its Raft log, and that the `--join` addresses don't lead to another
+    /// cluster.
     async fn confirm_identity(
         &self,
         identity: Identity,
@@ -286,7 +288,7 @@ impl Startup {
 
     /// Saves the peers' addresses from the bootstrap plan, and deletes the plan, which isn't needed once the log has
     /// its first entry.
-    fn retire_plan(&self, planned: Option<Members>, own: NodeId) -> Result<(), DataDirError> {
+    fn save_peers_and_delete_bootstrap_plan(&self, planned: Option<Members>, own: NodeId) -> Result<(), DataDirError> {
         if let Some(members) = planned {
             let others = members.into_iter().filter(|(id, _)| *id != own);
             self.dir.save_peers(&others.map(|(_, member)| member.peer).collect::<Vec<_>>())?;
@@ -347,11 +349,11 @@ impl Startup {
             .into(),
             health_history: HealthHistory::new(consensus.clone()).into(),
             presence_expiry: PresenceExpiry::new(observer.clone(), writer.clone()).into(),
-            work_budgets: TokenBuckets::new(WORK_PER_SECOND, WORK_PER_SECOND),
+            client_cpu_budgets: TokenBuckets::new(WORK_UNITS_PER_SECOND, WORK_UNITS_PER_SECOND),
             started_at: Instant::now(),
             frame_cache: FrameCache::default(),
             rollback_warning: Default::default(),
-            windows: Default::default(),
+            replay_memory_budget: Default::default(),
             last_commit_progress: Default::default(),
             read_ahead_rows: Default::default(),
             upkeep: Default::default(),

@@ -23,11 +23,11 @@ impl Node {
         expires_at: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A new leader may not have replicated its limits yet.
+        // A new leader may not have replicated `--max-tickets` yet, against which this write is checked.
         apply_limits(self.writer()).await;
 
-        // Log time (the leader's timestamps on entries) may differ from this machine's clock.
-        let ticket = Ticket { bearer: self.with_log_time(&ticket.bearer), ..ticket };
+        // Convert the ticket's times to cluster time, which may differ from this machine's clock.
+        let ticket = Ticket { bearer: self.with_issue_time_in_cluster_time(&ticket.bearer), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);
         self.write(&Command::CreateTicket { id, ticket, expires_at }, deadline).await.map(|_| ())
     }

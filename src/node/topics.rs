@@ -17,7 +17,7 @@ use crate::state::Search;
 use crate::state::topics::TopicInfo;
 
 /// Timeout for a node to report its stream count.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+const STREAM_COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of open streams of a topic on all nodes. Each node knows only its own, and is asked on demand: exchanging
 /// all counts continuously would be a lot of traffic for numbers that are rarely read.
@@ -62,7 +62,7 @@ impl Node {
             });
 
             if work > Search::FREE_NAMES || !search.is_done() {
-                self.pace(payer, work).await;
+                self.charge_cpu_time(payer, work).await;
             }
             if search.is_done() {
                 found.truncate(limit);
@@ -71,13 +71,14 @@ impl Node {
         }
     }
 
-    /// How a topic may end, by its own settings or its policy, as far as this node knows.
+    /// The idle time after which a topic ends, and the permission that is needed to end it, from its settings or its
+    /// policy.
     pub(crate) fn ending(&self, name: &TopicName) -> Ending {
         self.inner.consensus.replica().read(|machine| machine.ending(name))
     }
 
     /// Whether a topic has ended and then expired, as far as this node knows.
-    pub(crate) fn is_gone(&self, name: &TopicName) -> bool {
+    pub(crate) fn has_topic_ended_and_expired(&self, name: &TopicName) -> bool {
         self.inner.consensus.replica().read(|machine| machine.is_gone(name))
     }
 
@@ -103,16 +104,17 @@ impl Node {
             return Some(self.local_stream_count(topic) as u64);
         }
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(node), Channel::Status);
-        peer.ask(&CountSubscribers { topic: topic.clone() }, COUNT_TIMEOUT).await.ok()
+        peer.ask(&CountSubscribers { topic: topic.clone() }, STREAM_COUNT_TIMEOUT).await.ok()
     }
 
-    /// Like [`Self::occupancy`], but with one call per node for many topics. Returns `None` unless all nodes answer.
+    /// Counts the open streams of each topic in the whole cluster, with one call per node. Returns `None` unless all
+    /// nodes answer.
     pub(crate) async fn cluster_stream_counts(
         &self,
         topics: Vec<TopicName>,
         payer: Payer,
     ) -> Option<BTreeMap<TopicName, u64>> {
-        self.pace(payer, topics.len()).await;
+        self.charge_cpu_time(payer, topics.len()).await;
 
         let mut sums = vec![0; topics.len()];
         let call = CountStreams { topics };

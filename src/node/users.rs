@@ -24,10 +24,11 @@ use crate::state::{Machine, Missed, Search};
 use crate::{platform, task};
 
 /// The maximum number of a user's open streams that a node reports.
-const OPEN_STREAMS_MAX: usize = 100;
+const REPORTED_STREAMS_MAX: usize = 100;
 
-/// How long a report waits for clients to acknowledge what was written. The kernel's first timeout comes after about half a second.
-const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(800);
+/// How long a diagnosis waits for a client's TCP acknowledgements to find out whether it has stalled. The kernel's
+/// first timeout comes after about half a second.
+const TCP_ACK_TIMEOUT: Duration = Duration::from_millis(800);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AskUser {
@@ -43,7 +44,7 @@ pub(crate) struct UserReply {
 }
 
 impl Body for UserReply {
-    /// The report on the topic comes last, since older versions neither send nor read it.
+    /// Encodes `report.topic` as a trailing field, since older releases neither send nor read it.
     fn encode(&self) -> Bytes {
         encode(&(&self.streams, &self.report, &self.report.topic))
     }
@@ -63,20 +64,20 @@ pub(crate) struct UserReports {
 }
 
 impl Node {
-    pub(crate) fn remember(&self, user: &UserId, event: Event) {
+    pub(crate) fn record_user_event(&self, user: &UserId, event: Event) {
         self.inner.user_history.lock().add(user, Record { time: Timestamp::now(), event });
     }
 
     /// Records a refused publish for later diagnosis. A `None` in `topics` stands for topics whose names weren't read
     /// from the request.
-    pub(crate) fn remember_refused_publish(&self, topics: Vec<Option<TopicName>>, source: Source, reason: String) {
+    pub(crate) fn record_refused_publish(&self, topics: Vec<Option<TopicName>>, source: Source, reason: String) {
         let refused = RefusedPublish { time: Timestamp::now(), after: self.cursor().position, source, reason };
         self.inner.refused_publishes.lock().add(topics, refused);
     }
 
-    pub(crate) fn remember_refused_row(&self, topic: TopicName, id: i64, reason: &str) {
+    pub(crate) fn record_refused_outbox_row(&self, topic: TopicName, id: i64, reason: &str) {
         let reason = format!("of the error \"{reason}\" in row {id}");
-        self.remember_refused_publish(vec![Some(topic)], Source::Outbox, reason);
+        self.record_refused_publish(vec![Some(topic)], Source::Outbox, reason);
     }
 
     pub(crate) async fn user_reports(&self, user: UserId, question: Option<&Question>) -> UserReports {
@@ -96,7 +97,7 @@ impl Node {
         let tracked = self.inner.streams.of_user(user, 0);
         let mut streams: Vec<StreamSummary> = Vec::new();
         let mut open = Vec::new();
-        for (id, stream) in tracked.iter().take(OPEN_STREAMS_MAX) {
+        for (id, stream) in tracked.iter().take(REPORTED_STREAMS_MAX) {
             let has_topic = topic.as_ref().is_some_and(|topic| stream.metadata.selection.contains(topic));
             open.push(OpenCoverage { coverage: stream.coverage(*id), has_topic, is_stalled: stream.is_stalled() });
             streams.push(stream.view(*id, position, now).into());
@@ -122,7 +123,7 @@ impl Node {
     }
 
     /// Looks up the message with `id`, or else the newest message of `topic`. Returns `None` if neither is given.
-    pub(crate) async fn look_up(&self, id: Option<&str>, topic: Option<&TopicName>) -> Option<Question> {
+    pub(crate) async fn look_up_message(&self, id: Option<&str>, topic: Option<&TopicName>) -> Option<Question> {
         if id.is_none() && topic.is_none() {
             return None;
         }
@@ -133,7 +134,7 @@ impl Node {
         } else {
             let topic = topic?.clone();
             let (lookup, position) =
-                self.inner.consensus.replica().read(|machine| newest(machine, &topic, self.epoch()));
+                self.inner.consensus.replica().read(|machine| look_up_newest_message(machine, &topic, self.epoch()));
             let (_, health) = self.health();
             let is_outbox_failing = health.has(FindingCode::OutboxFailing);
             (lookup, Some(Newest { topic, position, is_current, is_outbox_failing }))
@@ -159,13 +160,17 @@ impl Node {
     }
 
     /// Finds the topic of the message at `position`. There is no index by position, so unless the message is recent or
-    /// in the `likely` topic, this searches all topics in steps.
-    async fn topic_of(&self, position: Position, likely: Option<&TopicName>) -> Option<TopicName> {
+    /// in the `likely_topic` topic, this searches all topics in steps.
+    async fn topic_of(&self, position: Position, likely_topic: Option<&TopicName>) -> Option<TopicName> {
         let replica = self.inner.consensus.replica();
         let has_message = |machine: &Machine, topic: &TopicName| machine.published_at(topic, position).is_some();
         let mut found = replica.read(|machine| {
-            let guess =
-                || TopicName::hub_topics().into_iter().chain(likely.cloned()).find(|topic| has_message(machine, topic));
+            let guess = || {
+                TopicName::hub_topics()
+                    .into_iter()
+                    .chain(likely_topic.cloned())
+                    .find(|topic| has_message(machine, topic))
+            };
             machine.topic_of_recent(position).or_else(guess)
         });
 
@@ -194,11 +199,11 @@ async fn stalled_clients(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     if addresses.is_empty() {
         return addresses;
     }
-    task::spawn_blocking(move || platform::stalled_peers(addresses, ACKNOWLEDGEMENT_TIMEOUT)).await.unwrap_or_default()
+    task::spawn_blocking(move || platform::stalled_peers(addresses, TCP_ACK_TIMEOUT)).await.unwrap_or_default()
 }
 
 /// Looks up a topic's newest message, and also returns its position.
-fn newest(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Position) {
+fn look_up_newest_message(machine: &Machine, topic: &TopicName, epoch: Epoch) -> (Lookup, Position) {
     let last_of = |topic: &TopicName| {
         machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO)
     };

@@ -17,14 +17,14 @@ use crate::state::log::Command;
 use crate::state::{Machine, Missed, Survey, Wanted};
 
 /// How long to wait for the leader's response.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the webhook of this node shares with the operator and the health checks.
 #[derive(Debug, Default)]
 pub(crate) struct WebhookState {
     status: Mutex<WebhookStatus>,
-    /// What the operator wants to skip.
-    skip: Mutex<Option<Stuck>>,
+    /// The undeliverable message or gap that the operator has asked the webhook to skip.
+    skip: Mutex<Option<StuckDelivery>>,
     skip_requested: Notify,
 }
 
@@ -38,14 +38,15 @@ pub(crate) struct WebhookStatus {
     pub(crate) gaps: u64,
     /// When the oldest undelivered message was published. `None` if there is none, or if this node isn't the leader.
     pub(crate) oldest: Option<Timestamp>,
-    /// Why the last attempt has failed.
+    /// Why the last request to the webhook's receiver has failed.
     pub(crate) failure: Option<String>,
-    pub(crate) stuck: Option<Stuck>,
-    /// Whether the receiver accepts requests that omit the stuck item. This field isn't sent to other nodes.
+    pub(crate) stuck: Option<StuckDelivery>,
+    /// Whether the receiver accepts requests without the message or gap that keeps failing, so that skipping it would
+    /// help. This field isn't sent to other nodes.
     #[serde(skip)]
     pub(crate) accepts_others: bool,
-    /// Whether requests have failed for so long that evicted messages are dropped. This field isn't sent to other
-    /// nodes.
+    /// Whether the receiver has failed for so long that the webhook no longer buffers messages that their topics have
+    /// evicted. This field isn't sent to other nodes.
     #[serde(skip)]
     pub(crate) is_down: bool,
     /// The status of the last response or the error, and its time.
@@ -54,11 +55,11 @@ pub(crate) struct WebhookStatus {
     pub(crate) loss: Option<WebhookLoss>,
 }
 
-/// A message or a gap that has failed in a request of its own.
+/// A message or a gap that blocks the webhook, because its delivery has failed even when it was sent alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stuck {
+pub(crate) struct StuckDelivery {
     pub(crate) position: Position,
-    /// `None` for a gap.
+    /// The topic of the undeliverable message, or `None` if the webhook is stuck on a gap.
     pub(crate) topic: Option<TopicName>,
 }
 
@@ -94,12 +95,13 @@ impl WebhookState {
         self.skip_requested.notified().await;
     }
 
-    /// Consumes the operator's skip request, and returns whether it was for `first`.
-    pub(crate) fn take_skip(&self, first: &Stuck) -> bool {
+    /// Consumes the operator's skip request, and returns whether it names `first`, the next message or gap to deliver.
+    pub(crate) fn take_skip_request(&self, first: &StuckDelivery) -> bool {
         lock(&self.skip).take().is_some_and(|skip| skip == *first)
     }
 
-    /// Requests a skip if `skip` is the position of the stuck item. Returns the status from before the skip.
+    /// Returns the webhook's status. If `skip` is the position of the message or gap that blocks delivery, also tells
+    /// the webhook to skip it.
     pub(crate) fn answer(&self, AskWebhook { skip }: AskWebhook) -> WebhookStatus {
         let status = self.status();
         if let Some(stuck) = status.stuck.as_ref().filter(|stuck| Some(stuck.position) == skip) {
@@ -119,8 +121,8 @@ impl Node {
         &self.inner.webhook
     }
 
-    /// Returns the leader's id and the status of its webhook. If the leader's stuck item has the position `skip`, the
-    /// item is skipped.
+    /// Returns the leader's id and the status of its webhook. If the webhook is stuck on a message or gap at the
+    /// position `skip`, it skips that delivery.
     pub(crate) async fn ask_webhook(
         &self,
         skip: Option<Position>,
@@ -133,7 +135,10 @@ impl Node {
         }
 
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
-        Ok((node, peer.ask(&request, ASK_TIMEOUT).await.map_err(|_| AdminCommandError::Unreachable { node })?))
+        Ok((
+            node,
+            peer.ask(&request, STATUS_REQUEST_TIMEOUT).await.map_err(|_| AdminCommandError::Unreachable { node })?,
+        ))
     }
 
     /// Why the message that a topic had at this position is gone. `None` if it isn't.
@@ -141,7 +146,8 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.loss(topic, position))
     }
 
-    /// See [`Machine::was_displaced`].
+    /// Whether an evicted message that was published at `created_at` had to make room for newer messages. Otherwise it
+    /// has expired, or its topic was emptied.
     pub(crate) fn was_displaced(&self, topic: &TopicName, created_at: Timestamp) -> bool {
         self.inner.consensus.replica().read(|machine| machine.was_displaced(topic, created_at))
     }
@@ -151,14 +157,14 @@ impl Node {
         self.inner.consensus.replica().read(Machine::webhook_cursor)
     }
 
-    /// The position of [`Self::webhook_cursor`], regardless of its epoch.
+    /// The position up to which the webhook's deliveries are recorded in the replicated state, regardless of the epoch.
     pub(crate) fn webhook_position(&self) -> Position {
         self.webhook_cursor().map_or(Position::ZERO, |cursor| cursor.position)
     }
 
     /// The cursor after which the webhook resumes. If the cluster has none yet, this saves a cursor before the first
     /// selected message published at `since` or later.
-    pub(crate) async fn webhook_start(
+    pub(crate) async fn load_or_init_webhook_cursor(
         &self,
         selection: &Selection,
         since: Timestamp,
@@ -173,16 +179,16 @@ impl Node {
         let mut survey = Survey::new(Arc::new(selection.clone()), Wanted::Since(since), self.cursor().position);
         let start = loop {
             match replica.read(|machine| survey.step(machine)) {
-                ControlFlow::Continue(work) => self.pace(Payer::default(), work).await,
+                ControlFlow::Continue(work) => self.charge_cpu_time(Payer::default(), work).await,
                 ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.after },
             }
         };
-        self.save_webhook(start, deadline).await?;
+        self.save_webhook_cursor(start, deadline).await?;
         Ok(start)
     }
 
     /// Replicates the webhook's cursor, unless the saved cursor has already reached it.
-    pub(crate) async fn save_webhook(
+    pub(crate) async fn save_webhook_cursor(
         &self,
         Cursor { epoch, position }: Cursor,
         deadline: Instant,

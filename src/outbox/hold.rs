@@ -143,7 +143,7 @@ impl Hold {
         let count = || node.items_before_eviction(lines, &self.topics, node.webhook_position(), keeps_a_request);
         match (count(), reading.acknowledged) {
             (admitted, Some(cursor)) if admitted < lines.len() => {
-                node.save_webhook(cursor, deadline).await.map(|()| count())
+                node.save_webhook_cursor(cursor, deadline).await.map(|()| count())
             }
             (admitted, _) => Ok(admitted),
         }

@@ -21,7 +21,7 @@ pub(super) fn remember(node: &Node, waiting: &Waiting, invalid: &[(OutboxRow, Op
     let last_rows: BTreeMap<_, _> = waiting.rows().flatten().map(|(row, content)| (content.topic, row.id)).collect();
     for (topic, id) in last_rows {
         if let (Ok(topic), Some(reason)) = (TopicName::parse(topic), reasons.get(&id)) {
-            node.remember_refused_row(topic, id, reason);
+            node.record_refused_outbox_row(topic, id, reason);
         }
     }
 }

@@ -138,7 +138,7 @@ impl Relay {
             }
         }
         self.settle(reader, &invalid).await?;
-        let mut permit = self.node.outbox_permit().await;
+        let mut permit = self.node.wait_until_outbox_may_publish().await;
         let (count, deadline) = (rows.len(), self.deadline());
         let mut lines = self.node.batch_items(messages, deadline).await?;
         let held = self.hold.admit(&self.node, &mut lines, deadline).await?;

@@ -87,7 +87,7 @@ impl Content<'_> {
         // Some ORMs write JSON's null for "none".
         let headers = serde_json::from_str::<Option<&RawValue>>(self.headers.unwrap_or("null"));
         let headers = headers.map_err(|_| HeadersError::NotStrings)?.map(Headers::from_raw).transpose()?;
-        if headers.as_ref().is_some_and(Headers::has_sender) && node.has_sender(&topic) {
+        if headers.as_ref().is_some_and(Headers::has_sender) && node.stamps_sender(&topic) {
             return Err(Reason::Sender);
         }
         let key = IdempotencyKey::parse(&Uuid::from_u128(row.key).to_string()).expect("a UUID is a key");

@@ -80,7 +80,7 @@ impl RunError {
     pub(crate) fn remedy(&self, data_dir: &Path) -> Option<Remedy> {
         match self {
             Self::DataDir(error) => Some(Remedy::of_data_dir(error, data_dir)),
-            Self::Node(_) | Self::Fault(_) if DataDir::has_diverged(data_dir) => Some(Remedy::MoveAside),
+            Self::Node(_) | Self::Fault(_) if DataDir::has_diverged(data_dir) => Some(Remedy::MoveDataDirAside),
             Self::Node(error) => Remedy::of_start(error, data_dir),
             _ => None,
         }

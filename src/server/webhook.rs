@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::domain::{Cursor, Selection, Timestamp};
 use crate::health::Finding;
-use crate::node::{Node, Stuck};
+use crate::node::{Node, StuckDelivery};
 use crate::webhook::Options;
 
 /// A webhook that is further behind is reported, even if its requests succeed.
@@ -29,7 +29,7 @@ pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {
     let (id, status) = (node.cluster().node, node.webhook().status());
     let lag = status.lag();
     let failing = match (status.failure, status.stuck) {
-        (Some(failure), Some(Stuck { position, topic })) => {
+        (Some(failure), Some(StuckDelivery { position, topic })) => {
             let stuck = Cursor { epoch: node.epoch(), position };
             Some(Finding::webhook_stuck(id, lag, stuck, topic.as_ref(), &failure, status.accepts_others))
         }

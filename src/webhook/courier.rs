@@ -53,7 +53,7 @@ impl<'a> Courier<'a> {
             webhook.update(|status| status.accepts_others = accepts_others);
             self.intake.during(sleep(least)).await;
             let _ = self.intake.during(timeout(more, webhook.skip_requested())).await;
-            if self.intake.queue.first().is_some_and(|first| webhook.take_skip(&first)) {
+            if self.intake.queue.first().is_some_and(|first| webhook.take_skip_request(&first)) {
                 self.intake.queue.skip();
             }
             self.intake.remove_lost(false);

@@ -128,7 +128,7 @@ impl Reader {
         }
         let next = match &mut self.stream {
             Some(stream) => {
-                stream.repeat_ready();
+                stream.rearm_ready_event();
                 stream.next().await.map(|text| (text, stream.is_caught_up()))
             }
             None => None,

@@ -87,7 +87,8 @@ pub(crate) async fn run(node: &Node, options: &Options, reading: &watch::Sender<
 
 async fn lead(node: &Node, options: &Options, receiver: &mut Receiver, reading: &watch::Sender<Reading>) -> Infallible {
     let start = loop {
-        match node.webhook_start(&options.selection, options.since, Instant::now() + WRITE_TIMEOUT).await {
+        match node.load_or_init_webhook_cursor(&options.selection, options.since, Instant::now() + WRITE_TIMEOUT).await
+        {
             Ok(start) => break start,
             Err(error) => fail(node, &StartError(error)),
         }
@@ -116,7 +117,7 @@ async fn save(node: &Node, mut reading: watch::Receiver<Reading>) -> Infallible 
         let changed = reading.wait_for(|reading| reading.acknowledged != saved);
         let acknowledged = changed.await.expect("the sender outlives this loop").acknowledged;
         if let Some(cursor) = acknowledged
-            && node.save_webhook(cursor, Instant::now() + WRITE_TIMEOUT).await.is_ok()
+            && node.save_webhook_cursor(cursor, Instant::now() + WRITE_TIMEOUT).await.is_ok()
         {
             saved = acknowledged;
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::events::{Content, Event, Gap, Message, Reason};
 use crate::domain::{Cursor, Position, Retention, Timestamp};
-use crate::node::Stuck;
+use crate::node::StuckDelivery;
 
 pub(super) const MESSAGES_MAX: usize = 100;
 
@@ -105,10 +105,12 @@ impl Queue {
     }
 
     /// The first message or gap.
-    pub(super) fn first(&self) -> Option<Stuck> {
+    pub(super) fn first(&self) -> Option<StuckDelivery> {
         self.events.iter().find_map(|Event { id, content }| match content {
-            Content::Message(message) => Some(Stuck { position: id.position, topic: Some(message.topic.clone()) }),
-            Content::Gap(_) => Some(Stuck { position: id.position, topic: None }),
+            Content::Message(message) => {
+                Some(StuckDelivery { position: id.position, topic: Some(message.topic.clone()) })
+            }
+            Content::Gap(_) => Some(StuckDelivery { position: id.position, topic: None }),
             Content::Progress => None,
         })
     }

@@ -105,7 +105,7 @@ pub(super) async fn compress(body: &[u8], node: &Node, payer: Payer) -> Vec<u8> 
         yield_now().await;
         encoder.write_all(slice).expect(CANNOT_FAIL_REASON);
         drop(permit);
-        node.pace(payer, slice.len() / COMPRESSED_BYTES_PER_MICROSECOND).await;
+        node.charge_cpu_time(payer, slice.len() / COMPRESSED_BYTES_PER_MICROSECOND).await;
     }
     encoder.finish().expect(CANNOT_FAIL_REASON)
 }

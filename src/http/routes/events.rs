@@ -85,9 +85,9 @@ impl Events {
             return Some(preamble);
         }
         if self.bytes_since_cpu_charge >= CPU_CHARGE_BATCH_BYTES {
-            let paced = self
-                .stream
-                .pace(std::mem::take(&mut self.bytes_since_cpu_charge) / gzip::COMPRESSED_BYTES_PER_MICROSECOND);
+            let paced = self.stream.charge_cpu_time(
+                std::mem::take(&mut self.bytes_since_cpu_charge) / gzip::COMPRESSED_BYTES_PER_MICROSECOND,
+            );
             Box::pin(self.app.stop.run_until_cancelled(paced)).await;
         }
 
@@ -106,7 +106,7 @@ impl Events {
 
 impl Drop for Events {
     fn drop(&mut self) {
-        let reason = self.stream.remember_end();
+        let reason = self.stream.record_end_for_user();
         debug!(
             user = self.stream.user().map(UserId::as_str),
             topic = self.stream.names().to_string(),

@@ -99,7 +99,7 @@ pub(crate) async fn set(
     let is_new = app.node.put_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
 
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    let older_topics = app.node.warn_of_older_topics(&pattern, &policy).await;
+    let older_topics = app.node.warn_if_existing_topics_differ(&pattern, &policy).await;
     let mut body = app.policy_body(PolicyRow { pattern, policy });
     body.warning = body.warning.into_iter().chain(older_topics).reduce(|first, second| format!("{first} {second}"));
     Ok((status, Json(body)).into_response())

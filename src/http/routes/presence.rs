@@ -71,7 +71,7 @@ pub(crate) async fn topic_presence(
         _ if app.node.knows_topic(&topic) => Problem::presence_off(),
         name if has_wildcard(name) => pattern_not_supported(ErrorCode::TopicNotFound, name),
         // The status must be 404, because programs use it to detect that a topic was deleted.
-        _ if app.node.gives_presence(&topic) => Problem::topic_not_found().with("count", 0),
+        _ if app.node.missing_topic_has_presence(&topic) => Problem::topic_not_found().with("count", 0),
         _ => Problem::topic_not_found(),
     })?;
 

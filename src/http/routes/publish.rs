@@ -178,7 +178,7 @@ async fn store_messages(
 
     // A topic that records each message's sender, such as an inbox, has many publishers. It ignores `writerSeq`, so
     // that one publisher's high number can't block the others.
-    let first_writer_seq = if app.node.has_sender(&topic) { None } else { first_writer_seq };
+    let first_writer_seq = if app.node.stamps_sender(&topic) { None } else { first_writer_seq };
     let stored = app.node.publish_messages(topic, messages, first_writer_seq, deadline).await;
     stored.inspect_err(|error| app.record_limit_refusal(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
@@ -361,7 +361,7 @@ impl App {
     /// replaced instead of rejected, because programs forward messages with their headers.
     pub(super) fn set_sender_and_keys(&self, caller: &Caller, topic: &TopicName, messages: &mut [NewMessage]) {
         let mut scope = None;
-        if self.node.has_sender(topic) {
+        if self.node.stamps_sender(topic) {
             let subject = caller.credential().and_then(|one| one.principal.bearer.subject.as_deref());
             // Setting the sender doesn't change the fingerprint by which a retry is recognized, because another worker
             // of the same backend may send the retry.

@@ -126,7 +126,7 @@ pub(crate) async fn lift(
         LiftQuery { token: None, subject: Some(subject) } => RevocationTarget::Subject(subject),
         _ => return Err(Problem::of(ErrorCode::InvalidQuery, "Give exactly one of `token` and `subject`.")),
     };
-    let existed = app.node.lift(target, app.write_deadline()).await?;
+    let existed = app.node.lift_revocation(target, app.write_deadline()).await?;
     if existed { Ok(StatusCode::NO_CONTENT) } else { Err(Problem::revocation_not_found()) }
 }
 

@@ -221,8 +221,8 @@ pub(crate) async fn one(
         // retries after a 404.
         match app.node.has_topic(&topic).await {
             Some(true) => {}
-            Some(false) if app.node.is_gone(&topic) => return Err(Problem::topic_gone()),
-            Some(false) if app.node.creates_topic(&topic) => stream.await_creation(&topic),
+            Some(false) if app.node.has_topic_ended_and_expired(&topic) => return Err(Problem::topic_gone()),
+            Some(false) if app.node.creates_topic(&topic) => stream.limit_wait_for_topic_creation(&topic),
             Some(false) => return Err(Problem::topic_not_found()),
             None => return Err(Problem::retry_later(requester.kind)),
         }
@@ -396,7 +396,7 @@ pub(crate) fn stream_response(
         Err(OpenError::Limit(limit)) => return RetryLater::new(kind).at_limit(limit).into_response(),
     };
 
-    stream.remember_start(requested_names);
+    stream.record_start_for_user(requested_names);
     let events = Events::new(app, route, stream, permits, preamble, is_gzip);
     let encoding = is_gzip.then_some(AppendHeaders(gzip::HEADERS));
     let time = [(REPL_TIME, app.node.leader_time().to_string())];

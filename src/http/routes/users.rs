@@ -60,7 +60,7 @@ pub(crate) async fn get(
     let user = path::parameter(&mut parts, UserId::parse, ErrorCode::InvalidUser).await?;
     streams::check_topic(&app, query.topic.as_ref())?;
 
-    let question = app.node.look_up(query.message.as_deref(), query.topic.as_ref()).await;
+    let question = app.node.look_up_message(query.message.as_deref(), query.topic.as_ref()).await;
     let UserReports { streams, reports } = app.node.user_reports(user.clone(), question.as_ref()).await;
     Ok(Json(UserReport {
         id: user.to_string(),

@@ -8,7 +8,7 @@ use crate::api::admin::{AnswerBody, SkipBody, StuckBody, WebhookBody};
 use crate::domain::{Cursor, Position};
 use crate::http::body::Json;
 use crate::http::{App, Problem};
-use crate::node::Stuck;
+use crate::node::StuckDelivery;
 
 pub(super) async fn status(State(app): State<Arc<App>>) -> Result<Json<WebhookBody>, Problem> {
     request_webhook_status(&app, None).await
@@ -25,7 +25,7 @@ pub(super) async fn skip(
 
 async fn request_webhook_status(app: &App, skip: Option<Position>) -> Result<Json<WebhookBody>, Problem> {
     let (node, status) = app.node.ask_webhook(skip).await?;
-    let stuck = |Stuck { position, topic }| StuckBody {
+    let stuck = |StuckDelivery { position, topic }| StuckBody {
         id: Cursor { epoch: app.node.epoch(), position }.to_string(),
         topic: topic.map(|topic| topic.as_str().to_owned()),
     };

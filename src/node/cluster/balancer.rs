@@ -11,7 +11,7 @@ use crate::control::isolation::{ASK_WINDOW, Isolation, evacuation_targets};
 use crate::control::rebalancer::{Action, Rebalancer, Transfer, drain_targets_with_room, rebalance};
 use crate::control::timing::POLL_INTERVAL;
 use crate::domain::NodeId;
-use crate::node::migration::{StreamMigration, StreamMigrations, Streams};
+use crate::node::migration::{MigrationScope, StreamMigration, StreamMigrations};
 use crate::node::{AdminCommand, AdminCommandError, Node, NodeSettings, Observer};
 use crate::rpc::{CallError, Channel, Unanswered};
 
@@ -26,8 +26,12 @@ impl Balancer {
     /// Asks the streams that this node has beyond its share to move, and returns their number.
     pub(crate) fn rebalance(&self) -> u64 {
         let Some(Transfer { streams, nodes }) = rebalance(&self.observer.state()) else { return 0 };
-        let count = self.migrations.movable(streams);
-        self.migrations.begin(nodes, Streams::Surplus { count, opened_by: None }, self.settings.move_window);
+        let count = self.migrations.movable_stream_count(streams);
+        self.migrations.begin(
+            nodes,
+            MigrationScope::Surplus { count, max_generation: None },
+            self.settings.move_window,
+        );
         count
     }
 
@@ -35,19 +39,19 @@ impl Balancer {
     pub(in crate::node) async fn rebalance_to_new_nodes(self: Arc<Self>) {
         let window = self.settings.move_window;
         let mut rebalancer = Rebalancer::default();
-        let mut opened_by = None;
+        let mut max_generation = None;
         loop {
             match rebalancer.step(&*self.observer.next_state().await) {
                 None => {}
-                Some(Action::Begin) => opened_by = Some(self.migrations.generation()),
+                Some(Action::Begin) => max_generation = Some(self.migrations.generation()),
                 Some(Action::Round(Transfer { streams: count, nodes })) => {
-                    let round = self.migrations.begin(nodes, Streams::Surplus { count, opened_by }, window);
+                    let round = self.migrations.begin(nodes, MigrationScope::Surplus { count, max_generation }, window);
                     self.migrations.wait_for_last_window(window).await;
                     self.let_streams_run().await;
 
                     // The next round needs the updated stream counts of the other nodes.
                     sleep(POLL_INTERVAL).await;
-                    rebalancer.finish_round(&self.observer.state(), round.asked());
+                    rebalancer.finish_round(&self.observer.state(), round.streams_told_to_move());
                 }
             }
         }
@@ -59,14 +63,16 @@ impl Balancer {
         loop {
             let cluster = self.observer.next_state().await;
             if let Some(evacuation) = isolation.step(&cluster) {
-                self.migrations.begin(evacuation_targets(&cluster), Streams::Isolated(evacuation), ASK_WINDOW);
+                self.migrations.begin(evacuation_targets(&cluster), MigrationScope::Isolated(evacuation), ASK_WINDOW);
             }
         }
     }
 
     /// Lets large migrations proceed as fast as their targets take the streams. Never completes.
     pub(in crate::node) async fn pace_migrations(self: Arc<Self>) {
-        self.migrations.pace(self.settings.move_window_max, |migration| self.can_take_streams(migration)).await;
+        self.migrations
+            .notify_pending_groups(self.settings.move_window_max, |migration| self.can_take_streams(migration))
+            .await;
     }
 
     async fn can_take_streams(&self, migration: Arc<StreamMigration>) -> bool {
@@ -76,7 +82,7 @@ impl Balancer {
         let cluster = self.observer.state();
         let with_room = drain_targets_with_room(&cluster);
         // In a rolling restart, an empty node may have come up just after this one began to stop.
-        if migration.streams == Streams::All && !with_room.is_empty() {
+        if migration.streams == MigrationScope::All && !with_room.is_empty() {
             migration.set_nodes(with_room);
         }
 

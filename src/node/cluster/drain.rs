@@ -12,7 +12,7 @@ use tracing::warn;
 use super::wire::Stopping;
 use crate::control::rebalancer::{drain_targets, urls};
 use crate::domain::NodeId;
-use crate::node::migration::Streams;
+use crate::node::migration::MigrationScope;
 use crate::node::{ClusterView, Node, NodeState, ticker};
 use crate::rpc::Channel;
 
@@ -92,7 +92,7 @@ impl Node {
 
         let window = self.inner.settings.move_window;
         let migrations = &self.inner.migrations;
-        migrations.begin(nodes, Streams::All, window);
+        migrations.begin(nodes, MigrationScope::All, window);
         // Streams that are still open then end with the server.
         self.inner.tasks.stop.run_until_cancelled(migrations.wait_for_streams(window)).await;
     }

@@ -207,7 +207,7 @@ impl Node {
             failed_links: failed_links(cluster),
             connection_failures,
             stalled_term: cluster.stalled_term(),
-            growth: inner.growth.explain(cluster, &mut findings),
+            growth: inner.growth.add_causes_to_findings(cluster, &mut findings),
             findings,
             counters,
             stream_connections_max,

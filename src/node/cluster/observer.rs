@@ -192,7 +192,7 @@ impl Observer {
             lag: newest.get().saturating_sub(status.position.get()),
             status: Some(Arc::new(status)),
             report: Some(Arc::new(self.sources.overload.report())),
-            streams: self.sources.streams.open() as u64,
+            streams: self.sources.streams.open_count() as u64,
             disk: self.own_disk(),
             ..member
         }

@@ -14,13 +14,13 @@ use crate::mercure::{Candidates, Envelope, StreamFilter, UpdateIndex};
 use crate::node::{Node, Payer, ReadError, history};
 use crate::state::{HistoryRange, Machine, MessageRef, MessageSource, PageLimit};
 
-/// Page size for catching up.
-const PAGE: PageLimit = PageLimit { messages: 512, bytes: 4 * 1024 * 1024 };
+/// How much of the hub's history is read at a time to add it to the index.
+const INDEXING_PAGE_LIMIT: PageLimit = PageLimit { messages: 512, bytes: 4 * 1024 * 1024 };
 
 /// The index of all retained updates.
 #[derive(Debug, Default)]
 pub(in crate::node) struct HubIndex {
-    /// Everything up to this position has been added.
+    /// All updates up to this position have been indexed.
     position: Position,
     updates: UpdateIndex,
     /// The indexed positions in each of [`TopicName::hub_topics`]. The topics evict messages independently.
@@ -51,7 +51,7 @@ impl Node {
             drop(index);
 
             after = searched;
-            self.pace(payer, work).await;
+            self.charge_cpu_time(payer, work).await;
         }
         Ok((found, after))
     }
@@ -79,7 +79,7 @@ impl Node {
                     return Ok(Some(oldest));
                 }
             }
-            self.pace(payer, updates.len() * filter.cost()).await;
+            self.charge_cpu_time(payer, updates.len() * filter.cost()).await;
         }
 
         let Some((publisher, position)) = oldest.into_iter().min_by_key(|(_, position)| *position) else {
@@ -89,8 +89,8 @@ impl Node {
             return Ok(Some(position));
         }
 
-        // The client may mean an evicted update with the same id, so the fallback must not skip another publisher's
-        // updates.
+        // Only updates that the client doesn't receive have this id, so the client may mean an evicted update with the
+        // same id. Resume at the match only if that skips no other publisher's updates for this client.
         let mut after = Position::ZERO;
         loop {
             let (skipped, _) = self.next_updates(filter, after, position, payer).await?;
@@ -117,7 +117,7 @@ impl Node {
                 replica.read(|machine| machine.history(&topic, range, limit)).unwrap_or_default()
             };
 
-            let oldest = read(Position::ZERO, PageLimit { messages: 1, ..PAGE })
+            let oldest = read(Position::ZERO, PageLimit { messages: 1, ..INDEXING_PAGE_LIMIT })
                 .slots
                 .first()
                 .map_or(newest.next(), MessageSource::position);
@@ -130,12 +130,13 @@ impl Node {
             // An earlier call may have been cancelled after it had indexed some of the new updates.
             let mut after = index.position.max(positions.back().copied().unwrap_or_default());
             while after < newest {
-                let page = read(after, PAGE);
+                let page = read(after, INDEXING_PAGE_LIMIT);
                 let end = if page.more { page.slots.last().map_or(newest, MessageSource::position) } else { newest };
                 let loaded = match history::load(replica, page.slots).await {
-                    // Skip the damaged updates. Streams learn of them from `Node::lost_after`.
+                    // A single node can't repair damaged updates, so they are left out of the index. Streams report
+                    // them as a gap.
                     Err(error) if error.is_damage() && self.is_alone() => {
-                        history::load_up_to_damage(replica, read(after, PAGE).slots).await?
+                        history::load_up_to_damage(replica, read(after, INDEXING_PAGE_LIMIT).slots).await?
                     }
                     loaded => loaded?.map(|messages| (messages, None)),
                 };

@@ -19,11 +19,11 @@ use crate::mercure::{StreamFilter, SubscriptionsPath, event_id};
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 
-/// How often the leader compares the hub's topic with its settings.
-const SETTINGS_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the leader checks that the hub's topics have the configured settings.
+const SETTINGS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How many subscriptions are read in one step. No entry can be applied during a step.
-const LISTED_AT_ONCE: usize = 2_000;
+/// How many subscriptions are read per acquisition of the state's lock, which blocks the applying of entries.
+const SUBSCRIPTIONS_PER_PAGE: usize = 2_000;
 
 /// Where a stream resumes.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +34,9 @@ pub(crate) struct ResumePoint {
 }
 
 impl Node {
-    /// Publishes a Mercure update. The first one creates the hub's topic with the retention of these settings. Only
-    /// [`Self::configure_hub`] turns presence on, once subscriptions have a topic of their own.
+    /// Publishes a Mercure update. The first update creates the hub's topic with the retention of `settings`, but
+    /// without presence: [`Self::configure_hub`] enables presence after it has created the topic for subscription
+    /// events.
     pub(crate) async fn publish_update(
         &self,
         message: NewMessage,
@@ -85,7 +86,8 @@ impl Node {
         subscriptions.into_iter().map(join).collect()
     }
 
-    /// Waits until a local subscription is listed, so that its subscriber sees itself. Doesn't wait out an election.
+    /// Waits briefly until the replicated state has a new Mercure subscription, so that its subscriber finds itself in
+    /// the list of active subscriptions.
     pub(crate) async fn wait_until_subscription_listed(&self, member: &UserId) {
         let consensus = &self.inner.consensus;
         let is_listed =
@@ -114,23 +116,28 @@ impl Node {
                 // The member id of a subscription begins with its subscriber.
                 Some((selector, subscriber)) => machine
                     .subscriptions_to(selector, subscriber.unwrap_or_default(), after.as_ref())
-                    .take(LISTED_AT_ONCE)
+                    .take(SUBSCRIPTIONS_PER_PAGE)
                     .collect::<Vec<_>>(),
-                None => machine.roster(&TopicName::hub(), after.as_ref(), LISTED_AT_ONCE).unwrap_or_default().members,
+                None => {
+                    machine
+                        .roster(&TopicName::hub(), after.as_ref(), SUBSCRIPTIONS_PER_PAGE)
+                        .unwrap_or_default()
+                        .members
+                }
             });
 
-            after = members.get(LISTED_AT_ONCE - 1).map(|last| last.user.clone());
+            after = members.get(SUBSCRIPTIONS_PER_PAGE - 1).map(|last| last.user.clone());
             subscriptions.extend(members.into_iter().filter_map(|member| member.data));
             if after.is_none() {
                 return Ok((subscriptions, Cursor { epoch: self.epoch(), position }));
             }
-            self.pace(payer, LISTED_AT_ONCE).await;
+            self.charge_cpu_time(payer, SUBSCRIPTIONS_PER_PAGE).await;
         }
     }
 
     /// While this node is the leader, applies these settings to the hub's topics. Never completes.
     pub(crate) async fn configure_hub(self, settings: DefaultSettings) {
-        let mut ticks = ticker(SETTINGS_INTERVAL);
+        let mut ticks = ticker(SETTINGS_CHECK_INTERVAL);
         loop {
             ticks.tick().await;
             if !self.inner.consensus.is_leader() {
@@ -140,22 +147,22 @@ impl Node {
             // The topic for subscriptions is configured first, so that even the first subscription is recorded in it.
             if self.formats().may_use_unasked(FormatVersion::V9).await {
                 let name = TopicName::hub_subscriptions();
-                let configured = self.configure(name, settings.retention.into(), settings.presence).await;
+                let configured = self.configure_hub_topic(name, settings.retention.into(), settings.presence).await;
 
-                // Other errors, such as a node whose data format is unknown, must not keep subscriptions from being
-                // listed.
+                // Start over if the leader was unavailable. After any other error, still configure the hub's main
+                // topic, which is needed to list active subscriptions.
                 if let Err(WriteError::NoLeader | WriteError::Unknown { .. }) = configured {
                     continue;
                 }
             }
 
-            // Unless subscriptions are listed, the first update creates the hub's topic. After a failure, the next tick
-            // tries again.
-            let _ = self.configure(TopicName::hub(), settings, settings.presence).await;
+            // The list of active subscriptions is the presence of the hub's topic, so the topic is created now if
+            // presence is on. Otherwise the first update creates it. After a failure, the next tick tries again.
+            let _ = self.configure_hub_topic(TopicName::hub(), settings, settings.presence).await;
         }
     }
 
-    async fn configure(
+    async fn configure_hub_topic(
         &self,
         name: TopicName,
         settings: DefaultSettings,

@@ -1,14 +1,14 @@
 //! Overload control: decides when new clients get CPU time, and sheds those that have waited too long.
 //!
-//! A new client has two expensive [steps](Step). Both run on the stream threads, in the same run queue as the deliveries to
+//! A new client has two expensive [stages](AdmissionStage). Both run on the stream threads, in the same run queue as the deliveries to
 //! connected users. If any number of them could join that queue, deliveries would wait behind them all, and clients would
-//! time out just before their turn. Each step therefore has an [`AdmissionQueue`] with a budget of CPU time. The budget is
+//! time out just before their turn. Each stage therefore has an [`AdmissionQueue`] with a budget of CPU time. The budget is
 //! refilled once per *round*, the time that a task takes to get through the run queue.
 //!
 //! - A delivery waits for only a few milliseconds of new clients' work, however many clients there are.
 //! - If the threads have nothing else to do, rounds follow each other at once, and new clients get all of the CPU.
 //! - If other work makes the rounds long, the refill grows with them, so that new clients keep a share.
-//! - A client is shed only before a step. The steps have separate budgets, so a client that has completed its handshake
+//! - A client is shed only before a stage. The stages have separate budgets, so a client that has completed its handshake
 //!   doesn't wait behind the handshakes of others.
 //!
 //! The node reports waiting and shed clients to the cluster, so that no [grace period](crate::control::grace) ends before they
@@ -34,46 +34,49 @@ use crate::control::timing::{RETURN_LONG, RETURN_SHORT};
 use crate::platform::process_cpu_time;
 use crate::task;
 
-/// The least CPU time that a step gets in each round, per thread.
-const REFILL_MIN: Duration = Duration::from_millis(1);
+/// The least CPU time per thread that each refill adds to the budget for handshakes or for opening streams.
+const CPU_REFILL_MIN: Duration = Duration::from_millis(1);
 
-/// The CPU time that a step can save up, per thread. Ordinary traffic fits into it, and so never queues.
-const BURST: Duration = Duration::from_millis(5);
+/// The unused CPU time per thread that an admission queue can save up. It covers ordinary traffic, which therefore
+/// never waits.
+const CPU_BURST_PER_THREAD: Duration = Duration::from_millis(5);
 
 /// How long a request for a stream may wait. Our clients give a node twice as long to respond.
 const STREAM_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A node counts as overloaded once a client has waited this long. Proxies and health checks often give up after a second.
-const OVERLOADED_AFTER: Duration = Duration::from_millis(500);
+const OVERLOADED_AFTER_WAIT: Duration = Duration::from_millis(500);
 
-/// How long a node still counts as overloaded after the last client was due, since the usual `retry` delay adds to the wait.
+/// How long a node still counts as overloaded after the last shed client was scheduled to retry. Clients come later
+/// than scheduled, because they add their usual SSE `retry` delay.
 const OVERLOAD_ENDS_AFTER: Duration = Duration::from_secs(3);
 
-/// The least time between the retries of two shed streams. It applies if the node's own speed is not the bottleneck.
+/// The least spacing between the retry times that are assigned to shed streams, so that they don't all return at once.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_micros(200);
 
-/// The longest delay that a shed stream is given.
+/// The longest time that the client of a shed stream is told to wait before it retries.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(120);
 
-/// The work for a new client that has to be admitted.
+/// A CPU-intensive stage of connecting a new client. Each stage has its own queue and CPU budget.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(super) enum AdmissionStage {
     /// The key exchange and the signature of a TLS handshake.
     Handshake,
     /// The handler of a request for a stream, which checks the credentials and subscribes.
     OpenStream,
 }
 
-impl Step {
-    /// The step's budget for the next round, if the whole process has used `round_cpu_time` in the last one.
+impl AdmissionStage {
+    /// The CPU time to add to this stage's budget: a share of `round_cpu_time`, which the whole process used during the
+    /// last pass through the run queue.
     fn refill(self, round_cpu_time: Duration, threads: u32) -> Duration {
-        // Most of a new stream's work, such as its replay, follows the handler and lengthens the round. A larger share or
-        // maximum would let a storm of streams inflate its own budget.
+        // Opening a stream causes more work later, such as its replay, which counts towards `round_cpu_time`. Streams
+        // get a smaller share and maximum, so that a storm of them can't inflate its own budget.
         let (share, max) = match self {
-            Self::Handshake => (round_cpu_time / 4, 100 * REFILL_MIN),
-            Self::OpenStream => (round_cpu_time / 8, 10 * REFILL_MIN),
+            Self::Handshake => (round_cpu_time / 4, 100 * CPU_REFILL_MIN),
+            Self::OpenStream => (round_cpu_time / 8, 10 * CPU_REFILL_MIN),
         };
-        share.clamp(REFILL_MIN * threads, max * threads)
+        share.clamp(CPU_REFILL_MIN * threads, max * threads)
     }
 }
 
@@ -93,8 +96,8 @@ struct State {
     overloaded_until: Instant,
     /// The time by which all clients that were delayed or rejected can be back.
     clients_expected_until: Instant,
-    /// When each of the [`PendingUsers`] began to wait, oldest first.
-    pending: BTreeMap<u64, Instant>,
+    /// The start times of the current waits of users to be authenticated or added to presence, oldest first.
+    user_wait_starts: BTreeMap<u64, Instant>,
 }
 
 impl Overload {
@@ -105,12 +108,12 @@ impl Overload {
             last_retry_due: None,
             overloaded_until: now,
             clients_expected_until: now,
-            pending: BTreeMap::new(),
+            user_wait_starts: BTreeMap::new(),
         };
         Self {
             stream_threads,
-            handshakes: AdmissionQueue::new(BURST * stream_threads),
-            streams: AdmissionQueue::new(BURST * stream_threads),
+            handshakes: AdmissionQueue::new(CPU_BURST_PER_THREAD * stream_threads),
+            streams: AdmissionQueue::new(CPU_BURST_PER_THREAD * stream_threads),
             state: state.into(),
         }
     }
@@ -119,7 +122,7 @@ impl Overload {
     /// and call [`Self::record_shed_connection`].
     pub(crate) async fn admit_handshake(&self, wait_max: Duration) -> Option<CpuPermit<'_>> {
         match self.handshakes.try_admit() {
-            // The listener bounds the memory of handshakes by their number.
+            // A waiting handshake counts as 0 bytes, because the listener already limits the number of handshakes.
             None => self.handshakes.wait(0, wait_max).await,
             permit => permit,
         }
@@ -151,17 +154,18 @@ impl Overload {
         self.schedule_retry(Duration::ZERO, RETURN_LONG);
     }
 
-    /// Records that a client was rejected for a reason that applies to everybody. Until it can be back, no grace period ends.
+    /// Records that a client was rejected through no fault of its own, and will retry. Disconnected users stay in
+    /// presence until that client has had time to return.
     pub(crate) fn expect_retry(&self) {
         self.state.lock().expect_clients_until(Instant::now() + RETURN_SHORT);
     }
 
-    /// Records that users wait to be authenticated or listed, until the result is dropped.
-    pub(crate) fn pending_users(&self) -> PendingUsers<'_> {
+    /// Records that connected users are waiting to be authenticated or added to presence, until the guard is dropped.
+    pub(crate) fn track_pending_users(&self) -> PendingUsersGuard<'_> {
         let mut state = self.state.lock();
-        let key = state.pending.last_key_value().map_or(0, |(last, _)| last + 1);
-        state.pending.insert(key, Instant::now());
-        PendingUsers { overload: self, key }
+        let key = state.user_wait_starts.last_key_value().map_or(0, |(last, _)| last + 1);
+        state.user_wait_starts.insert(key, Instant::now());
+        PendingUsersGuard { overload: self, key }
     }
 
     /// Whether new clients have recently had a long wait, or shed clients have yet to retry.
@@ -176,52 +180,56 @@ impl Overload {
         HealthReport {
             overloaded: now < state.overloaded_until,
             expects_clients: now < state.clients_expected_until,
-            longest_user_wait: state.pending.values().next().map(|since| now - *since),
+            longest_user_wait: state.user_wait_starts.values().next().map(|since| now - *since),
             ..HealthReport::default()
         }
     }
 
-    /// Refills a step's budget once per round. This must run on the stream threads, and ends only when they shut down.
-    pub(super) async fn run_rounds(self: Arc<Self>, step: Step) {
-        // A stopping node cancels this task, and then waits for its connections, which must not stay in the queue.
-        let _refilling = self.queue(step).begin_refills();
+    /// Refills a stage's CPU budget once per round (one pass through the run queue). This must run on the stream
+    /// threads, and ends only when they shut down.
+    pub(super) async fn run_budget_refills(self: Arc<Self>, stage: AdmissionStage) {
+        // A stopping node cancels this task, and then waits for its connections. Dropping this guard admits all queued
+        // clients, so that they don't delay the shutdown.
+        let _refilling = self.queue(stage).begin_refills();
 
         let mut round_cpu_time = Duration::ZERO;
         loop {
-            self.queue(step).needs_refill().await;
+            self.queue(stage).needs_refill().await;
 
             // tokio prefers the tasks that a runtime's own threads wake. Refilling from another thread puts the admitted
             // clients at the end of the shared run queue, and this task behind them.
             let before = process_cpu_time();
             let overload = Arc::clone(&self);
-            let Ok(not_started) = task::spawn_blocking(move || overload.begin_round(step, round_cpu_time)).await else {
+            let Ok(not_started) = task::spawn_blocking(move || overload.refill_and_admit(stage, round_cpu_time)).await
+            else {
                 return;
             };
 
-            // A connection that also carries publishes runs on Raft's threads, and must not flood their run queue either.
-            let _ = timeout(OVERLOADED_AFTER, not_started.wait()).await;
+            // Wait until the admitted tasks have started before admitting more. Connections that also carry publishes
+            // run on Raft's threads, whose run queue would otherwise be flooded.
+            let _ = timeout(OVERLOADED_AFTER_WAIT, not_started.wait()).await;
             round_cpu_time = process_cpu_time().saturating_sub(before);
         }
     }
 
-    fn begin_round(&self, step: Step, last_round_cpu_time: Duration) -> TaskTracker {
-        let queue = self.queue(step);
-        if queue.longest_wait() >= OVERLOADED_AFTER {
+    fn refill_and_admit(&self, stage: AdmissionStage, last_round_cpu_time: Duration) -> TaskTracker {
+        let queue = self.queue(stage);
+        if queue.longest_wait() >= OVERLOADED_AFTER_WAIT {
             self.state.lock().record_overload(Instant::now(), RETURN_SHORT);
         }
-        queue.refill(step.refill(last_round_cpu_time, self.stream_threads))
+        queue.refill(stage.refill(last_round_cpu_time, self.stream_threads))
     }
 
-    fn queue(&self, step: Step) -> &AdmissionQueue {
-        match step {
-            Step::Handshake => &self.handshakes,
-            Step::OpenStream => &self.streams,
+    fn queue(&self, stage: AdmissionStage) -> &AdmissionQueue {
+        match stage {
+            AdmissionStage::Handshake => &self.handshakes,
+            AdmissionStage::OpenStream => &self.streams,
         }
     }
 
-    /// Schedules the retry of a shed client `interval` after that of the previous one, and returns its delay. `return_time` is
+    /// Schedules the retry of a shed client `interval` after that of the previous one, and returns its delay. `reconnect_allowance` is
     /// how much later the client may really be back: in a storm, it fails at every node, and reaches its longest backoff.
-    fn schedule_retry(&self, interval: Duration, return_time: Duration) -> Duration {
+    fn schedule_retry(&self, interval: Duration, reconnect_allowance: Duration) -> Duration {
         let now = Instant::now();
         let mut state = self.state.lock();
         let begins_shedding = state.last_retry_due.is_none_or(|due| due + OVERLOAD_ENDS_AFTER <= now);
@@ -229,7 +237,7 @@ impl Overload {
         let backlog = state.last_retry_due.map_or(Duration::ZERO, |due| due.duration_since(now));
         let delay = (backlog + interval).min(RETRY_DELAY_MAX);
         state.last_retry_due = Some(now + delay);
-        state.record_overload(now + delay, return_time);
+        state.record_overload(now + delay, reconnect_allowance);
         drop(state);
 
         if begins_shedding {
@@ -242,9 +250,9 @@ impl Overload {
 }
 
 impl State {
-    fn record_overload(&mut self, until: Instant, return_time: Duration) {
+    fn record_overload(&mut self, until: Instant, reconnect_allowance: Duration) {
         self.overloaded_until = self.overloaded_until.max(until + OVERLOAD_ENDS_AFTER);
-        self.expect_clients_until(until + return_time);
+        self.expect_clients_until(until + reconnect_allowance);
     }
 
     fn expect_clients_until(&mut self, time: Instant) {
@@ -252,15 +260,16 @@ impl State {
     }
 }
 
-/// A guard for users who have connected, but don't count as present yet. While it is held, no later grace period ends.
+/// A guard that is held while connected users wait to be added to presence. They may be members who are reconnecting,
+/// so grace periods that run out during the wait don't remove anybody yet.
 #[derive(Debug)]
-pub(crate) struct PendingUsers<'a> {
+pub(crate) struct PendingUsersGuard<'a> {
     overload: &'a Overload,
     key: u64,
 }
 
-impl Drop for PendingUsers<'_> {
+impl Drop for PendingUsersGuard<'_> {
     fn drop(&mut self) {
-        self.overload.state.lock().pending.remove(&self.key);
+        self.overload.state.lock().user_wait_starts.remove(&self.key);
     }
 }

@@ -18,20 +18,20 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
-use super::OVERLOADED_AFTER;
+use super::OVERLOADED_AFTER_WAIT;
 use crate::platform::thread_cpu_time;
 
-/// The weight of a new measurement in the moving average of the step's cost.
-const SMOOTHING: f64 = 1.0 / 8.0;
+/// The weight of a new measurement in the moving average of the CPU time per admitted client.
+const COST_SMOOTHING_FACTOR: f64 = 1.0 / 8.0;
 
-/// The limit on the memory of the requests that wait. Their clients have not authenticated yet.
+/// The limit on the total memory of queued requests. Anybody can fill the queue, since it comes before authentication.
 pub(super) const WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The clients that wait for a step, and the CPU time that they may use.
+/// The clients that wait for a TLS handshake or for their stream to be opened, and the CPU budget for that work.
 #[derive(Debug)]
 pub(super) struct AdmissionQueue {
     /// The CPU seconds that can be saved up while few clients arrive.
-    burst: f64,
+    cpu_budget_capacity: f64,
     state: Mutex<State>,
     low_budget: Notify,
     refills_ended: CancellationToken,
@@ -39,13 +39,14 @@ pub(super) struct AdmissionQueue {
 
 #[derive(Debug)]
 struct State {
-    /// The remaining CPU seconds. A step that costs more than remains makes them negative.
-    budget: f64,
-    /// The moving average of the CPU seconds that one step takes.
-    step_cost: f64,
+    /// The CPU seconds that are left for admitting clients. The value is negative if clients have used more than was
+    /// left.
+    budget_cpu_seconds: f64,
+    /// The moving average of the CPU seconds that one admitted client uses.
+    cpu_seconds_per_client: f64,
     /// The waiting clients, numbered in order of arrival.
     waiters: BTreeMap<u64, Waiter>,
-    arrivals: u64,
+    arrival_count: u64,
     waiting_bytes: usize,
     /// When the queue was last empty.
     busy_since: Instant,
@@ -56,24 +57,31 @@ struct State {
 struct Waiter {
     arrived_at: Instant,
     bytes: usize,
-    /// Admits the client. It gets the CPU seconds that were reserved for it, and a token that it drops when its task runs.
+    /// Wakes the client when it is admitted. It receives the CPU seconds that were reserved for it, and a token that it
+    /// drops to signal that its task has started.
     admit: oneshot::Sender<(f64, TaskTrackerToken)>,
 }
 
 impl AdmissionQueue {
-    pub(super) fn new(burst: Duration) -> Self {
-        let burst = burst.as_secs_f64();
+    pub(super) fn new(cpu_budget_capacity: Duration) -> Self {
+        let cpu_budget_capacity = cpu_budget_capacity.as_secs_f64();
         let state = State {
-            budget: burst,
-            // This guess only limits how many steps begin before the first one has been measured.
-            step_cost: burst * SMOOTHING,
+            budget_cpu_seconds: cpu_budget_capacity,
+            // This initial guess only limits how many clients are admitted before the first real cost has been
+            // measured.
+            cpu_seconds_per_client: cpu_budget_capacity * COST_SMOOTHING_FACTOR,
             waiters: BTreeMap::new(),
-            arrivals: 0,
+            arrival_count: 0,
             waiting_bytes: 0,
             busy_since: Instant::now(),
             admitted_while_busy: 0,
         };
-        Self { burst, state: state.into(), low_budget: Notify::new(), refills_ended: CancellationToken::new() }
+        Self {
+            cpu_budget_capacity,
+            state: state.into(),
+            low_budget: Notify::new(),
+            refills_ended: CancellationToken::new(),
+        }
     }
 
     /// Returns a guard for the task that refills the budget. Once the guard is dropped, the queue admits every client.
@@ -84,25 +92,25 @@ impl AdmissionQueue {
     /// Admits a client if it doesn't have to wait.
     pub(super) fn try_admit(&self) -> Option<CpuPermit<'_>> {
         let mut state = self.state.lock();
-        if state.budget <= 0.0 || !state.waiters.is_empty() {
+        if state.budget_cpu_seconds <= 0.0 || !state.waiters.is_empty() {
             return None;
         }
-        Some(self.permit(state.reserve()))
+        Some(self.permit(state.reserve_cpu_seconds()))
     }
 
     /// Queues a client whose request occupies `bytes` of memory. Returns `None` if the client is shed, because it has waited for
     /// `wait_max` or the queue is full. Dropping the future removes the client from the queue.
     pub(super) async fn wait(&self, bytes: usize, wait_max: Duration) -> Option<CpuPermit<'_>> {
         let (admit, admitted) = oneshot::channel();
-        let number = self.state.lock().push(Waiter { arrived_at: Instant::now(), bytes, admit })?;
-        let _entry = QueueEntry { queue: self, number };
+        let arrival_number = self.state.lock().push(Waiter { arrived_at: Instant::now(), bytes, admit })?;
+        let _entry = QueueEntry { queue: self, arrival_number };
         self.low_budget.notify_one();
 
         let Some(outcome) = self.refills_ended.run_until_cancelled(timeout(wait_max, admitted)).await else {
             return Some(self.permit(0.0));
         };
-        let (reserved, _not_started) = outcome.ok()?.ok()?;
-        Some(self.permit(reserved))
+        let (reserved_cpu_seconds, _not_started) = outcome.ok()?.ok()?;
+        Some(self.permit(reserved_cpu_seconds))
     }
 
     /// Adds CPU time to the budget, and admits the waiting clients that it covers. The result tracks those whose tasks have
@@ -112,24 +120,24 @@ impl AdmissionQueue {
         let mut admitted = Vec::new();
 
         let mut state = self.state.lock();
-        state.budget = (state.budget + added).min(added.max(self.burst));
-        while state.budget > 0.0
+        state.budget_cpu_seconds = (state.budget_cpu_seconds + added).min(added.max(self.cpu_budget_capacity));
+        while state.budget_cpu_seconds > 0.0
             && let Some(waiter) = state.pop()
         {
-            admitted.push((waiter, state.reserve()));
+            admitted.push((waiter, state.reserve_cpu_seconds()));
         }
         drop(state);
 
         let not_started = TaskTracker::new();
-        for (waiter, reserved) in admitted {
-            // The client may have given up in this moment.
-            let _ = waiter.admit.send((reserved, not_started.token()));
+        for (waiter, reserved_cpu_seconds) in admitted {
+            // Sending fails if the client has just stopped waiting.
+            let _ = waiter.admit.send((reserved_cpu_seconds, not_started.token()));
         }
         not_started.close();
         not_started
     }
 
-    /// Waits until clients are waiting, or half of the burst has been used.
+    /// Waits until clients are queued, or the CPU budget has fallen below half of its capacity.
     pub(super) async fn needs_refill(&self) {
         while !self.is_budget_low(&self.state.lock()) {
             self.low_budget.notified().await;
@@ -148,22 +156,22 @@ impl AdmissionQueue {
     }
 
     fn is_budget_low(&self, state: &State) -> bool {
-        state.budget < self.burst / 2.0 || !state.waiters.is_empty()
+        state.budget_cpu_seconds < self.cpu_budget_capacity / 2.0 || !state.waiters.is_empty()
     }
 
-    fn permit(&self, reserved: f64) -> CpuPermit<'_> {
-        CpuPermit { queue: self, reserved, used: Duration::ZERO }
+    fn permit(&self, reserved_cpu_seconds: f64) -> CpuPermit<'_> {
+        CpuPermit { queue: self, reserved_cpu_seconds, cpu_time_used: Duration::ZERO }
     }
 }
 
 impl State {
-    /// Takes the expected cost of one step from the budget, and returns it.
-    fn reserve(&mut self) -> f64 {
-        self.budget -= self.step_cost;
-        self.step_cost
+    /// Takes the expected CPU seconds of one client from the budget, and returns them.
+    fn reserve_cpu_seconds(&mut self) -> f64 {
+        self.budget_cpu_seconds -= self.cpu_seconds_per_client;
+        self.cpu_seconds_per_client
     }
 
-    /// Returns the waiter's number, or `None` if the queue is full.
+    /// Queues a waiter. Returns its key in `waiters`, or `None` if the queue is full.
     fn push(&mut self, waiter: Waiter) -> Option<u64> {
         if self.waiting_bytes + waiter.bytes > WAITING_BYTES_MAX {
             return None;
@@ -173,24 +181,24 @@ impl State {
             self.admitted_while_busy = 0;
         }
 
-        self.arrivals += 1;
+        self.arrival_count += 1;
         self.waiting_bytes += waiter.bytes;
-        self.waiters.insert(self.arrivals, waiter);
-        Some(self.arrivals)
+        self.waiters.insert(self.arrival_count, waiter);
+        Some(self.arrival_count)
     }
 
     /// Removes the waiter that is to be admitted next.
     fn pop(&mut self) -> Option<Waiter> {
-        let prefers_newest = self.longest_wait() >= OVERLOADED_AFTER && self.admitted_while_busy.is_multiple_of(2);
+        let prefers_newest = self.longest_wait() >= OVERLOADED_AFTER_WAIT && self.admitted_while_busy.is_multiple_of(2);
         let mut numbers = self.waiters.keys().copied();
-        let number = if prefers_newest { numbers.next_back() } else { numbers.next() }?;
+        let arrival_number = if prefers_newest { numbers.next_back() } else { numbers.next() }?;
 
         self.admitted_while_busy = self.admitted_while_busy.wrapping_add(1);
-        self.remove(number)
+        self.remove(arrival_number)
     }
 
-    fn remove(&mut self, number: u64) -> Option<Waiter> {
-        let waiter = self.waiters.remove(&number)?;
+    fn remove(&mut self, arrival_number: u64) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&arrival_number)?;
         self.waiting_bytes -= waiter.bytes;
         Some(waiter)
     }
@@ -203,47 +211,48 @@ impl State {
 /// Removes a waiter from the queue when it is dropped.
 struct QueueEntry<'a> {
     queue: &'a AdmissionQueue,
-    number: u64,
+    arrival_number: u64,
 }
 
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
-        self.queue.state.lock().remove(self.number);
+        self.queue.state.lock().remove(self.arrival_number);
     }
 }
 
-/// Allows a client one expensive step. Dropping the permit charges the step's CPU time to the budget.
+/// Allows a client one TLS handshake, or to open one stream. Dropping the permit charges the measured CPU time to the
+/// queue's budget.
 #[derive(Debug)]
 pub(crate) struct CpuPermit<'a> {
     queue: &'a AdmissionQueue,
     /// The CPU seconds that were taken from the budget in advance.
-    reserved: f64,
-    pub(super) used: Duration,
+    reserved_cpu_seconds: f64,
+    pub(super) cpu_time_used: Duration,
 }
 
 impl CpuPermit<'_> {
-    /// Runs the step, and measures its CPU time.
-    pub(crate) fn run<T>(&mut self, step: impl FnOnce() -> T) -> T {
+    /// Runs the admitted work, and measures its CPU time.
+    pub(crate) fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let before = thread_cpu_time();
-        let output = step();
-        self.used += thread_cpu_time().saturating_sub(before);
+        let output = work();
+        self.cpu_time_used += thread_cpu_time().saturating_sub(before);
         output
     }
 
-    /// Runs an asynchronous step. The time in which it waits is not charged.
-    pub(crate) async fn run_future<F: Future>(mut self, step: F) -> F::Output {
-        let mut step = pin!(step);
-        poll_fn(|cx| self.run(|| step.as_mut().poll(cx))).await
+    /// Runs the admitted work as a future. Only the CPU time of its polls is charged, not the time in which it waits.
+    pub(crate) async fn run_future<F: Future>(mut self, work: F) -> F::Output {
+        let mut work = pin!(work);
+        poll_fn(|cx| self.run(|| work.as_mut().poll(cx))).await
     }
 }
 
 impl Drop for CpuPermit<'_> {
     fn drop(&mut self) {
-        let used = self.used.as_secs_f64();
+        let cpu_time_used = self.cpu_time_used.as_secs_f64();
         let mut state = self.queue.state.lock();
-        state.budget += self.reserved - used;
-        if !self.used.is_zero() {
-            state.step_cost += (used - state.step_cost) * SMOOTHING;
+        state.budget_cpu_seconds += self.reserved_cpu_seconds - cpu_time_used;
+        if !self.cpu_time_used.is_zero() {
+            state.cpu_seconds_per_client += (cpu_time_used - state.cpu_seconds_per_client) * COST_SMOOTHING_FACTOR;
         }
 
         if self.queue.is_budget_low(&state) {

@@ -18,7 +18,7 @@ const SLOWDOWN: u32 = 4;
 /// The load on a node with one stream thread.
 #[derive(Clone, Copy)]
 struct Load {
-    step: Step,
+    stage: AdmissionStage,
     step_cost: Duration,
     /// The CPU time that connected users need in each round.
     other_work: Duration,
@@ -40,21 +40,21 @@ struct Outcome {
 async fn simulate(load: Load, duration: Duration) -> Outcome {
     let overload = Arc::new(Overload::new(1));
     let outcome = Arc::<Mutex<Outcome>>::default();
-    let used = Arc::<Mutex<Duration>>::default();
+    let cpu_time_used = Arc::<Mutex<Duration>>::default();
     for number in 0..load.clients {
-        let shared = (overload.clone(), outcome.clone(), used.clone());
+        let shared = (overload.clone(), outcome.clone(), cpu_time_used.clone());
         tokio::spawn(async move {
-            let (overload, outcome, used) = shared;
+            let (overload, outcome, cpu_time_used) = shared;
             sleep(load.arrival_time * number / load.clients).await;
             let arrived = Instant::now();
-            let permit = match load.step {
-                Step::Handshake => overload.admit_handshake(8 * SECOND).await,
-                Step::OpenStream => overload.admit_stream(1_000).await.ok(),
+            let permit = match load.stage {
+                AdmissionStage::Handshake => overload.admit_handshake(8 * SECOND).await,
+                AdmissionStage::OpenStream => overload.admit_stream(1_000).await.ok(),
             };
             match permit {
                 Some(mut permit) => {
-                    permit.used = load.step_cost;
-                    *used.lock() += load.step_cost;
+                    permit.cpu_time_used = load.step_cost;
+                    *cpu_time_used.lock() += load.step_cost;
                     outcome.lock().waits.push(arrived.elapsed());
                 }
                 None => outcome.lock().shed += 1,
@@ -66,10 +66,10 @@ async fn simulate(load: Load, duration: Duration) -> Outcome {
         let mut round_cpu_time = Duration::ZERO;
         let mut busy_until = Instant::now();
         loop {
-            overload.begin_round(load.step, round_cpu_time);
+            overload.refill_and_admit(load.stage, round_cpu_time);
             // The clock advances only after the admitted clients have run.
             sleep(MS).await;
-            let admitted_work = mem::take(&mut *used.lock());
+            let admitted_work = mem::take(&mut *cpu_time_used.lock());
             let longest = outcome.lock().longest_round.max(admitted_work);
             outcome.lock().longest_round = longest;
             round_cpu_time = admitted_work + load.other_work;
@@ -88,34 +88,41 @@ fn capacity(step_cost: Duration, duration: Duration) -> u32 {
 #[tokio::test(start_paused = true)]
 async fn at_ten_times_the_capacity_a_node_serves_its_capacity_in_short_rounds() {
     let duration = 10 * SECOND;
-    for (step, step_cost) in [(Step::Handshake, MS), (Step::Handshake, 6 * MS), (Step::OpenStream, MS / 2)] {
+    for (stage, step_cost) in
+        [(AdmissionStage::Handshake, MS), (AdmissionStage::Handshake, 6 * MS), (AdmissionStage::OpenStream, MS / 2)]
+    {
         let capacity = capacity(step_cost, duration);
-        let load = Load { step, step_cost, other_work: Duration::ZERO, clients: 10 * capacity, arrival_time: duration };
+        let load =
+            Load { stage, step_cost, other_work: Duration::ZERO, clients: 10 * capacity, arrival_time: duration };
         let outcome = simulate(load, duration).await;
 
         let served_quickly = outcome.waits.iter().filter(|wait| **wait < SECOND / 4).count();
-        assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{step:?}: {} of {capacity}", outcome.waits.len());
-        assert!(served_quickly >= capacity as usize * 4 / 10, "{step:?}: {served_quickly} of {capacity}");
-        assert!(outcome.shed > capacity as usize, "{step:?}: {}", outcome.shed);
-        assert!(outcome.longest_round <= BURST + 2 * step_cost, "{step:?}: {:?}", outcome.longest_round);
+        assert!(outcome.waits.len() >= capacity as usize * 9 / 10, "{stage:?}: {} of {capacity}", outcome.waits.len());
+        assert!(served_quickly >= capacity as usize * 4 / 10, "{stage:?}: {served_quickly} of {capacity}");
+        assert!(outcome.shed > capacity as usize, "{stage:?}: {}", outcome.shed);
+        assert!(
+            outcome.longest_round <= CPU_BURST_PER_THREAD + 2 * step_cost,
+            "{stage:?}: {:?}",
+            outcome.longest_round
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_clients_keep_a_share_beside_a_broadcast_but_do_not_take_over() {
     let duration = 10 * SECOND;
-    for (step, percent) in [(Step::Handshake, 20..=30), (Step::OpenStream, 10..=15)] {
+    for (stage, percent) in [(AdmissionStage::Handshake, 20..=30), (AdmissionStage::OpenStream, 10..=15)] {
         let capacity = capacity(MS, duration);
-        let load = Load { step, step_cost: MS, other_work: 50 * MS, clients: 10 * capacity, arrival_time: duration };
+        let load = Load { stage, step_cost: MS, other_work: 50 * MS, clients: 10 * capacity, arrival_time: duration };
         let served = simulate(load, duration).await.waits.len();
-        assert!(percent.contains(&(100 * served / capacity as usize)), "{step:?}: {served} of {capacity}");
+        assert!(percent.contains(&(100 * served / capacity as usize)), "{stage:?}: {served} of {capacity}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_that_the_node_can_serve_in_time_is_not_shed() {
     let load = Load {
-        step: Step::OpenStream,
+        stage: AdmissionStage::OpenStream,
         step_cost: MS / 40,
         other_work: Duration::ZERO,
         clients: 30_000,
@@ -131,14 +138,14 @@ async fn clients_that_keep_returning_do_not_starve_each_other() {
     let overload = Overload::new(1);
     let poll_until_shed = async || {
         while let Ok(mut permit) = overload.admit_stream(1).await {
-            permit.used = REFILL_MIN;
+            permit.cpu_time_used = CPU_REFILL_MIN;
         }
     };
     let mut clients: FuturesUnordered<_> = (0..100).map(|_| poll_until_shed()).collect();
 
     for _ in 0..2_000 {
         assert!(timeout(10 * MS, clients.next()).await.is_err(), "a client was shed");
-        overload.begin_round(Step::OpenStream, Duration::ZERO);
+        overload.refill_and_admit(AdmissionStage::OpenStream, Duration::ZERO);
     }
     assert!(overload.is_overloaded());
 }
@@ -146,7 +153,7 @@ async fn clients_that_keep_returning_do_not_starve_each_other() {
 fn without_budget() -> Overload {
     let overload = Overload::new(1);
     for queue in [&overload.handshakes, &overload.streams] {
-        queue.try_admit().expect("the budget is full").used = SECOND;
+        queue.try_admit().expect("the budget is full").cpu_time_used = SECOND;
     }
     overload
 }
@@ -167,11 +174,11 @@ async fn a_long_wait_delays_presence_leaves_even_if_the_client_gives_up() {
     let overload = without_budget();
     let mut client = Box::pin(overload.admit_handshake(8 * SECOND));
     assert!(client.as_mut().now_or_never().is_none());
-    overload.begin_round(Step::Handshake, Duration::ZERO);
+    overload.refill_and_admit(AdmissionStage::Handshake, Duration::ZERO);
     assert!(!overload.is_overloaded() && !overload.report().expects_clients);
 
-    advance(OVERLOADED_AFTER).await;
-    overload.begin_round(Step::Handshake, Duration::ZERO);
+    advance(OVERLOADED_AFTER_WAIT).await;
+    overload.refill_and_admit(AdmissionStage::Handshake, Duration::ZERO);
     drop(client);
     assert!(overload.is_overloaded() && overload.report().expects_clients);
 }
@@ -198,7 +205,7 @@ async fn the_report_has_the_wait_of_the_oldest_pending_user() {
     let overload = Overload::new(2);
     let mut pending = Vec::new();
     for _ in 0..3 {
-        pending.push(overload.pending_users());
+        pending.push(overload.track_pending_users());
         advance(SECOND).await;
     }
     let waits = [1, 0, 0].map(|index| {
@@ -238,7 +245,7 @@ async fn the_more_clients_are_shed_the_longer_they_wait() {
 #[tokio::test(start_paused = true)]
 async fn no_client_waits_once_the_rounds_have_ended() {
     let overload = Arc::new(Overload::new(1));
-    let mut rounds = Box::pin(Arc::clone(&overload).run_rounds(Step::Handshake));
+    let mut rounds = Box::pin(Arc::clone(&overload).run_budget_refills(AdmissionStage::Handshake));
     assert!(rounds.as_mut().now_or_never().is_none());
 
     let _whole_budget: Vec<_> = std::iter::from_fn(|| overload.handshakes.try_admit()).collect();

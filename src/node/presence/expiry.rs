@@ -1,4 +1,4 @@
-//! Removes absent members when [`Grace`] says that their time is up.
+//! Removes disconnected users from presence when their [grace period](Grace) for reconnecting has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
-use super::{BATCH_MAX, LocalPresence, Membership, WRITE_TIMEOUT};
+use super::{LocalPresence, MEMBERS_PER_BATCH_MAX, Membership, WRITE_TIMEOUT};
 use crate::control::grace::Grace;
 use crate::control::timing::{DOWN_AFTER, long_return_time};
 use crate::domain::NodeId;
@@ -23,7 +23,8 @@ use crate::task::Supervisor;
 pub(in crate::node) struct PresenceExpiry {
     observer: Arc<Observer>,
     writer: Arc<Writer>,
-    /// The controller of grace periods, or `None` until this node serves streams.
+    /// Decides when disconnected members have had enough time to reconnect. It is `None` until this node serves
+    /// streams.
     grace: Mutex<Option<Grace>>,
 }
 
@@ -46,19 +47,20 @@ impl PresenceExpiry {
                 with_members = consensus.replica().read(|machine| machine.nodes_with_presence().collect());
             }
 
-            let (kept_until, expired_by) = {
+            let (grace_extended_until, expired_by) = {
                 let mut grace = self.grace.lock();
                 let long = long_return_time(settings.keep_alive);
                 let grace =
                     grace.get_or_insert_with(|| Grace::new(&cluster, settings.presence_grace, long, reconnect_by));
                 (grace.step(&cluster, &with_members), grace.expired_by())
             };
-            if let Some(until) = kept_until {
-                presence.keep_absent_until(until);
+            if let Some(until) = grace_extended_until {
+                presence.extend_grace_periods_until(until);
             }
             presence.expire(expired_by);
 
-            // The removal has a task of its own, so that this loop misses no outage meanwhile.
+            // The leader removes the members of a node that has been down for too long. That can be slow, so it runs in
+            // its own task while this loop keeps following the cluster state.
             if let Some(node) = with_members.iter().find(|node| self.is_overdue(**node))
                 && cluster.is_leader()
                 && removal.as_ref().is_none_or(JoinHandle::is_finished)
@@ -75,7 +77,8 @@ impl PresenceExpiry {
             return Instant::now();
         }
 
-        // This node may start serving before the leader has answered its first status poll.
+        // The leader's status report says how long clients need to reconnect. A node that has just started may not have
+        // that report yet, so wait briefly for it.
         let answered =
             self.observer.wait_for(|cluster| cluster.leader().is_none_or(|leader| leader.state != NodeState::Suspect));
         let _ = timeout(DOWN_AFTER, answered).await;
@@ -86,7 +89,8 @@ impl PresenceExpiry {
         cluster.now + reported.copied().unwrap_or_else(|| long_return_time(self.writer.settings.keep_alive))
     }
 
-    /// The reconnect times that the other nodes need for [`Self::reconnect_deadline_after_start`], by node id.
+    /// How long each node's clients would need to reconnect after that node's restart, by node id. A restarted node
+    /// reads its value from the leader's report.
     pub(in crate::node) fn return_times_after_restart(&self) -> BTreeMap<u64, Duration> {
         self.grace.lock().iter().flat_map(Grace::after_restart).map(|(id, time)| (id.get(), time)).collect()
     }
@@ -101,12 +105,13 @@ impl PresenceExpiry {
             if self.writer.write(&command, Instant::now() + WRITE_TIMEOUT).await.is_err() || !self.is_overdue(node) {
                 return;
             }
-            earlier += BATCH_MAX;
+            earlier += MEMBERS_PER_BATCH_MAX;
         }
 
         let cleared = self.writer.write(&Command::ClearPresence { node }, Instant::now() + WRITE_TIMEOUT).await;
         if let Ok(Reply::PresenceCleared { members }) = cleared {
-            // Unlike `members`, the earlier batches include those who are back on other nodes.
+            // The two counts are logged separately: `members` excludes users who have reconnected to other nodes, while
+            // the earlier batches include them.
             let in_earlier_batches = (earlier > 0).then_some(earlier);
             info!(peer = node.get(), members, in_earlier_batches, "removed the members of a lost node");
         }
@@ -116,7 +121,7 @@ impl PresenceExpiry {
     fn next_removal_batch(&self, node: NodeId) -> Option<Vec<Membership>> {
         self.writer.consensus.replica().read(|machine| {
             let mut listed = machine.presence_entries(node).map(|(topic, user)| (topic.clone(), user.clone()));
-            let batch = listed.by_ref().take(BATCH_MAX).collect();
+            let batch = listed.by_ref().take(MEMBERS_PER_BATCH_MAX).collect();
             let has_more = listed.next().is_some();
             has_more.then_some(batch)
         })

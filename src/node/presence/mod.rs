@@ -29,9 +29,9 @@ use crate::domain::{MemberData, Timestamp, TopicName, UserId};
 use crate::state::{FormatVersion, Machine, Roster, UserStatus};
 
 /// Maximum members per log entry: a bit more than a megabyte if all have the largest data.
-const BATCH_MAX: usize = 1_000;
+const MEMBERS_PER_BATCH_MAX: usize = 1_000;
 
-/// Timeout for writing one entry.
+/// The timeout for writing one batch of presence changes to the Raft log.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The user of a stream, as other members see them.
@@ -76,25 +76,29 @@ struct LocalMembers {
     expiring: BTreeSet<(Instant, Membership)>,
     /// The memberships that have to be reported if they differ from the replicated state.
     changed: BTreeSet<Membership>,
-    /// See [`LocalPresence::expire`].
-    expired_by: Option<Instant>,
-    /// How often [`LocalPresence::keep_absent_until`] was called.
-    outages: u32,
-    /// The latest time that was passed to [`LocalPresence::keep_absent_until`].
-    kept_until: Option<Instant>,
+    /// Members whose grace period has ended by this time may be removed. `None` suspends all removals.
+    expiry_cutoff: Option<Instant>,
+    /// Counts the extensions of all running grace periods, which are granted when clients can't reconnect. Comparing
+    /// counts tells whether a member was already disconnected at the last extension.
+    grace_extension_count: u32,
+    /// The time until which grace periods were extended because clients couldn't reconnect.
+    grace_extended_until: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 struct LocalMember {
-    /// The profile of each open stream, oldest stream first.
+    /// The member data from the token of each of the user's open streams, oldest stream first.
     streams: Vec<Profile>,
-    /// The newest profile, or that of the last stream to close.
-    shown: Profile,
-    /// Until this time, `shown` counts as the profile of an open stream, because its client is expected to reconnect.
-    shown_until: Option<Instant>,
+    /// The member data that this node reports for the user. It comes from their newest token, or from their last stream
+    /// if all have closed.
+    shown_profile: Profile,
+    /// Until this time, an older token can't replace the shown member data, because the client that supplied the data
+    /// is expected to reconnect.
+    keep_profile_until: Option<Instant>,
     expires: Option<Instant>,
-    /// The value of [`LocalMembers::outages`] when `expires` was set.
-    outages: u32,
+    /// The node's count of grace period extensions when this member's period began. Only later extensions apply to the
+    /// member.
+    grace_extension_count: u32,
 }
 
 /// Keeps a user present in the topics of one stream.
@@ -105,12 +109,12 @@ pub(super) struct PresenceGuard {
     profile: Profile,
     topics: Vec<TopicName>,
     grace: Duration,
-    /// The earliest time at which the grace period begins.
+    /// When the client should have reconnected if the node closes its stream. The grace period doesn't begin earlier.
     reconnect_by: Instant,
 }
 
 /// The desired state of a membership: the member's data, or `None` if they have left.
-type Change = (Membership, Option<Option<MemberData>>);
+type MembershipChange = (Membership, Option<Option<MemberData>>);
 
 impl LocalPresence {
     /// Marks a user as present until the guard is dropped and the grace period has passed.
@@ -132,17 +136,16 @@ impl LocalPresence {
         PresenceGuard { presence: self.clone(), user, profile, topics, grace, reconnect_by: Instant::now() }
     }
 
-    /// Lets the next reports remove the members whose grace period has ended by `expired_by`. With `None`, nobody
-    /// expires.
-    pub(super) fn expire(&self, expired_by: Option<Instant>) {
-        self.lock().expired_by = expired_by;
+    /// Allows the removal of the members whose grace period has ended by `expiry_cutoff`. `None` suspends all removals.
+    pub(super) fn expire(&self, expiry_cutoff: Option<Instant>) {
+        self.lock().expiry_cutoff = expiry_cutoff;
     }
 
     /// Keeps all members that currently have no stream from expiring before `until`.
-    pub(super) fn keep_absent_until(&self, until: Instant) {
+    pub(super) fn extend_grace_periods_until(&self, until: Instant) {
         let mut members = self.lock();
-        members.outages += 1;
-        members.kept_until = members.kept_until.max(Some(until));
+        members.grace_extension_count += 1;
+        members.grace_extended_until = members.grace_extended_until.max(Some(until));
     }
 
     fn lock(&self) -> MutexGuard<'_, LocalMembers> {
@@ -153,12 +156,12 @@ impl LocalPresence {
 impl PresenceGuard {
     /// Delays the grace period of a stream that the node will close at `end`, until its client has had time to
     /// reconnect.
-    pub(super) fn await_return_from(&mut self, end: Instant) {
+    pub(super) fn expect_reconnect_after_close(&mut self, end: Instant) {
         self.reconnect_by = end + RETURN_SHORT;
     }
 
-    /// Keeps the grace period from beginning before `time`.
-    pub(super) fn await_return_by(&mut self, time: Instant) {
+    /// Gives the client until `time` to reconnect before its user's grace period begins.
+    pub(super) fn expect_reconnect_by(&mut self, time: Instant) {
         self.reconnect_by = self.reconnect_by.max(time);
     }
 }
@@ -174,18 +177,19 @@ impl Drop for PresenceGuard {
 }
 
 impl LocalMember {
-    /// The member's newest profile, or `None` if they have no stream and none is expected.
+    /// The member data from the user's newest token, or `None` if they have no stream and no reconnect is expected.
     fn newest(&self) -> Option<&Profile> {
-        let expected = self.shown_until.is_some_and(|until| Instant::now() < until).then_some(&self.shown);
+        let expected =
+            self.keep_profile_until.is_some_and(|until| Instant::now() < until).then_some(&self.shown_profile);
         profile::newest(expected.into_iter().chain(&self.streams))
     }
 
-    /// Makes the newest profile the shown one. Returns whether the member's data has changed.
-    fn show_newest(&mut self) -> bool {
-        let Some(newest) = self.newest().filter(|newest| **newest != self.shown).cloned() else { return false };
-        let has_changed = newest.data != self.shown.data;
-        self.shown = newest;
-        self.shown_until = None;
+    /// Switches to the member data from the user's newest token. Returns whether the data has changed.
+    fn show_newest_profile(&mut self) -> bool {
+        let Some(newest) = self.newest().filter(|newest| **newest != self.shown_profile).cloned() else { return false };
+        let has_changed = newest.data != self.shown_profile.data;
+        self.shown_profile = newest;
+        self.keep_profile_until = None;
         has_changed
     }
 }
@@ -196,7 +200,7 @@ impl LocalMembers {
         // Most members have one stream, and a vector would make room for four.
         member.streams.reserve_exact(usize::from(member.streams.is_empty()));
         member.streams.push(profile);
-        member.show_newest();
+        member.show_newest_profile();
 
         if let Some(expires) = member.expires.take() {
             self.expiring.remove(&(expires, membership.clone()));
@@ -209,12 +213,12 @@ impl LocalMembers {
         if let Some(at) = member.streams.iter().position(|stream| stream == profile) {
             member.streams.remove(at);
         }
-        if *profile == member.shown {
-            member.shown_until = Some(reconnect_by);
+        if *profile == member.shown_profile {
+            member.keep_profile_until = Some(reconnect_by);
         }
 
         if !member.streams.is_empty() {
-            if member.show_newest() {
+            if member.show_newest_profile() {
                 self.changed.insert(membership);
             }
         } else if membership.0.is_hub() {
@@ -228,22 +232,26 @@ impl LocalMembers {
 
     /// Scans one batch of members after `after`. Returns the members that have streams, and where to continue if there
     /// may be more.
-    fn with_streams_after(
+    fn connected_members_after(
         &self,
         after: Option<Membership>,
     ) -> (Vec<(Membership, Option<MemberData>)>, Option<Membership>) {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let batch: Vec<_> = self.members.range((start, Bound::Unbounded)).take(BATCH_MAX).collect();
-        let last = batch.get(BATCH_MAX - 1).map(|(membership, _)| (*membership).clone());
+        let batch: Vec<_> = self.members.range((start, Bound::Unbounded)).take(MEMBERS_PER_BATCH_MAX).collect();
+        let last = batch.get(MEMBERS_PER_BATCH_MAX - 1).map(|(membership, _)| (*membership).clone());
         let with_streams = batch.into_iter().filter(|(_, member)| !member.streams.is_empty());
-        (with_streams.map(|(membership, member)| (membership.clone(), member.shown.data.clone())).collect(), last)
+        (
+            with_streams.map(|(membership, member)| (membership.clone(), member.shown_profile.data.clone())).collect(),
+            last,
+        )
     }
 
     /// Begins the grace period of the members that the replicated state lists for this node, but that are unknown
     /// locally.
-    fn add_absent(&mut self, listed: Vec<Membership>, expires: Instant) {
+    fn add_disconnected_members(&mut self, listed: Vec<Membership>, expires: Instant) {
         for membership in listed {
-            // An unknown membership in `changed` has already expired, and its leave is yet to be reported.
+            // Skip a membership that is only in `changed`: its grace period is already over, and its leave is about to
+            // be replicated.
             if !self.members.contains_key(&membership) && !self.changed.contains(&membership) {
                 self.members.insert(membership.clone(), LocalMember::default());
                 self.begin_grace(membership, expires);
@@ -254,25 +262,28 @@ impl LocalMembers {
     fn begin_grace(&mut self, membership: Membership, expires: Instant) {
         let Some(member) = self.members.get_mut(&membership) else { return };
         member.expires = Some(expires);
-        member.outages = self.outages;
+        member.grace_extension_count = self.grace_extension_count;
         self.expiring.insert((expires, membership));
     }
 
-    /// Removes the next member whose grace period is over, or extends the period if there was an outage. Returns
-    /// `false` if no member is due.
+    /// Removes the next member whose grace period is over, or extends the period if clients couldn't reconnect during
+    /// it. Returns `false` if no member is due.
     fn expire_next(&mut self) -> bool {
-        let is_due = self.expiring.first().is_some_and(|(expires, _)| Some(*expires) <= self.expired_by);
+        let is_due = self.expiring.first().is_some_and(|(expires, _)| Some(*expires) <= self.expiry_cutoff);
         if !is_due {
             return false;
         }
         let Some((expires, membership)) = self.expiring.pop_first() else { return false };
 
-        let had_outage = self.members.get(&membership).is_some_and(|member| member.outages != self.outages);
-        if had_outage
-            && let Some(kept_until) = self.kept_until
-            && kept_until > expires
+        let was_grace_extended = self
+            .members
+            .get(&membership)
+            .is_some_and(|member| member.grace_extension_count != self.grace_extension_count);
+        if was_grace_extended
+            && let Some(grace_extended_until) = self.grace_extended_until
+            && grace_extended_until > expires
         {
-            self.begin_grace(membership, kept_until);
+            self.begin_grace(membership, grace_extended_until);
         } else {
             self.members.remove(&membership);
             self.changed.insert(membership);
@@ -281,7 +292,7 @@ impl LocalMembers {
     }
 
     /// Marks a topic's connected members for reporting, because the state has dropped them or couldn't record them.
-    fn report_again(&mut self, topic: TopicName) {
+    fn mark_topic_members_changed(&mut self, topic: TopicName) {
         let first = (topic, UserId::parse(" ").expect("the least of all ids"));
         let members = self.members.range(&first..).take_while(|((topic, _), _)| *topic == first.0);
         self.changed
@@ -290,21 +301,22 @@ impl LocalMembers {
 
     /// Marks connected members for reporting after they have left another node, since the state may still have that
     /// node's data for them.
-    fn report_data_again(&mut self, memberships: Vec<Membership>) {
+    fn mark_connected_members_changed(&mut self, memberships: Vec<Membership>) {
         let has_stream =
             |membership: &Membership| self.members.get(membership).is_some_and(|member| !member.streams.is_empty());
         self.changed.extend(memberships.into_iter().filter(has_stream));
     }
 
-    /// Returns the next batch to report, and whether there may be more. Members expire only while the batch has room.
-    fn take_changes(&mut self) -> (Vec<Change>, bool) {
-        let has_more = (self.changed.len()..BATCH_MAX).all(|_| self.expire_next());
+    /// Takes the next batch of joins and leaves to replicate, and returns whether there may be more. Expired members
+    /// only fill the rest of the batch, so that they don't delay joins.
+    fn take_changes(&mut self) -> (Vec<MembershipChange>, bool) {
+        let has_more = (self.changed.len()..MEMBERS_PER_BATCH_MAX).all(|_| self.expire_next());
 
         let mut changes = Vec::new();
-        while changes.len() < BATCH_MAX
+        while changes.len() < MEMBERS_PER_BATCH_MAX
             && let Some(membership) = self.changed.pop_first()
         {
-            let data = self.members.get(&membership).map(|member| member.shown.data.clone());
+            let data = self.members.get(&membership).map(|member| member.shown_profile.data.clone());
             changes.push((membership, data));
         }
         (changes, has_more)
@@ -318,8 +330,8 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.roster(topic, after, limit))
     }
 
-    /// Whether whoever reads this missing topic would be its member.
-    pub(crate) fn gives_presence(&self, topic: &TopicName) -> bool {
+    /// Whether subscribing to this topic, which doesn't exist, would make a user one of its presence members.
+    pub(crate) fn missing_topic_has_presence(&self, topic: &TopicName) -> bool {
         self.formats().held_until(FormatVersion::MISSING_TOPICS).is_none()
             && self
                 .inner
@@ -405,7 +417,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_a_recheck_the_grace_period_begins_when_the_client_can_be_back() {
         let presence = LocalPresence::default();
-        join(&presence, "ada").await_return_from(Instant::now());
+        join(&presence, "ada").expect_reconnect_after_close(Instant::now());
         expire(&presence, RETURN_SHORT + GRACE - Duration::from_millis(1));
         assert_eq!(changes(&presence), [("ada".to_owned(), true)]);
         expire(&presence, RETURN_SHORT + GRACE);
@@ -418,7 +430,7 @@ mod tests {
         let _ada = join(&presence, "ada");
         let known = ["ada", "bob", "carl"].map(|user| (topic(), presence_user(user).user));
         assert_eq!(changes(&presence), [("ada".to_owned(), true)]);
-        presence.lock().add_absent(known.into(), Instant::now() + GRACE);
+        presence.lock().add_disconnected_members(known.into(), Instant::now() + GRACE);
         assert_eq!(changes(&presence), []);
         let _bob = join(&presence, "bob");
         expire(&presence, GRACE);
@@ -431,13 +443,13 @@ mod tests {
         let [ada, bob] = [join(&presence, "ada"), join(&presence, "bob")];
         changes(&presence);
         drop(ada);
-        presence.keep_absent_until(Instant::now() + 2 * GRACE);
+        presence.extend_grace_periods_until(Instant::now() + 2 * GRACE);
         drop(bob);
         expire(&presence, GRACE);
         assert_eq!(changes(&presence), [("bob".to_owned(), false)]);
         expire(&presence, 2 * GRACE);
         assert!(presence.lock().expire_next());
-        presence.lock().add_absent(vec![(topic(), presence_user("ada").user)], Instant::now() + GRACE);
+        presence.lock().add_disconnected_members(vec![(topic(), presence_user("ada").user)], Instant::now() + GRACE);
         assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
     }
 
@@ -448,7 +460,7 @@ mod tests {
         guards.drain(990..1_010);
         let (mut after, mut found) = (None, Vec::new());
         while found.is_empty() || after.is_some() {
-            let (batch, last) = presence.lock().with_streams_after(after);
+            let (batch, last) = presence.lock().connected_members_after(after);
             found.push(batch.len());
             after = last;
         }
@@ -460,15 +472,16 @@ mod tests {
         let presence = LocalPresence::default();
         let open =
             |issued| presence.join(presence_user("ada"), Some(Timestamp::from_millis(issued)), vec![topic()], GRACE);
-        let shown = || presence.lock().members.values().map(|member| member.shown.issued_at.as_millis()).max();
-        open(2).await_return_from(Instant::now());
+        let shown_profile =
+            || presence.lock().members.values().map(|member| member.shown_profile.issued_at.as_millis()).max();
+        open(2).expect_reconnect_after_close(Instant::now());
         let _laptop = open(1);
-        assert_eq!(shown(), Some(2), "the phone is about to reconnect");
+        assert_eq!(shown_profile(), Some(2), "the phone is about to reconnect");
         let phone = open(2);
         let _tablet = open(1);
-        assert_eq!(shown(), Some(2));
+        assert_eq!(shown_profile(), Some(2));
         drop(phone);
-        assert_eq!(shown(), Some(1));
+        assert_eq!(shown_profile(), Some(1));
     }
 
     #[tokio::test]

@@ -7,14 +7,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::{Change, LocalPresence, Membership};
+use super::{LocalPresence, Membership, MembershipChange};
 use crate::consensus::Consensus;
 use crate::domain::{MemberData, NodeId, Timestamp};
 use crate::node::Node;
 use crate::rpc::Channel;
 
-/// How long a report waits for another node's profiles. Without an answer, the most recent report wins.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long to wait for another node to say which token a member uses there. Without an answer, this node replicates
+/// its own data for the member.
+const PROFILE_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The data that a token gives its member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub(crate) struct Profile {
     pub(super) data: Option<MemberData>,
 }
 
-/// Asks a node for the profiles of these members, if they are connected to it.
+/// Asks a node for the data and the issue time of the newest token that each of these members uses there.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct AskProfiles(Vec<Membership>);
 
@@ -36,12 +37,16 @@ impl Node {
 }
 
 /// Replaces a member's data in `changes` if another node has a newer token for that member.
-pub(super) async fn prefer_newest_tokens(consensus: &Consensus, presence: &LocalPresence, changes: &mut [Change]) {
-    let mut questions = conflicts(consensus, changes);
+pub(super) async fn prefer_newest_tokens(
+    consensus: &Consensus,
+    presence: &LocalPresence,
+    changes: &mut [MembershipChange],
+) {
+    let mut questions = member_data_conflicts(consensus, changes);
     let calls = consensus.members_with_roles().into_iter().filter_map(|(node, member, _)| {
         let question = questions.remove(&node)?;
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
-        Some(async move { (peer.ask(&question, ANSWER_TIMEOUT).await.unwrap_or_default(), question) })
+        Some(async move { (peer.ask(&question, PROFILE_REQUEST_TIMEOUT).await.unwrap_or_default(), question) })
     });
 
     let mut elsewhere: BTreeMap<Membership, Vec<Profile>> = BTreeMap::new();
@@ -53,15 +58,16 @@ pub(super) async fn prefer_newest_tokens(consensus: &Consensus, presence: &Local
 
     for (membership, data) in changes {
         let Some(mut profiles) = elsewhere.remove(membership) else { continue };
-        profiles.extend(presence.lock().members.get(membership).map(|member| member.shown.clone()));
+        profiles.extend(presence.lock().members.get(membership).map(|member| member.shown_profile.clone()));
         if let Some(newest) = newest(&profiles) {
             *data = Some(newest.data.clone());
         }
     }
 }
 
-/// The members whose listed data these changes would replace, grouped by the other nodes that they are connected to.
-fn conflicts(consensus: &Consensus, changes: &[Change]) -> BTreeMap<NodeId, AskProfiles> {
+/// Finds the members whose replicated data `changes` would overwrite. They are grouped by the other nodes that they are
+/// connected to, which may have a newer token.
+fn member_data_conflicts(consensus: &Consensus, changes: &[MembershipChange]) -> BTreeMap<NodeId, AskProfiles> {
     let mut conflicts: BTreeMap<NodeId, AskProfiles> = BTreeMap::new();
     consensus.replica().read(|machine| {
         for (membership @ (topic, user), data) in changes {

@@ -14,20 +14,21 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::profile::prefer_newest_tokens;
-use super::{BATCH_MAX, Change, LocalPresence, Membership};
+use super::{LocalPresence, MEMBERS_PER_BATCH_MAX, Membership, MembershipChange};
 use crate::consensus::Consensus;
 use crate::node::write::Writer;
 use crate::node::{NodeSettings, Overload, PresenceExpiry, ticker};
 
-/// How often changes are reported.
+/// How often this node writes its members' joins and leaves to the Raft log.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often all members are compared with the state, even if it reports no difference: members that exceeded a limit may
-/// fit in now, and the state may have been replaced by a snapshot.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
+/// How often this node compares all of its members with the replicated state. That finds differences that nothing
+/// signals: a member who exceeded a limit may fit now, or a snapshot may have replaced the state.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// With many members, the interval grows to this much per member. Comparing one member takes about a hundredth of it.
-const COMPARE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(250);
+/// The least time between two full comparisons with the replicated state, per local member. It limits the comparisons
+/// to about 1% of a core.
+const RECONCILE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(250);
 
 /// The task that writes this node's members to the log.
 pub(in crate::node) struct PresenceReporter {
@@ -42,16 +43,17 @@ pub(in crate::node) struct PresenceReporter {
 }
 
 impl PresenceReporter {
-    /// Starts once the node is `serving`. Never completes.
+    /// Replicates this node's joins and leaves periodically, once the node is `serving`. Never completes.
     pub(in crate::node) async fn run(self, serving: CancellationToken) {
         serving.cancelled().await;
         let replica = self.consensus.replica();
         let presence = &self.presence;
         let mut ticks = ticker(REPORT_INTERVAL);
-        // The reset counter that was last seen, and when the next full comparison is due.
+        // The last seen count of presence resets (events after which nodes must report their members again), and when
+        // all members are next compared with the replicated state.
         let mut compared: Option<(u64, Instant)> = None;
         let mut partial_leaves = 0;
-        let mut outages = 0;
+        let mut grace_extension_count = 0;
 
         loop {
             ticks.tick().await;
@@ -61,24 +63,26 @@ impl PresenceReporter {
                 let seen = mem::replace(&mut partial_leaves, machine.partial_leaves());
                 (machine.presence_resets(), topics, machine.partial_leaves_since(seen))
             });
-            let with_data = partly_left.is_none();
-            presence.lock().report_data_again(partly_left.unwrap_or_default());
+            let compare_member_data = partly_left.is_none();
+            presence.lock().mark_connected_members_changed(partly_left.unwrap_or_default());
 
-            // The leader may have begun to remove this node's members, which the state doesn't signal.
-            let had_outage = mem::replace(&mut outages, presence.lock().outages) != outages;
+            // Grace periods are extended after a fault, during which the leader may have begun to remove this node's
+            // members. The state doesn't signal that, so an extension triggers a full comparison.
+            let was_grace_extended = mem::replace(&mut grace_extension_count, presence.lock().grace_extension_count)
+                != grace_extension_count;
             match compared.zip(topics) {
-                Some(((_, due), topics)) if now < due && !with_data && !had_outage => {
+                Some(((_, due), topics)) if now < due && !compare_member_data && !was_grace_extended => {
                     compared = Some((resets, due));
                     for topic in topics {
-                        presence.lock().report_again(topic);
+                        presence.lock().mark_topic_members_changed(topic);
                     }
                 }
                 Some(_) | None => {
                     let reconnect_by =
                         if compared.is_none() { self.expiry.reconnect_deadline_after_start().await } else { now };
                     let members = u32::try_from(presence.lock().members.len()).unwrap_or(u32::MAX);
-                    compared = Some((resets, now + COMPARE_INTERVAL.max(COMPARE_INTERVAL_PER_MEMBER * members)));
-                    self.find_unlisted_members(with_data, &mut ticks).await;
+                    compared = Some((resets, now + RECONCILE_INTERVAL.max(RECONCILE_INTERVAL_PER_MEMBER * members)));
+                    self.find_unreplicated_members(compare_member_data, &mut ticks).await;
                     self.find_absent_members(reconnect_by, &mut ticks).await;
                 }
             }
@@ -88,10 +92,10 @@ impl PresenceReporter {
     }
 
     async fn report_changes(&self) {
-        let _pending = self.overload.pending_users();
+        let _pending = self.overload.track_pending_users();
         loop {
             let (changes, has_more) = self.presence.lock().take_changes();
-            let is_written = changes.is_empty() || self.report_or_keep(changes).await;
+            let is_written = changes.is_empty() || self.report_or_requeue_changes(changes).await;
             if !(is_written && has_more) {
                 return;
             }
@@ -100,7 +104,7 @@ impl PresenceReporter {
     }
 
     /// Reports the changes, or keeps them for the next attempt. Returns whether the write succeeded.
-    async fn report_or_keep(&self, mut changes: Vec<Change>) -> bool {
+    async fn report_or_requeue_changes(&self, mut changes: Vec<MembershipChange>) -> bool {
         prefer_newest_tokens(&self.consensus, &self.presence, &mut changes).await;
         match self.report(&changes).await {
             Ok(0) => self.reports.send_replace(()),
@@ -115,16 +119,16 @@ impl PresenceReporter {
     }
 
     /// Marks the connected members that the state doesn't list for this node. Their data is compared only if
-    /// `with_data` is set, because the state may have another node's data for a user with streams on several nodes.
-    async fn find_unlisted_members(&self, with_data: bool, ticks: &mut Interval) {
+    /// `compare_member_data` is set, because the state may have another node's data for a user with streams on several nodes.
+    async fn find_unreplicated_members(&self, compare_member_data: bool, ticks: &mut Interval) {
         let consensus = &self.consensus;
         let mut after = None;
         loop {
-            let (mut page, last) = self.presence.lock().with_streams_after(after);
+            let (mut page, last) = self.presence.lock().connected_members_after(after);
             consensus.replica().read(|machine| {
                 page.retain(|((topic, user), data)| {
                     let listed = machine.presence_entry(topic, user, consensus.node());
-                    listed.is_none_or(|listed| with_data && listed != data.as_ref())
+                    listed.is_none_or(|listed| compare_member_data && listed != data.as_ref())
                 });
             });
             self.presence.lock().changed.extend(page.into_iter().map(|(membership, _)| membership));
@@ -133,7 +137,7 @@ impl PresenceReporter {
             if after.is_none() {
                 return;
             }
-            self.between_steps(ticks).await;
+            self.yield_or_report_changes(ticks).await;
         }
     }
 
@@ -143,21 +147,21 @@ impl PresenceReporter {
         let mut row = 0;
         loop {
             let (rows, listed): (Vec<u64>, Vec<Membership>) = consensus.replica().read(|machine| {
-                let page = machine.presence_entries_from(consensus.node(), row).take(BATCH_MAX);
+                let page = machine.presence_entries_from(consensus.node(), row).take(MEMBERS_PER_BATCH_MAX);
                 page.map(|(next, topic, user)| (next, (topic.clone(), user.clone()))).unzip()
             });
 
             let Some(next) = rows.last() else { return };
             row = *next;
             let expires = reconnect_by.max(Instant::now()) + self.settings.presence_grace;
-            self.presence.lock().add_absent(listed, expires);
-            self.between_steps(ticks).await;
+            self.presence.lock().add_disconnected_members(listed, expires);
+            self.yield_or_report_changes(ticks).await;
         }
     }
 
-    /// Yields between two steps of a comparison, or reports changes if that is due, so that a long comparison doesn't
-    /// delay reports.
-    async fn between_steps(&self, ticks: &mut Interval) {
+    /// Yields to other tasks, or replicates pending joins and leaves if they are due, so that a long scan of all
+    /// members doesn't delay them.
+    async fn yield_or_report_changes(&self, ticks: &mut Interval) {
         tokio::select! {
             biased;
             _ = ticks.tick() => self.report_changes().await,

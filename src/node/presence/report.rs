@@ -7,47 +7,48 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::reconcile::PresenceReporter;
-use super::{Change, Membership, WRITE_TIMEOUT};
+use super::{Membership, MembershipChange, WRITE_TIMEOUT};
 use crate::domain::{TopicName, UserId};
 use crate::node::write::WriteError;
 use crate::state::log::{Command, Reply};
 use crate::state::{Machine, MemberLimit, PresenceEntry};
 
-/// The changes that the replicated state lacks.
+/// The joins and leaves on this node that the replicated state doesn't have yet.
 #[derive(Default)]
-struct Report {
+struct UnreplicatedChanges {
     joined: Vec<PresenceEntry>,
-    /// The joins of topics that don't exist.
-    joined_missing: Vec<PresenceEntry>,
+    /// The users who have joined topics that don't exist. These joins need a separate command.
+    joins_of_missing_topics: Vec<PresenceEntry>,
     left: Vec<Membership>,
-    admission: Admission,
+    limit_check: MemberLimitCheck,
 }
 
-/// Checks joins against the limits before they are written. Those that don't fit are tried again after each comparison.
+/// Checks joins against the limits on presence members before they are written. A rejected join is retried when the
+/// node next compares all of its members with the replicated state.
 #[derive(Default)]
-struct Admission {
+struct MemberLimitCheck {
     /// The number of new memberships that were admitted for each user.
-    admitted: BTreeMap<UserId, usize>,
+    admitted_joins: BTreeMap<UserId, usize>,
     /// For each limit, the first join that it rejected and the number of rejected joins.
-    refused: BTreeMap<MemberLimit, (TopicName, UserId, u64)>,
+    refused_joins: BTreeMap<MemberLimit, (TopicName, UserId, u64)>,
 }
 
-impl Admission {
+impl MemberLimitCheck {
     fn admits(&mut self, machine: &Machine, topic: &TopicName, user: &UserId) -> bool {
         if machine.is_member(topic, user) {
             return true;
         }
-        let admitted = self.admitted.entry(user.clone()).or_default();
-        let limit = machine.member_limit(topic, user, *admitted);
+        let admitted_joins = self.admitted_joins.entry(user.clone()).or_default();
+        let limit = machine.member_limit(topic, user, *admitted_joins);
         match limit {
-            None => *admitted += 1,
-            Some(limit) => self.refused.entry(limit).or_insert_with(|| (topic.clone(), user.clone(), 0)).2 += 1,
+            None => *admitted_joins += 1,
+            Some(limit) => self.refused_joins.entry(limit).or_insert_with(|| (topic.clone(), user.clone(), 0)).2 += 1,
         }
         limit.is_none()
     }
 
     fn log_refusals(&self) {
-        for (limit, (topic, user, count)) in &self.refused {
+        for (limit, (topic, user, count)) in &self.refused_joins {
             warn!(user = user.as_str(), topic = topic.as_str(), passed_over = count, "left out of presence: {limit}");
         }
     }
@@ -55,17 +56,17 @@ impl Admission {
 
 impl PresenceReporter {
     /// Writes the changes missing from the replicated state. Returns the number of users skipped because of a limit.
-    pub(super) async fn report(&self, changes: &[Change]) -> Result<u64, WriteError> {
+    pub(super) async fn report(&self, changes: &[MembershipChange]) -> Result<u64, WriteError> {
         let node = self.consensus.node();
         let replica = self.consensus.replica();
-        let Report { joined, joined_missing, left, admission } =
+        let UnreplicatedChanges { joined, joins_of_missing_topics, left, limit_check } =
             replica.read(|machine| self.unreplicated_changes(machine, changes));
-        admission.log_refusals();
+        limit_check.log_refusals();
 
         let mut skipped = 0;
         // These joins are written before the leaves, so that a user who switches topics stays online.
-        if !joined_missing.is_empty() {
-            skipped += self.write_if_upgraded(&Command::JoinMissing { node, joined: joined_missing }).await?;
+        if !joins_of_missing_topics.is_empty() {
+            skipped += self.write_if_upgraded(&Command::JoinMissing { node, joined: joins_of_missing_topics }).await?;
         }
         if !joined.is_empty() || !left.is_empty() {
             skipped += self.write_report(&Command::UpdatePresence { node, joined, left }).await?;
@@ -73,8 +74,8 @@ impl PresenceReporter {
         Ok(skipped)
     }
 
-    fn unreplicated_changes(&self, machine: &Machine, changes: &[Change]) -> Report {
-        let mut report = Report::default();
+    fn unreplicated_changes(&self, machine: &Machine, changes: &[MembershipChange]) -> UnreplicatedChanges {
+        let mut report = UnreplicatedChanges::default();
         for ((topic, user), data) in changes {
             let known = machine.presence_entry(topic, user, self.consensus.node());
             match data {
@@ -84,10 +85,10 @@ impl PresenceReporter {
                     } else {
                         (
                             self.settings.new_topics.missing_topic_has_presence(machine, topic),
-                            &mut report.joined_missing,
+                            &mut report.joins_of_missing_topics,
                         )
                     };
-                    if has_presence && report.admission.admits(machine, topic, user) {
+                    if has_presence && report.limit_check.admits(machine, topic, user) {
                         joined.push(PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() });
                     }
                 }
@@ -101,7 +102,7 @@ impl PresenceReporter {
     /// Writes a report, or drops it if the cluster can't use its data format yet. The next comparison with the state
     /// finds the dropped members again.
     async fn write_if_upgraded(&self, command: &Command) -> Result<u64, WriteError> {
-        static WARNED: Once = Once::new();
+        static OLD_FORMAT_WARNING: Once = Once::new();
         if self.writer.formats.may_use_unasked(command.format()).await {
             match self.write_report(command).await {
                 Err(WriteError::NotUpgraded { .. }) => {}
@@ -109,7 +110,7 @@ impl PresenceReporter {
             }
         }
 
-        WARNED.call_once(|| {
+        OLD_FORMAT_WARNING.call_once(|| {
             warn!(
                 "topics that don't exist have no members before data format {}: see `repl cluster upgrade-format`",
                 command.format().get()

@@ -27,7 +27,8 @@ pub(super) struct ActiveAuth {
     revocations: RevocationWatch,
 }
 
-/// Tells whether the last check of a credential is still valid.
+/// Lets the broker check cheaply, before a write, that a stream's credential hasn't expired and that no revocation was
+/// signaled.
 #[derive(Debug)]
 pub(super) struct AuthCheck {
     expires: Instant,
@@ -78,7 +79,7 @@ impl AuthCheck {
 }
 
 /// Completes when the credential may have been revoked. Never completes for a stream without one.
-pub(super) async fn revocation(auth: Option<&ActiveAuth>) {
+pub(super) async fn wait_for_revocation(auth: Option<&ActiveAuth>) {
     match auth {
         Some(auth) => auth.revocations.signal.wait().await,
         None => pending().await,

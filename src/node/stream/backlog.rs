@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::registry::SlowGuard;
-use super::window::Window;
+use super::registry::SlowStreamGuard;
+use super::window::ReplayTopicWindow;
 use super::{Phase, Stream};
 use crate::broker::Chunk;
 use crate::broker::frame::{self, GapReason};
@@ -16,28 +16,29 @@ use crate::node::history::{self, ReadError};
 use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit, SurveyContext};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
-const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
+const HISTORY_PAGE_LIMIT: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
 
 /// The comment at the end of a stream that has sent as much history as it may.
-const REPLAY_LIMIT: &[u8] =
+const REPLAY_LIMIT_COMMENT: &[u8] =
     b": this is all the history that one response may have (--replay-bytes-max); resume for more\n";
 
-/// What a stream holds until it is live. None of it grows with the number of topics or messages.
+/// The state of a stream that is sending stored messages. Its size is bounded, however many topics and messages there
+/// are.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     /// The topics and positions of the next messages to send.
     pub(super) backlog: VecDeque<MessageRef>,
-    /// Where each topic continues after the backlog.
-    pub(super) window: Window,
+    /// The topics to read next, each with the position of its next message. `backlog` is refilled from them.
+    pub(super) window: ReplayTopicWindow,
     pub(super) surveyed: SurveyContext,
-    /// The work of the last survey.
-    pub(super) work: usize,
-    /// Gaps that were reported, and that the stream has not passed yet.
-    pub(super) announced: BTreeMap<TopicName, Gap>,
-    /// Deleted topics that one step of a survey has found, and that are reported before anything else.
+    /// The cost of the last search for topics with unread messages. It serves as the estimate for the next search.
+    pub(super) search_cost: usize,
+    /// The gaps ahead of the stream's position that the client was already told of, so that they aren't reported twice.
+    pub(super) reported_gaps: BTreeMap<TopicName, Gap>,
+    /// The deleted topics that the client has yet to be told of. They are reported before any more messages.
     pub(super) deleted: Vec<TopicName>,
     /// Counts the stream as slow if it reads history because it has fallen behind.
-    pub(super) slow: Option<SlowGuard>,
+    pub(super) slow: Option<SlowStreamGuard>,
     /// The size of the history that the stream has sent.
     pub(super) bytes: u64,
 }
@@ -47,8 +48,9 @@ impl Stream {
         self.replay.get_or_insert_default()
     }
 
-    /// Sends the next page of history, or leaves the window if it has no more messages.
-    pub(super) async fn history(&mut self) -> Result<(), ReadError> {
+    /// Sends the next page of stored messages. If the topics in memory have no more, searches for further topics or
+    /// switches to live delivery.
+    pub(super) async fn send_history_page(&mut self) -> Result<(), ReadError> {
         let Phase::History { upto, gap_reason } = self.phase else { return Ok(()) };
         if self.announce_deletions() {
             return Ok(());
@@ -63,7 +65,7 @@ impl Stream {
             }
         }
         let Some(end) = self.replay().backlog.back().map(|message| message.position) else {
-            self.leave_window(upto, gap_reason);
+            self.search_more_topics_or_go_live(upto, gap_reason);
             return Ok(());
         };
 
@@ -154,7 +156,7 @@ impl Stream {
         self.push_messages(page);
         self.replay().bytes += bytes;
         if self.reached_replay_limit() {
-            self.queue(REPLAY_LIMIT.into());
+            self.queue(REPLAY_LIMIT_COMMENT.into());
         }
 
         // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
@@ -167,7 +169,7 @@ impl Replay {
     /// Returns the sources of the next page's messages, and a gap for each topic that has lost a backlog message within
     /// that page.
     fn plan_page(&self, machine: &Machine) -> (Vec<MessageSource>, Vec<(TopicName, Gap)>) {
-        let Page { slots: sources, more } = machine.read_refs(&self.backlog, PAGE);
+        let Page { slots: sources, more } = machine.read_refs(&self.backlog, HISTORY_PAGE_LIMIT);
         let end = if more { sources.last().map(MessageSource::position) } else { None };
         let covered = self.backlog.iter().take_while(|message| end.is_none_or(|end| message.position <= end));
 

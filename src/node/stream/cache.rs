@@ -12,16 +12,17 @@ use crate::broker::{Chunk, ChunkBuffer, Encoding};
 use crate::domain::Position;
 
 /// Cache size per payload format (full message, or value only). Enough for 14,000 messages of 150 bytes.
-const BYTES: usize = 4 * 1024 * 1024;
+const RING_BYTES: usize = 4 * 1024 * 1024;
 
-/// Maximum number of messages kept for each format.
-const FRAMES: usize = 16 * 1024;
+/// The maximum number of encoded messages that are cached for each payload format.
+const CACHED_FRAMES_MAX: usize = 16 * 1024;
 
-/// Larger frames aren't copied into the ring, since encoding them takes little longer than copying.
+/// Larger SSE frames aren't copied into the cache's ring buffer, since encoding them again takes little longer than
+/// copying.
 const FRAME_BYTES_MAX: usize = 4 * 1024;
 
 /// Bytes of large frames that are kept for each format, so that streams share their memory.
-const SHARED_BYTES_MAX: usize = 16 * 1024 * 1024;
+const LARGE_FRAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The most recently encoded messages, as SSE frames.
 #[derive(Debug, Default)]
@@ -33,26 +34,26 @@ pub(in crate::node) struct FrameCache {
 #[derive(Debug, Default)]
 struct Ring {
     bytes: Vec<u8>,
-    /// Where the next frame goes, as an offset that never wraps.
-    end: usize,
+    /// The offset at which the next frame is written. It only grows, and is taken modulo the buffer's size.
+    end_offset: usize,
     /// The frames, each at an index given by the lowest bits of its position.
-    entries: Vec<Entry>,
-    /// Pages that consist of one large frame, oldest first, and their size.
-    shared: VecDeque<(Position, Chunk)>,
-    shared_bytes: usize,
+    entries: Vec<FrameLocation>,
+    /// The frames that are too large for the ring buffer, oldest first. Streams share them to save memory.
+    large_frames: VecDeque<(Position, Chunk)>,
+    large_frames_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Entry {
+struct FrameLocation {
     position: Position,
-    /// Where the frame starts, as an offset that never wraps.
-    start: usize,
+    /// The frame's offset in the ring buffer, before it is taken modulo the buffer's size.
+    start_offset: usize,
     len: usize,
 }
 
 impl FrameCache {
-    /// The frames of these positions up to the first that is missing, and their number. `None` if the first one is
-    /// missing.
+    /// Concatenates the cached frames of `positions`, stopping at the first cache miss. Returns the bytes and the
+    /// number of frames, or `None` if the first frame isn't cached.
     pub(super) fn page(&self, format: Encoding, positions: impl Iterator<Item = Position>) -> Option<(Chunk, usize)> {
         let ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         let frames: Vec<&[u8]> = positions.map_while(|position| ring.find(position)).collect();
@@ -64,19 +65,19 @@ impl FrameCache {
     }
 
     /// Inserts contiguous frames, given the message position and the end offset of each. Returns them as a page.
-    pub(super) fn insert(&self, format: Encoding, frames: &[u8], ends: &[(Position, usize)]) -> Chunk {
+    pub(super) fn insert(&self, format: Encoding, frames: &[u8], frame_ends: &[(Position, usize)]) -> Chunk {
         let page = Chunk::from(frames);
         let mut ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
-        if let [(position, _)] = ends
+        if let [(position, _)] = frame_ends
             && frames.len() > FRAME_BYTES_MAX
         {
-            return ring.share(*position, page);
+            return ring.get_or_insert_large_frame(*position, page);
         }
 
-        let mut start = 0;
-        for (position, end) in ends {
-            ring.insert(*position, frames.get(start..*end).unwrap_or_default());
-            start = *end;
+        let mut start_offset = 0;
+        for (position, end_offset) in frame_ends {
+            ring.insert(*position, frames.get(start_offset..*end_offset).unwrap_or_default());
+            start_offset = *end_offset;
         }
         page
     }
@@ -88,28 +89,29 @@ impl FrameCache {
 
 impl Ring {
     /// Returns the cached page for this position, or else caches and returns `page`.
-    fn share(&mut self, position: Position, page: Chunk) -> Chunk {
-        if let Some((_, known)) = self.shared.iter().rfind(|(known, _)| *known == position) {
+    fn get_or_insert_large_frame(&mut self, position: Position, page: Chunk) -> Chunk {
+        if let Some((_, known)) = self.large_frames.iter().rfind(|(known, _)| *known == position) {
             return known.clone();
         }
 
-        self.shared_bytes += page.as_ref().len();
-        self.shared.push_back((position, page.clone()));
-        while self.shared_bytes > SHARED_BYTES_MAX
-            && let Some((_, oldest)) = self.shared.pop_front()
+        self.large_frames_bytes += page.as_ref().len();
+        self.large_frames.push_back((position, page.clone()));
+        while self.large_frames_bytes > LARGE_FRAMES_BYTES_MAX
+            && let Some((_, oldest)) = self.large_frames.pop_front()
         {
-            self.shared_bytes -= oldest.as_ref().len();
+            self.large_frames_bytes -= oldest.as_ref().len();
         }
         page
     }
 
     fn find(&self, position: Position) -> Option<&[u8]> {
-        let entry = self.entries.get(index(position)).filter(|entry| entry.position == position && entry.len > 0)?;
-        let is_overwritten = entry.start + BYTES < self.end;
+        let entry =
+            self.entries.get(entry_index(position)).filter(|entry| entry.position == position && entry.len > 0)?;
+        let is_overwritten = entry.start_offset + RING_BYTES < self.end_offset;
         if is_overwritten {
             return None;
         }
-        self.bytes.get(entry.start % BYTES..)?.get(..entry.len)
+        self.bytes.get(entry.start_offset % RING_BYTES..)?.get(..entry.len)
     }
 
     fn insert(&mut self, position: Position, frame: &[u8]) {
@@ -118,25 +120,25 @@ impl Ring {
         }
         if self.bytes.is_empty() {
             // The OS commits the pages only as they are written to.
-            self.bytes = vec![0; BYTES];
-            self.entries = vec![Entry::default(); FRAMES];
+            self.bytes = vec![0; RING_BYTES];
+            self.entries = vec![FrameLocation::default(); CACHED_FRAMES_MAX];
         }
 
         // A frame never wraps around. If it doesn't fit before the end of the buffer, it goes to the beginning.
-        let left = BYTES - self.end % BYTES;
-        let start = if frame.len() <= left { self.end } else { self.end + left };
-        let space = self.bytes.get_mut(start % BYTES..).and_then(|rest| rest.get_mut(..frame.len()));
-        if let (Some(space), Some(entry)) = (space, self.entries.get_mut(index(position))) {
+        let left = RING_BYTES - self.end_offset % RING_BYTES;
+        let start_offset = if frame.len() <= left { self.end_offset } else { self.end_offset + left };
+        let space = self.bytes.get_mut(start_offset % RING_BYTES..).and_then(|rest| rest.get_mut(..frame.len()));
+        if let (Some(space), Some(entry)) = (space, self.entries.get_mut(entry_index(position))) {
             space.copy_from_slice(frame);
-            *entry = Entry { position, start, len: frame.len() };
-            self.end = start + frame.len();
+            *entry = FrameLocation { position, start_offset, len: frame.len() };
+            self.end_offset = start_offset + frame.len();
         }
     }
 }
 
 /// The index of a position in [`Ring::entries`].
-fn index(position: Position) -> usize {
-    usize::try_from(position.get() % FRAMES as u64).unwrap_or_default()
+fn entry_index(position: Position) -> usize {
+    usize::try_from(position.get() % CACHED_FRAMES_MAX as u64).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -145,12 +147,12 @@ mod tests {
 
     /// Inserts a frame of `len` bytes for each of these positions.
     fn insert(cache: &FrameCache, positions: impl Iterator<Item = u64>, len: usize) {
-        let (mut frames, mut ends) = (Vec::new(), Vec::new());
+        let (mut frames, mut frame_ends) = (Vec::new(), Vec::new());
         for position in positions {
             frames.extend(frame(position, len));
-            ends.push((Position::new(position), frames.len()));
+            frame_ends.push((Position::new(position), frames.len()));
         }
-        cache.insert(Encoding::Full, &frames, &ends);
+        cache.insert(Encoding::Full, &frames, &frame_ends);
     }
 
     fn frame(position: u64, len: usize) -> Vec<u8> {
@@ -181,20 +183,20 @@ mod tests {
     fn the_oldest_frames_are_overwritten_and_never_found_in_part() {
         let cache = FrameCache::default();
         // Not a divisor of the ring's size, so that frames lie at all offsets.
-        let (len, count) = (1_023, 3 * BYTES as u64 / 1_023);
+        let (len, count) = (1_023, 3 * RING_BYTES as u64 / 1_023);
         for first in (1..=count).step_by(1_500) {
             insert(&cache, first..first + 1_500, len);
             let newest =
                 (1..first + 1_500).rev().take_while(|position| found(&cache, [*position].into_iter(), len) == 1);
             let newest = newest.count();
-            assert!(newest as u64 == first + 1_499 || newest > BYTES / len - 2, "{newest} of {first} and 1,499");
+            assert!(newest as u64 == first + 1_499 || newest > RING_BYTES / len - 2, "{newest} of {first} and 1,499");
         }
     }
 
     #[test]
     fn a_colliding_position_replaces_the_earlier_one_and_large_frames_are_skipped() {
         let cache = FrameCache::default();
-        let other = 1 + FRAMES as u64;
+        let other = 1 + CACHED_FRAMES_MAX as u64;
         insert(&cache, [1, other].into_iter(), 300);
         assert_eq!(found(&cache, [1].into_iter(), 300), 0);
         assert_eq!(found(&cache, [other].into_iter(), 300), 1);

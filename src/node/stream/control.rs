@@ -11,14 +11,15 @@ use crate::broker::frame::{self, AuthReason, Control, GapReason};
 use crate::control::isolation::{Evacuation, StreamAction};
 use crate::diagnosis::EndReason;
 use crate::domain::{Cursor, Position, TopicName};
-use crate::node::migration::{StreamMigration, Streams};
+use crate::node::migration::{MigrationScope, StreamMigration};
 use crate::state::{Gap, Machine, Missed};
 
 /// The most gaps that a stream remembers. Beyond that, it may report one twice.
-const ANNOUNCED_MAX: usize = 512;
+const REMEMBERED_GAPS_MAX: usize = 512;
 
-/// How many deletions are reported at a time. Their events are no larger than a page of history.
-const DELETIONS_MAX: usize = 128;
+/// How many deleted topics are reported to a client at a time. This limits the queued events to the size of a page of
+/// history.
+const DELETIONS_PER_BATCH_MAX: usize = 128;
 
 impl Stream {
     /// Reports the gaps after [`Self::position`] that were not reported yet. `next` is the position of the next
@@ -31,17 +32,17 @@ impl Stream {
         next: Position,
     ) {
         let position = self.position;
-        let announced = &mut self.replay().announced;
-        announced.retain(|_, gap| gap.missed.is_some_and(|missed| position < missed.up_to()));
-        if announced.len() > ANNOUNCED_MAX {
-            announced.clear();
+        let reported_gaps = &mut self.replay().reported_gaps;
+        reported_gaps.retain(|_, gap| gap.missed.is_some_and(|missed| position < missed.up_to()));
+        if reported_gaps.len() > REMEMBERED_GAPS_MAX {
+            reported_gaps.clear();
         }
 
         let mut evicted = Vec::new();
         let mut recreated = Vec::new();
         let mut deleted = Vec::new();
         for (topic, gap) in gaps {
-            let reported = announced.insert(topic.clone(), gap).unwrap_or_default();
+            let reported = reported_gaps.insert(topic.clone(), gap).unwrap_or_default();
             if gap.missed != reported.missed {
                 match gap.missed {
                     Some(Missed::Evicted { .. }) => evicted.push(topic.clone()),
@@ -71,10 +72,11 @@ impl Stream {
         }
     }
 
-    /// Reports the next batch of the deletions that didn't fit into the survey's gaps. Returns whether there were any.
+    /// Tells the client of the next batch of deleted topics that were found while catching up. Returns whether there
+    /// were any.
     pub(super) fn announce_deletions(&mut self) -> bool {
         let deleted = &mut self.replay().deleted;
-        let next: Vec<_> = deleted.drain(..deleted.len().min(DELETIONS_MAX)).collect();
+        let next: Vec<_> = deleted.drain(..deleted.len().min(DELETIONS_PER_BATCH_MAX)).collect();
         for topic in &next {
             self.push_control(&Control::Topic { topic, deleted: true });
         }
@@ -87,12 +89,12 @@ impl Stream {
         let first_available = Cursor { epoch: self.node.epoch(), position: next };
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
 
-        self.remember_gap(requested.position, reason, topics, next);
+        self.record_gap_for_user(requested.position, reason, topics, next);
         if let Some(with_gap) = &mut self.resumed_with_gap {
             *with_gap = true;
         }
         if let (GapReason::Epoch, Some(watch)) = (reason, &mut self.watch) {
-            // The client's versions belong to another history, as its cursor does.
+            // The client's cursor is from another epoch, so its versions of the member lists are invalid too.
             watch.known = KnownVersions::Nothing;
         }
         if self.hub().is_some_and(Hub::ends_at_gap) {
@@ -104,7 +106,7 @@ impl Stream {
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {
         if let Some(poll) = self.poll_mut() {
-            poll.observe(control);
+            poll.note_control_event(control);
         }
 
         let mut encoded = String::new();
@@ -151,36 +153,41 @@ impl Stream {
 
     /// Sends a move event if this stream is being migrated to another node. Returns whether it did.
     pub(super) fn announce_move(&mut self) -> bool {
-        let Some(migration) = self.migration.take(&self.node.inner.migrations) else { return false };
+        let Some(migration) = self.migration.take_new_migration(&self.node.inner.migrations) else { return false };
         let is_eligible = match migration.streams {
-            Streams::All => true,
-            Streams::Isolated(evacuation) => return self.announce_evacuation(&migration, evacuation),
-            // No operator has asked for an automatic rebalancing, so it moves only streams that can be reopened.
-            Streams::Surplus { opened_by, .. } => !self.is_pinned() && (opened_by.is_none() || self.can_be_reopened()),
+            MigrationScope::All => true,
+            MigrationScope::Isolated(evacuation) => return self.announce_evacuation(&migration, evacuation),
+            // An automatic rebalancing, which sets `max_generation`, is more careful than an operator's: it moves only
+            // streams that their clients could reopen.
+            MigrationScope::Surplus { max_generation, .. } => {
+                !self.is_exempt_from_rebalancing() && (max_generation.is_none() || self.can_be_reopened())
+            }
         };
-        if !is_eligible || !self.migration.follow(&migration) {
+        if !is_eligible || !self.migration.try_enlist_in(&migration) {
             return false;
         }
 
-        // A draining node rejects the next poll anyway. An event would end all polls at the same moment.
-        if migration.streams == Streams::All
+        // A poll on a draining node needs no move event, since the node rejects the next poll anyway. It ends at a
+        // random time instead, so that clients don't all reconnect at once.
+        if migration.streams == MigrationScope::All
             && let Some(poll) = self.poll_mut()
         {
             poll.end_within(migration.window);
             return false;
         }
 
-        let end = migration.end();
+        let end = migration.random_close_time();
         self.begin_move(&migration, migration.window, Some(end));
         if let Some(presence) = &mut self.presence
-            && matches!(migration.streams, Streams::Surplus { .. })
+            && matches!(migration.streams, MigrationScope::Surplus { .. })
         {
-            presence.await_return_from(end);
+            presence.expect_reconnect_after_close(end);
         }
         true
     }
 
-    /// Sends a move event if an isolated node has a new decision for this kind of stream. Returns whether it did.
+    /// Tells the client to leave this node, which is cut off from the cluster, unless the stream is to be kept or has
+    /// already had the same instruction. Returns whether it sent a move event.
     fn announce_evacuation(&mut self, migration: &StreamMigration, evacuation: Evacuation) -> bool {
         if self.is_raw() {
             return false;
@@ -195,7 +202,7 @@ impl Stream {
             StreamAction::Ask => self.begin_move(migration, migration.window, None),
             StreamAction::Close => self.begin_move(migration, Duration::ZERO, Some(Instant::now())),
         }
-        self.migration.follow(migration);
+        self.migration.try_enlist_in(migration);
         true
     }
 
@@ -207,13 +214,13 @@ impl Stream {
         self.reset_timer();
     }
 
-    /// Whether a rebalancing leaves this stream alone. The reader of a raw stream may not be able to resume, and the hub would
-    /// announce that a listed subscriber has left.
-    pub(super) fn is_pinned(&self) -> bool {
+    /// Whether this stream is exempt from load rebalancing. The reader of a raw stream may not be able to resume, and
+    /// moving an active Mercure subscription would announce that its subscriber has left.
+    pub(super) fn is_exempt_from_rebalancing(&self) -> bool {
         self.is_raw() || self.hub().is_some() && self.is_member()
     }
 
-    /// Whether this stream makes its user a member of a topic, or is listed by the hub.
+    /// Whether this stream makes its user a presence member, or appears among the Mercure hub's active subscriptions.
     pub(super) fn is_member(&self) -> bool {
         (self.presence.is_some() || self.hub().is_some()) && self.has_presence_topic()
     }

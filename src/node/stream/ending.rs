@@ -48,7 +48,7 @@ impl Stream {
     pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
         let last = self.conclude_raw(cut);
         self.pending.clear();
-        self.registration.record_polled(self.stream_phase());
+        self.registration.record_write_completed(self.stream_phase());
         self.ending.end(match cut {
             Cut::ReplayLimit => EndReason::ReplayLimit,
             Cut::Unreadable => EndReason::Unreadable,

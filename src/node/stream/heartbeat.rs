@@ -8,24 +8,26 @@ use tokio::time::Instant;
 
 use super::Stream;
 
-/// The longest tick. Longer ticks would cause bursts of heartbeats that delay messages. With the default limits, a tick
-/// has about 70 heartbeats.
-const TICK_MAX: Duration = Duration::from_millis(100);
+/// Heartbeat times are rounded down to ticks of at most this length, so that one wakeup serves many streams (about 70
+/// with the default limits). Longer ticks would cause bursts that delay messages.
+const ROUNDING_TICK_MAX: Duration = Duration::from_millis(100);
 
-/// The minimum number of ticks per heartbeat interval, which keeps a short `--keep-alive` accurate.
+/// Rounding may make a heartbeat early by at most the interval divided by this number, which keeps a short
+/// `--keep-alive` accurate.
 const TICKS_PER_INTERVAL_MIN: u32 = 100;
 
 impl Stream {
     pub(super) fn heartbeat_due(&self) -> Instant {
         let interval = self.heartbeat_interval();
         let due = self.last_sent + interval;
-        // A poll usually waits for one interval, so an early heartbeat would be a needless write just before its end.
+        // Heartbeat times are rounded down so that streams share wakeups. Polls are exempt: a poll usually lasts one
+        // interval, so it would send a needless heartbeat just before its end.
         if self.is_poll() { due } else { due - since_last_tick(due - self.node.inner.started_at, interval) }
     }
 }
 
 fn since_last_tick(uptime: Duration, interval: Duration) -> Duration {
-    let tick = TICK_MAX.min(interval / TICKS_PER_INTERVAL_MIN);
+    let tick = ROUNDING_TICK_MAX.min(interval / TICKS_PER_INTERVAL_MIN);
     Duration::from_nanos_u128(uptime.as_nanos().checked_rem(tick.as_nanos()).unwrap_or(0))
 }
 

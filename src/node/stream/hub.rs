@@ -16,7 +16,7 @@ use crate::state::{Survey, Wanted};
 pub(crate) struct HubStreamRequest {
     pub(crate) filter: StreamFilter,
     pub(crate) start: Start,
-    /// Whether the response says that no update after the client's id is missing.
+    /// Whether the response's headers tell the client that it has missed no update since its `Last-Event-ID`.
     pub(crate) is_complete: bool,
     /// The subscriptions that are listed as active while the stream is open.
     pub(crate) subscriptions: Vec<PresenceUser>,
@@ -32,8 +32,8 @@ pub(super) struct Hub {
     pub(super) control_events: bool,
     /// Whether the client has an event id, and assumes that no update after it is missing.
     pub(super) is_complete: bool,
-    /// All updates up to this position that pass the filter have been located.
-    searched: Position,
+    /// The position up to which the hub's history has been searched for this stream's updates.
+    searched_up_to: Position,
     /// Whether the stream has reported the updates that were lost to disk damage, which the index lacks.
     has_reported_damage: bool,
     _subscriptions: Box<[PresenceGuard]>,
@@ -58,7 +58,7 @@ impl Node {
             filter,
             control_events,
             is_complete,
-            searched: Position::ZERO,
+            searched_up_to: Position::ZERO,
             has_reported_damage: false,
             _subscriptions: self.register_active_subscriptions(subscriptions),
         };
@@ -76,13 +76,13 @@ impl Stream {
     /// Fills the backlog with the next matching updates up to the position `upto`, and reports missed ones (gaps).
     pub(super) async fn locate_updates(&mut self, upto: Position, gap_reason: GapReason) -> Result<(), ReadError> {
         let Kind::Hub(hub) = &mut self.kind else { return Ok(()) };
-        let after = self.position.max(hub.searched);
+        let after = self.position.max(hub.searched_up_to);
         if after >= upto {
             return Ok(());
         }
 
-        let (updates, searched) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
-        hub.searched = searched;
+        let (updates, searched_up_to) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
+        hub.searched_up_to = searched_up_to;
         let damaged =
             if hub.has_reported_damage { Vec::new() } else { self.node.lost_after(hub.filter.hub_topics(), after) };
         hub.has_reported_damage |= !damaged.is_empty();

@@ -13,25 +13,26 @@ use crate::broker::{Chunk, Cut, frame};
 use crate::domain::{Cursor, Part, Position};
 use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
 
-/// The number of messages per page. This many parts are about as large as a page of history.
+/// How many messages are read at a time to reassemble an event. This many parts are about as large as a page of
+/// history.
 const PAGE_MESSAGES: usize = 8;
 
-/// The approximate cost of reading a page, which is charged to the client.
-const PAGE_MICROS: usize = 200;
+/// The approximate CPU time for reading one page of an event's parts. It is charged to the client's rate limit.
+const PAGE_READ_CPU_MICROS: usize = 200;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Join {
+pub(super) struct Reassembly {
     /// The position of the last part.
-    last: Position,
-    step: Step,
+    last_part: Position,
+    progress: ReassemblyProgress,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
-    Begin,
-    /// A `data` line is open, so no other event can follow.
-    Within {
-        /// Where the next page begins.
+enum ReassemblyProgress {
+    NotStarted,
+    /// The event is partly sent. Its SSE `data` line is unfinished, so nothing else may be written.
+    SendingParts {
+        /// The position after which the event's next parts are read.
         after: Position,
         parts_sent: usize,
         /// Whether the previous part ended with CR. An LF at the start of the next part then belongs to the same line
@@ -45,46 +46,53 @@ impl Stream {
     /// Whether the stream is in the middle of an event. If it ends now, its connection must be aborted, or readers
     /// would assume that the topic has ended.
     pub(crate) fn is_within_event(&self) -> bool {
-        self.raw().and_then(|raw| raw.join).is_some_and(|join| matches!(join.step, Step::Within { .. }))
+        self.raw()
+            .and_then(|raw| raw.reassembly)
+            .is_some_and(|reassembly| matches!(reassembly.progress, ReassemblyProgress::SendingParts { .. }))
     }
 
     /// Whether an event at or before the stream's position has not been sent completely.
-    pub(super) fn is_joining(&self) -> bool {
-        self.raw().and_then(|raw| raw.join).is_some_and(|join| !matches!(join.step, Step::Done))
+    pub(super) fn is_reassembling(&self) -> bool {
+        self.raw()
+            .and_then(|raw| raw.reassembly)
+            .is_some_and(|reassembly| !matches!(reassembly.progress, ReassemblyProgress::Done))
     }
 
-    /// The event that the stream is reassembling, unless the stream has concluded.
-    pub(super) fn join(&self) -> Option<Join> {
-        self.raw().filter(|raw| !raw.is_concluded)?.join
+    /// The event that the stream is reassembling from its parts. `None` if there is none, or if the stream has ended.
+    pub(super) fn reassembly(&self) -> Option<Reassembly> {
+        self.raw().filter(|raw| !raw.is_concluded)?.reassembly
     }
 
-    fn set_join(&mut self, join: Option<Join>) {
+    fn set_reassembly(&mut self, reassembly: Option<Reassembly>) {
         if let Kind::Raw(raw) = &mut self.kind {
-            raw.join = join;
+            raw.reassembly = reassembly;
         }
     }
 
     /// Splits a chunk after the last part of an event, and begins to reassemble that event. The rest of the chunk is
     /// queued until the event is sent.
-    pub(super) fn up_to_join(&mut self, chunk: Chunk) -> Chunk {
-        let Some((last, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
+    pub(super) fn split_at_multipart_event(&mut self, chunk: Chunk) -> Chunk {
+        let Some((last_part, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
         let (before, rest) = chunk.as_ref().split_at(end);
         if !rest.is_empty() {
             self.pending.push(rest.into());
         }
-        self.set_join(Some(Join { last, step: Step::Begin }));
+        self.set_reassembly(Some(Reassembly { last_part, progress: ReassemblyProgress::NotStarted }));
         before.into()
     }
 
-    /// The next chunk of the event, if this step has one.
-    pub(super) async fn continue_join(&mut self, Join { last, step }: Join) -> Option<Chunk> {
+    /// Continues to reassemble an event from its parts. Returns the next chunk to send, if this call has produced one.
+    pub(super) async fn continue_reassembly(
+        &mut self,
+        Reassembly { last_part, progress }: Reassembly,
+    ) -> Option<Chunk> {
         let advanced = match self.auth.as_ref().and_then(|auth| auth.end_reason(&self.node)) {
             Some(reason) => Err(Cut::Auth(reason)),
-            None => self.advance(last, step).await,
+            None => self.advance_reassembly(last_part, progress).await,
         };
         match advanced {
             Ok((next, text)) => {
-                self.set_join(next.map(|step| Join { last, step }));
+                self.set_reassembly(next.map(|progress| Reassembly { last_part, progress }));
                 if !matches!(self.phase, Phase::Live) {
                     self.replay().bytes += text.len() as u64;
                 }
@@ -94,16 +102,23 @@ impl Stream {
         }
     }
 
-    async fn advance(&self, last: Position, step: Step) -> Result<(Option<Step>, String), Cut> {
-        let (after, mut parts_sent, mut is_after_cr) = match step {
-            Step::Begin => return self.begin_event(last).await.map(|(step, head)| (Some(step), head)),
-            Step::Within { after, parts_sent, is_after_cr } => (after, parts_sent, is_after_cr),
-            // One page may hold the last parts of many events.
-            Step::Done if self.reached_replay_limit() => return Err(Cut::ReplayLimit),
-            Step::Done => return Ok((None, String::new())),
+    async fn advance_reassembly(
+        &self,
+        last_part: Position,
+        progress: ReassemblyProgress,
+    ) -> Result<(Option<ReassemblyProgress>, String), Cut> {
+        let (after, mut parts_sent, mut is_after_cr) = match progress {
+            ReassemblyProgress::NotStarted => {
+                return self.begin_event(last_part).await.map(|(progress, head)| (Some(progress), head));
+            }
+            ReassemblyProgress::SendingParts { after, parts_sent, is_after_cr } => (after, parts_sent, is_after_cr),
+            // The replay limit is checked after each reassembled event, because one page of history may complete many
+            // large events.
+            ReassemblyProgress::Done if self.reached_replay_limit() => return Err(Cut::ReplayLimit),
+            ReassemblyProgress::Done => return Ok((None, String::new())),
         };
 
-        let page = self.read_parts(Some(after), last.next(), false).await?;
+        let page = self.read_parts(Some(after), last_part.next(), false).await?;
         let mut out = String::new();
         for message in &page.messages {
             let Some(part) = message.headers.part() else { continue };
@@ -117,18 +132,19 @@ impl Stream {
             is_after_cr = text.ends_with('\r');
             out += &text.replace("\r\n", "\n").replace(['\r', '\n'], "\ndata: ");
 
-            if message.position == last {
+            if message.position == last_part {
                 // The id follows the data, so that a reader that is cut off earlier doesn't resume after the event.
-                let _ = write!(out, "\nid: {}\n\n", Cursor { epoch: self.node.epoch(), position: last });
-                return Ok((Some(Step::Done), out));
+                let _ = write!(out, "\nid: {}\n\n", Cursor { epoch: self.node.epoch(), position: last_part });
+                return Ok((Some(ReassemblyProgress::Done), out));
             }
         }
-        Ok((Some(Step::Within { after: page.next.ok_or(Cut::Gap)?, parts_sent, is_after_cr }), out))
+        Ok((Some(ReassemblyProgress::SendingParts { after: page.next.ok_or(Cut::Gap)?, parts_sent, is_after_cr }), out))
     }
 
-    /// Reads back to the first part. Other messages may lie between the parts.
-    async fn begin_event(&self, last: Position) -> Result<(Step, String), Cut> {
-        let mut before = last.next();
+    /// Reads backwards from an event's last part to its first, to check that all parts are retained. Returns the state
+    /// for sending them, and the beginning of the SSE event.
+    async fn begin_event(&self, last_part: Position) -> Result<(ReassemblyProgress, String), Cut> {
+        let mut before = last_part.next();
         let mut head = String::new();
         let mut later: Option<Part> = None;
 
@@ -136,7 +152,7 @@ impl Stream {
             let page = self.read_parts(None, before, true).await?;
             for message in &page.messages {
                 let Some(part) = message.headers.part() else { continue };
-                if later.map_or(message.position != last, |later| part.number + 1 != later.number) {
+                if later.map_or(message.position != last_part, |later| part.number + 1 != later.number) {
                     return Err(Cut::Gap);
                 }
                 if let (None, Some(kind)) = (later.replace(part), &message.kind) {
@@ -144,7 +160,10 @@ impl Stream {
                 }
                 if part.number == 1 {
                     let after = Position::new(message.position.get() - 1);
-                    return Ok((Step::Within { after, parts_sent: 0, is_after_cr: false }, head + "data: "));
+                    return Ok((
+                        ReassemblyProgress::SendingParts { after, parts_sent: 0, is_after_cr: false },
+                        head + "data: ",
+                    ));
                 }
             }
             before = page.next.ok_or(Cut::Gap)?;
@@ -152,7 +171,7 @@ impl Stream {
     }
 
     async fn read_parts(&self, after: Option<Position>, before: Position, reverse: bool) -> Result<HistoryPage, Cut> {
-        self.pace(PAGE_MICROS).await;
+        self.charge_cpu_time(PAGE_READ_CPU_MICROS).await;
         let topic = self.selection.topics.iter().next().expect("a raw stream has one topic");
         let query = HistoryQuery { after, before: Some(before), limit: PAGE_MESSAGES, reverse };
         self.node.history(topic, query).await.map_err(|error| match error {

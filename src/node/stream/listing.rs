@@ -12,7 +12,7 @@ use crate::domain::{NodeId, Timestamp, TopicName, UserId};
 use crate::node::Node;
 
 /// The maximum number of topics and patterns that are listed for each stream.
-const SELECTED_SHOWN_MAX: usize = 10;
+const LISTED_TOPICS_AND_PATTERNS_MAX: usize = 10;
 
 /// Which streams to list. They are ordered by node, and then by number.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub(crate) struct ListStreams {
     pub(crate) slow_only: bool,
 }
 
-/// A [`StreamView`] of bounded size.
+/// The description of an open stream for operators. Its lists of topics and patterns are truncated to bound its size.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StreamSummary {
     pub(crate) id: u64,
@@ -46,7 +46,7 @@ pub(crate) struct StreamSummary {
 }
 
 impl Node {
-    /// The first streams that match, and the nodes that didn't answer.
+    /// Lists up to `list.limit` matching streams of the whole cluster. Also returns the nodes that didn't answer.
     pub(crate) async fn cluster_streams(&self, list: &ListStreams) -> (Vec<(NodeId, StreamSummary)>, Vec<NodeId>) {
         let mut streams = Vec::new();
         let mut unanswered = Vec::new();
@@ -61,7 +61,7 @@ impl Node {
         (streams, unanswered)
     }
 
-    /// This node's part of [`Self::cluster_streams`].
+    /// Lists the open streams of this node that match the query.
     pub(crate) async fn local_streams(&self, list: &ListStreams) -> Vec<StreamSummary> {
         let own = self.inner.consensus.node();
         let (after_node, after_stream) = list.after;
@@ -99,8 +99,9 @@ impl From<StreamView> for StreamSummary {
         let is_slow = view.is_slow();
         let StreamView { id, profile: metadata, since, phase, bytes, behind, blocked } = view;
         let selection = &metadata.selection;
-        let topics: Vec<_> = selection.topics.iter().take(SELECTED_SHOWN_MAX).map(ToString::to_string).collect();
-        let patterns = selection.patterns.iter().take(SELECTED_SHOWN_MAX - topics.len());
+        let topics: Vec<_> =
+            selection.topics.iter().take(LISTED_TOPICS_AND_PATTERNS_MAX).map(ToString::to_string).collect();
+        let patterns = selection.patterns.iter().take(LISTED_TOPICS_AND_PATTERNS_MAX - topics.len());
         let patterns: Vec<_> = patterns.map(ToString::to_string).collect();
         let more = selection.topics.len() + selection.patterns.len() - topics.len() - patterns.len();
 

@@ -40,7 +40,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::error;
 
 pub use self::auth::StreamAuth;
-use self::auth::{ActiveAuth, revocation};
+use self::auth::{ActiveAuth, wait_for_revocation};
 use self::backlog::Replay;
 pub(super) use self::cache::FrameCache;
 use self::ending::Ending;
@@ -51,18 +51,18 @@ use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
 use self::raw::Raw;
-pub(crate) use self::recheck::MissingCheck;
 use self::recheck::Recheck;
+pub(crate) use self::recheck::UnverifiedSession;
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
 pub use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
-use self::survey::Surveying;
+use self::survey::UnreadTopicSearch;
 pub(crate) use self::watch::KnownVersions;
-use self::watch::Watch;
-pub(super) use self::window::WindowBudget;
+use self::watch::PresenceWatch;
+pub(super) use self::window::ReplayMemoryBudget;
 use super::history::ReadError;
 use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceUser};
@@ -76,10 +76,10 @@ use crate::domain::{Cursor, Position, Selection, Timestamp, TopicName, UserId};
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
 
-/// Timeout for the leader's response.
+/// How long to wait for the leader to answer a short request, such as one for its commit index.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The client should try again, here or on another node.
+/// The node can't open a stream now. The client should try again, here or on another node.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("this node serves no streams: {0}")]
 pub struct NotServing(#[from] pub NotReady);
@@ -96,14 +96,15 @@ pub struct Stream {
     phase: Phase,
     kind: Kind,
     ending: Ending,
-    /// See [`Self::end_with_topic`].
+    /// Whether the stream ends after the final message of its only topic.
     ends_with_topic: bool,
     /// The progress of reading history, or `None` while the stream is live.
     replay: Option<Box<Replay>>,
     payer: Payer,
     /// Whether `repl.ready` was sent, which happens once.
-    is_ready: bool,
-    /// For a stream that resumes from a cursor, until it is live: whether messages were missing.
+    has_sent_ready_event: bool,
+    /// Whether a resumed stream has reported a gap, for the metrics. `None` if the stream didn't resume from a cursor,
+    /// is a poll, or has been counted.
     resumed_with_gap: Option<bool>,
     history_bytes_max: u64,
     gap_topics_max: u8,
@@ -114,10 +115,10 @@ pub struct Stream {
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
     registration: Registration,
-    /// This field and the next three are boxed, since most streams don't have them.
+    /// The credential whose expiry or revocation ends the stream. It is boxed to keep streams without one small.
     auth: Option<Box<ActiveAuth>>,
     presence: Option<Box<PresenceGuard>>,
-    watch: Option<Box<Watch>>,
+    watch: Option<Box<PresenceWatch>>,
     recheck: Option<Box<Recheck>>,
 }
 
@@ -136,7 +137,7 @@ enum Phase {
     Waiting {
         since: Instant,
     },
-    Survey(Box<Surveying>),
+    Survey(Box<UnreadTopicSearch>),
     /// Replays stored messages up to where live delivery begins.
     History {
         upto: Position,
@@ -182,7 +183,7 @@ impl Node {
             gap_topics_max,
             subscriber,
         } = request;
-        let Subscriber { auth, key, allowed, address, payer, missing_check } = subscriber;
+        let Subscriber { auth, key, allowed, address, payer, unverified_session } = subscriber;
 
         let from = subscription.start_position();
         let selection = Arc::new(selection);
@@ -201,7 +202,7 @@ impl Node {
         let recheck = if presence.is_some() {
             recheck_interval.map(Recheck::after)
         } else {
-            missing_check.map(Recheck::of_guest)
+            unverified_session.map(Recheck::for_unverified_session)
         };
 
         let known = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
@@ -218,7 +219,7 @@ impl Node {
             ends_with_topic: false,
             replay: None,
             payer,
-            is_ready: false,
+            has_sent_ready_event: false,
             resumed_with_gap: (matches!(start, Start::Cursor(_)) && poll.is_none()).then_some(false),
             history_bytes_max,
             gap_topics_max,
@@ -229,12 +230,12 @@ impl Node {
             registration,
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth, key))),
             presence,
-            watch: (!presence_targets.is_empty()).then(|| Box::new(Watch { targets: presence_targets, known })),
+            watch: (!presence_targets.is_empty()).then(|| Box::new(PresenceWatch { targets: presence_targets, known })),
             recheck: recheck.map(Box::new),
         };
 
-        if stream.is_pinned() {
-            stream.migration.pin(&self.inner.migrations);
+        if stream.is_exempt_from_rebalancing() {
+            stream.migration.mark_exempt_from_rebalancing(&self.inner.migrations);
         }
         stream.reset_timer();
         stream.start(start, tail, from);
@@ -274,8 +275,8 @@ impl Node {
 impl Stream {
     /// Charges `micros` of work to this stream's client. Yields to other tasks, and waits if the client has exceeded
     /// its budget.
-    pub(crate) fn pace(&self, micros: usize) -> impl Future<Output = ()> + Send {
-        self.node.pace(self.payer, micros)
+    pub(crate) fn charge_cpu_time(&self, micros: usize) -> impl Future<Output = ()> + Send {
+        self.node.charge_cpu_time(self.payer, micros)
     }
 
     /// Whether the stream has sent all messages so far. It then gets new messages from the broker, even if their topics
@@ -285,8 +286,8 @@ impl Stream {
     }
 
     /// Makes the stream send `repl.ready` again if it falls behind and catches up.
-    pub(crate) fn repeat_ready(&mut self) {
-        self.is_ready = false;
+    pub(crate) fn rearm_ready_event(&mut self) {
+        self.has_sent_ready_event = false;
     }
 
     /// The next chunk, never empty. Only a raw stream spreads an event over several. `None` if the stream has ended, and the client
@@ -305,21 +306,21 @@ impl Stream {
         Some(whole.freeze())
     }
 
-    /// As [`Self::next`], but a long member list takes several chunks. Until it returns, live messages may be sent straight to
-    /// `connection`.
+    /// Returns the next chunk to write, or `None` at the stream's end. A long member list takes several chunks. While
+    /// this call waits, the broker may write live messages straight to `connection`.
     pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         loop {
-            if let Some(join) = self.join() {
-                let Some(chunk) = Box::pin(self.continue_join(join)).await else { continue };
+            if let Some(reassembly) = self.reassembly() {
+                let Some(chunk) = Box::pin(self.continue_reassembly(reassembly)).await else { continue };
                 return Some(self.record_sent(chunk));
             }
             if let Some(chunk) = self.pending.pop() {
-                let chunk = if self.is_raw() { self.up_to_join_or_cut(chunk) } else { chunk };
+                let chunk = if self.is_raw() { self.split_at_multipart_event_or_cut(chunk) } else { chunk };
                 return Some(self.record_sent(chunk));
             }
 
             if self.ending.has_ended() {
-                self.registration.record_polled(self.stream_phase());
+                self.registration.record_write_completed(self.stream_phase());
                 return None;
             }
             if self.end_poll_if_due() {
@@ -332,7 +333,8 @@ impl Stream {
                 return self.conclude(&Cut::Stopping);
             }
 
-            // Every event has a cursor, and a survey may have yet to find out where the stream starts.
+            // Control events carry a cursor, so they must wait while the stream is still searching for its start
+            // position.
             let has_cursor = !matches!(self.phase, Phase::Survey(_)) || self.registration.record.start().is_some();
             if has_cursor && let Some(reason) = self.auth.as_ref().and_then(|auth| auth.end_reason(&self.node)) {
                 Box::pin(self.close_unauthorized(reason)).await;
@@ -342,17 +344,17 @@ impl Stream {
                 continue;
             }
 
-            self.registration.record_polled(self.stream_phase());
+            self.registration.record_write_completed(self.stream_phase());
             let step = match self.phase {
                 // Boxed, since a stream is live most of the time, and then needs no memory for these futures.
-                Phase::Waiting { .. } => Box::pin(self.wait()).await,
+                Phase::Waiting { .. } => Box::pin(self.wait_until_cursor_applied()).await,
                 Phase::Survey(_) => {
-                    Box::pin(self.survey()).await;
+                    Box::pin(self.continue_topic_search()).await;
                     Ok(())
                 }
-                Phase::History { .. } => Box::pin(self.history()).await,
-                Phase::Live if self.is_poll() => Box::pin(self.live_poll()).await,
-                Phase::Live => self.live(connection).await,
+                Phase::History { .. } => Box::pin(self.send_history_page()).await,
+                Phase::Live if self.is_poll() => Box::pin(self.wait_for_poll_events()).await,
+                Phase::Live => self.wait_for_live_events(connection).await,
             };
             if let Err(error) = step {
                 error!(error = &error as &dyn std::error::Error, "can't read history, ending a stream");
@@ -383,7 +385,7 @@ impl Stream {
         }
     }
 
-    async fn live(&mut self, connection: Option<&Arc<dyn Sink>>) -> Result<(), ReadError> {
+    async fn wait_for_live_events(&mut self, connection: Option<&Arc<dyn Sink>>) -> Result<(), ReadError> {
         let auth = self.auth.as_deref();
         let record = &self.registration.record;
         let sink = move || -> Option<Box<dyn Sink>> {
@@ -395,10 +397,11 @@ impl Stream {
         };
 
         tokio::select! {
-            // A busy stream doesn't poll the other branches.
+            // Deliveries are checked first, which saves a busy stream the cost of polling the other branches.
             biased;
             delivery = self.subscription.next_or_send(sink, &mut self.position, &mut self.last_sent) => match delivery {
-                // These messages may have been published after the revocation, so they are dropped.
+                // The stream's credential is revoked. These messages may be newer than the revocation, so they are
+                // dropped.
                 Delivery::Frames { .. } if self.is_revoked() => {}
                 Delivery::Frames { chunk, position } => {
                     self.position = self.position.max(position);
@@ -413,8 +416,8 @@ impl Stream {
                 }
             },
             () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
-            () = revocation(auth) => {}
+            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+            () = wait_for_revocation(auth) => {}
         }
         Ok(())
     }
@@ -432,12 +435,12 @@ impl Stream {
         self.phase = Phase::Waiting { since: Instant::now() };
     }
 
-    async fn wait(&mut self) -> Result<(), ReadError> {
+    async fn wait_until_cursor_applied(&mut self) -> Result<(), ReadError> {
         let Phase::Waiting { since } = self.phase else { return Ok(()) };
         let seen = self.position;
         let mut progress = self.node.inner.consensus.progress();
         let caught_up = async {
-            // The sender lives as long as the node.
+            // The wait can't fail, because the channel's sender lives as long as the node.
             let _ = progress.wait_for(|progress| progress.position >= seen).await;
         };
 
@@ -456,8 +459,8 @@ impl Stream {
                 }
             }
             () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
-            () = revocation(self.auth.as_deref()) => {}
+            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+            () = wait_for_revocation(self.auth.as_deref()) => {}
         }
         Ok(())
     }
@@ -472,8 +475,8 @@ impl Stream {
         self.replay = None;
         self.announce_presence();
 
-        if !self.is_ready {
-            self.is_ready = true;
+        if !self.has_sent_ready_event {
+            self.has_sent_ready_event = true;
             if let Some(with_gap) = self.resumed_with_gap.take() {
                 self.node.inner.streams.count_resumed(with_gap);
             }
@@ -497,7 +500,7 @@ impl Stream {
         let keep_alive = self.heartbeat_due();
         let expires = self.auth.as_ref().map(|auth| auth.expires);
         let recheck = self.recheck.as_ref().map(|recheck| recheck.due);
-        let others = [self.ending.deadline(), self.topic_due(), expires, recheck].into_iter().flatten();
+        let others = [self.ending.deadline(), self.topic_creation_deadline(), expires, recheck].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }
 

@@ -21,9 +21,9 @@ use crate::node::history::ReadError;
 use crate::state::Machine;
 
 /// A poll collects events for at least this long, so that a busy topic causes two requests a second.
-const COLLECT_FOR: Duration = Duration::from_millis(500);
+const EVENT_COLLECTION_TIME: Duration = Duration::from_millis(500);
 
-/// A poll ends after this much history, since a proxy holds all of it back.
+/// A poll ends after this many bytes of history, since a buffering proxy delivers nothing until the response ends.
 const HISTORY_BYTES_MAX: u64 = 1024 * 1024;
 
 /// How long the next poll may take to arrive before the grace period of a member begins.
@@ -37,16 +37,17 @@ pub(crate) struct PollRequest {
     pub(crate) token: Option<PollToken>,
 }
 
-/// What one poll passes on to the next. Parts that don't apply are 0, so that the URL rarely changes: browsers cache
-/// a CORS preflight by its URL.
+/// The state that a client passes from one poll to the next in the URL. Unused fields are 0, so that the URL rarely
+/// changes: browsers cache a CORS preflight by its URL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PollToken {
-    /// The stream number under which the user's history lists all of these polls.
+    /// An id that a client's consecutive polls share, so that diagnostics show them as one stream.
     pub(crate) series: u64,
     /// The client has all changes of presence up to this version.
     presence_version: u64,
-    /// The number of deletions in the cluster, if the poll has reported one that the next poll may repeat.
-    deletions: u64,
+    /// The cluster's count of topic deletions if the poll has reported a deletion, or else 0. An unchanged count tells
+    /// the next poll that the client already knows the deletions that it finds.
+    topic_deletion_count: u64,
 }
 
 /// The state that is specific to a poll.
@@ -54,14 +55,14 @@ pub(crate) struct PollToken {
 pub(super) struct Poll {
     opened: Instant,
     deadline: Instant,
-    previous: Option<PollToken>,
+    previous_token: Option<PollToken>,
     pub(super) series: u64,
-    /// This subscription only wakes the poll. The poll reads the changes from the state, so that it knows their
-    /// version.
+    /// Wakes the poll when watched presence changes. The delivered events are discarded: the poll reads the changes
+    /// from the state, which also has their version.
     presence_changes: Option<Subscription>,
-    /// The number of deletions in the cluster when the poll opened.
-    deletions: u64,
-    /// Whether the client may not know a deletion that the poll finds after its cursor.
+    /// The cluster's count of topic deletions when the poll opened. The next poll compares it to detect new deletions.
+    topic_deletion_count: u64,
+    /// Whether a topic deletion that this poll reports may be news to the client. Only then does it end the poll early.
     may_have_new_deletion: bool,
     has_reported_deletion: bool,
 }
@@ -71,7 +72,7 @@ impl Poll {
         let opened = Instant::now();
         let watched =
             Selection { topics: request.presence_targets.internal_topics().collect(), ..Selection::default() };
-        let deletions = node.inner.consensus.replica().read(Machine::deletion_count);
+        let topic_deletion_count = node.inner.consensus.replica().read(Machine::deletion_count);
         let is_behind = || request.start != Start::Cursor(node.cursor());
 
         let presence_changes = if watched.topics.is_empty() {
@@ -82,22 +83,23 @@ impl Poll {
         Self {
             opened,
             deadline: opened + wait,
-            previous: token,
+            previous_token: token,
             series: token.map_or_else(|| fastrand::u64(POLL_SERIES), |token| token.series),
             presence_changes,
-            deletions,
-            may_have_new_deletion: token.map_or_else(is_behind, |token| token.deletions != deletions),
+            topic_deletion_count,
+            may_have_new_deletion: token
+                .map_or_else(is_behind, |token| token.topic_deletion_count != topic_deletion_count),
             has_reported_deletion: false,
         }
     }
 
     pub(super) fn is_first(&self) -> bool {
-        self.previous.is_none()
+        self.previous_token.is_none()
     }
 
-    /// Shortens the poll to [`COLLECT_FOR`], because it has something to deliver.
+    /// Shortens the poll to [`EVENT_COLLECTION_TIME`], because it has something to deliver.
     pub(super) fn end_soon(&mut self) {
-        self.deadline = self.deadline.min(self.opened + COLLECT_FOR);
+        self.deadline = self.deadline.min(self.opened + EVENT_COLLECTION_TIME);
     }
 
     /// Ends the poll at a random time in this window, unless it ends sooner.
@@ -106,7 +108,7 @@ impl Poll {
     }
 
     /// Notes a control event, and ends the poll soon unless every poll would repeat that event.
-    pub(super) fn observe(&mut self, control: &Control<'_>) {
+    pub(super) fn note_control_event(&mut self, control: &Control<'_>) {
         match control {
             Control::Ready { .. } | Control::End { .. } | Control::Cursor { .. } => return,
             Control::Topic { .. } => {
@@ -115,8 +117,8 @@ impl Poll {
                     return;
                 }
             }
-            // The token belongs to another history, as the cursor does.
-            Control::Gap { reason: GapReason::Epoch, .. } => self.previous = None,
+            // The client's cursor is from another epoch, so the token from its previous poll is invalid too.
+            Control::Gap { reason: GapReason::Epoch, .. } => self.previous_token = None,
             Control::Gap { .. }
             | Control::Roster { .. }
             | Control::Presence { .. }
@@ -131,7 +133,7 @@ impl Poll {
         PollToken {
             series: self.series,
             presence_version,
-            deletions: if self.has_reported_deletion { self.deletions } else { 0 },
+            topic_deletion_count: if self.has_reported_deletion { self.topic_deletion_count } else { 0 },
         }
     }
 }
@@ -149,13 +151,13 @@ impl Stream {
         if let Kind::Poll(poll) = &mut self.kind { Some(poll) } else { None }
     }
 
-    /// As [`Self::live`], but it also returns when presence changes, and at the end of the poll.
-    pub(super) async fn live_poll(&mut self) -> Result<(), ReadError> {
+    /// Waits for live messages, a presence change or the poll's deadline, and queues the resulting events.
+    pub(super) async fn wait_for_poll_events(&mut self) -> Result<(), ReadError> {
         let Some(poll) = self.poll_mut() else { return Ok(()) };
         let deadline = poll.deadline;
         let mut changes = poll.presence_changes.take();
         tokio::select! {
-            result = self.live(None) => result?,
+            result = self.wait_for_live_events(None) => result?,
             () = next_change(changes.as_mut()) => if !self.is_revoked() { self.announce_presence() },
             () = sleep_until(deadline) => {}
         }
@@ -167,10 +169,11 @@ impl Stream {
 
     /// Ends a poll with `repl.poll`, if that is due. Returns whether it did.
     pub(super) fn end_poll_if_due(&mut self) -> bool {
-        let Some(poll) = self.poll().filter(|poll| self.is_due(poll)) else { return false };
+        let Some(poll) = self.poll().filter(|poll| self.is_poll_due_to_end(poll)) else { return false };
 
         let presence_version = self.watch.as_ref().and_then(|watch| watch.known.of(None)).unwrap_or_default();
-        let token = if self.is_ready { Some(poll.next_token(presence_version)) } else { poll.previous };
+        let token =
+            if self.has_sent_ready_event { Some(poll.next_token(presence_version)) } else { poll.previous_token };
         if matches!(self.phase, Phase::Live) {
             self.position = self.position.max(self.subscription.resume_position().unwrap_or_default());
         }
@@ -182,15 +185,16 @@ impl Stream {
 
         self.ending.end(EndReason::Closed);
         if let Some(presence) = &mut self.presence {
-            presence.await_return_by(Instant::now() + NEXT_POLL_WITHIN);
+            presence.expect_reconnect_by(Instant::now() + NEXT_POLL_WITHIN);
         }
         true
     }
 
-    fn is_due(&self, poll: &Poll) -> bool {
+    fn is_poll_due_to_end(&self, poll: &Poll) -> bool {
         match self.phase {
             Phase::Live => poll.deadline <= Instant::now(),
-            // The leader must have had time to say that the cursor is invalid, or no poll would ever find that out.
+            // The client's cursor is ahead of this node. The poll stays open long enough to ask the leader whether the
+            // cursor is valid, or the client could poll with an invalid one forever.
             Phase::Waiting { .. } => {
                 poll.deadline.max(poll.opened + ASK_LEADER_AFTER + LEADER_TIMEOUT) <= Instant::now()
             }
@@ -216,7 +220,7 @@ impl PollToken {
 
 impl fmt::Display for PollToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.series, self.presence_version, self.deletions)
+        write!(f, "{}.{}.{}", self.series, self.presence_version, self.topic_deletion_count)
     }
 }
 
@@ -226,7 +230,7 @@ impl FromStr for PollToken {
     fn from_str(text: &str) -> Result<Self, ()> {
         let mut numbers = text.splitn(3, '.');
         let mut next = || numbers.next().and_then(|number| number.parse().ok()).ok_or(());
-        let token = Self { series: next()?, presence_version: next()?, deletions: next()? };
+        let token = Self { series: next()?, presence_version: next()?, topic_deletion_count: next()? };
         if POLL_SERIES.contains(&token.series) { Ok(token) } else { Err(()) }
     }
 }

@@ -3,7 +3,8 @@
 //! A proxy keeps acknowledging the node's data after a client has vanished, until the proxy's kernel gives up, which
 //! takes a quarter of an hour on Linux. A recheck never ends a stream whose client couldn't reconnect.
 //!
-//! A guest whose cookies couldn't be checked is rechecked too, so that their next request identifies them.
+//! A subscriber who is served anonymously because their session couldn't be verified is rechecked too, so that their next
+//! request identifies them.
 
 use std::time::Duration;
 
@@ -13,28 +14,29 @@ use super::{Ending, Stream};
 use crate::broker::frame::{self, Control};
 use crate::domain::TopicName;
 
-/// The longest window in which a client can open its next stream before the current one ends. The window is otherwise
-/// the last fifth of the interval.
-const WINDOW_MAX: Duration = Duration::from_secs(10);
+/// The most time that a client gets at a recheck to open its next stream before the current one is closed.
+const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(10);
 
-/// The reconnect delay for clients that wait until the stream ends. It can be short, since they don't all reconnect at
+/// The SSE `retry` delay that is sent at a recheck. It can be short, since rechecked clients don't all reconnect at
 /// once.
-const RETRY: Duration = Duration::from_millis(250);
+const SSE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Why a subscriber is served as a guest, although they may be signed in.
+/// Why the application hasn't verified a subscriber's session cookies. The subscriber is served anonymously, although
+/// they may be signed in.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum MissingCheck {
-    /// The node has shed the check, and expects to have room for it after this time.
+pub(crate) enum UnverifiedSession {
+    /// The session check was skipped because of overload. It should be tried again after `retry_after`.
     Skipped { retry_after: Duration },
-    /// The check has failed, and may fail again each time. So it is only repeated if it would make the user a member.
+    /// The session check has failed. It may keep failing, so the client is asked to reconnect for another check only if
+    /// one of its topics has presence.
     Failed,
 }
 
-impl MissingCheck {
-    /// The shortest time until a skipped check is repeated.
+impl UnverifiedSession {
+    /// The shortest time until a subscriber's session is checked again after the check was skipped.
     pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-    /// The time until a check is repeated while the application is down.
+    /// The time until a subscriber's session is checked again while the application that verifies sessions is down.
     pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
 }
 
@@ -44,22 +46,27 @@ pub(super) struct Recheck {
     interval: Duration,
     /// When the client is asked to reconnect.
     pub(super) due: Instant,
-    /// `None` for the stream of an identified user.
-    missing_check: Option<MissingCheck>,
+    /// Why the subscriber's session wasn't verified, if that is the reason for the recheck. `None` for an identified
+    /// user.
+    unverified_session: Option<UnverifiedSession>,
 }
 
 impl Recheck {
     pub(super) fn after(interval: Duration) -> Self {
-        Self { interval, due: Instant::now() + interval.saturating_sub(window(interval)), missing_check: None }
+        Self {
+            interval,
+            due: Instant::now() + interval.saturating_sub(reconnect_window(interval)),
+            unverified_session: None,
+        }
     }
 
-    pub(super) fn of_guest(missing_check: MissingCheck) -> Self {
-        let backoff = match missing_check {
-            MissingCheck::Skipped { retry_after } => retry_after,
-            MissingCheck::Failed => MissingCheck::BACKOFF_MAX,
+    pub(super) fn for_unverified_session(unverified_session: UnverifiedSession) -> Self {
+        let backoff = match unverified_session {
+            UnverifiedSession::Skipped { retry_after } => retry_after,
+            UnverifiedSession::Failed => UnverifiedSession::BACKOFF_MAX,
         };
-        let jitter = backoff.min(MissingCheck::BACKOFF_MAX).mul_f64(fastrand::f64());
-        Self { missing_check: Some(missing_check), ..Self::after(backoff + jitter) }
+        let jitter = backoff.min(UnverifiedSession::BACKOFF_MAX).mul_f64(fastrand::f64());
+        Self { unverified_session: Some(unverified_session), ..Self::after(backoff + jitter) }
     }
 }
 
@@ -70,15 +77,15 @@ impl Stream {
             return false;
         };
 
-        let window = window(recheck.interval);
-        let missing_check = recheck.missing_check;
+        let window = reconnect_window(recheck.interval);
+        let unverified_session = recheck.unverified_session;
         // Schedule the next recheck even if this one isn't needed, since the stream's topics may have presence by then.
         recheck.due = Recheck::after(recheck.interval).due;
 
-        let is_asked = self.ending.deadline().is_none() && self.needs_recheck(missing_check);
+        let is_asked = self.ending.deadline().is_none() && self.needs_recheck(unverified_session);
         if is_asked {
             let mut retry = String::new();
-            frame::retry(RETRY, &mut retry);
+            frame::retry(SSE_RETRY_DELAY, &mut retry);
             self.queue(retry.as_bytes().into());
             let within_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
             self.push_control(&Control::Move { nodes: &[], within_ms });
@@ -87,7 +94,7 @@ impl Stream {
             let end = Instant::now() + window.mul_f64(0.5 + 0.5 * fastrand::f64());
             self.ending = Ending::Moving { deadline: Some(end) };
             if let Some(presence) = &mut self.presence {
-                presence.await_return_from(end);
+                presence.expect_reconnect_after_close(end);
             }
         }
 
@@ -95,13 +102,14 @@ impl Stream {
         is_asked
     }
 
-    fn needs_recheck(&self, missing_check: Option<MissingCheck>) -> bool {
-        match missing_check {
-            // A client that is waiting for this node would take the member's place.
+    fn needs_recheck(&self, unverified_session: Option<UnverifiedSession>) -> bool {
+        match unverified_session {
+            // Don't make a member reconnect while other clients are waiting to get in, since the member might not be
+            // admitted again.
             None => self.is_member() && self.can_be_reopened() && !self.node.inner.overload.report().expects_clients,
-            // This client is one of those that an overloaded node has told when to return.
-            Some(MissingCheck::Skipped { .. }) => self.is_resumable(),
-            Some(MissingCheck::Failed) => self.has_presence_topic() && self.can_be_reopened(),
+            // Overload doesn't postpone this reconnect, because its time was already chosen with the overload in mind.
+            Some(UnverifiedSession::Skipped { .. }) => self.is_resumable(),
+            Some(UnverifiedSession::Failed) => self.has_presence_topic() && self.can_be_reopened(),
         }
     }
 
@@ -119,6 +127,6 @@ impl Stream {
     }
 }
 
-fn window(interval: Duration) -> Duration {
-    (interval / 5).min(WINDOW_MAX)
+fn reconnect_window(interval: Duration) -> Duration {
+    (interval / 5).min(RECONNECT_WINDOW_MAX)
 }

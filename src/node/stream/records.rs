@@ -1,4 +1,4 @@
-//! What a stream adds to its user's history: its start, its gaps and its end.
+//! Records a stream's start, gaps and end among its user's recent events, which are used to diagnose missed messages.
 
 use super::{Kind, Phase, Stream};
 use crate::broker::frame::GapReason;
@@ -26,17 +26,22 @@ impl Stream {
 
     /// Records the stream's start in its user's history, once it is certain to be served. `asked` is what the client
     /// requested, if that may be more than the stream reads.
-    pub(crate) fn remember_start(&mut self, asked: Option<Names>) {
-        if self.continue_series() {
+    pub(crate) fn record_start_for_user(&mut self, asked: Option<Names>) {
+        if self.continue_earlier_polls() {
             return;
         }
 
-        self.remember(|| {
+        self.record_user_event(|| {
             let (asked, narrowed) = match (asked, self.names()) {
                 (Some(asked), reads) if asked != reads => (asked, Some(reads)),
                 (_, reads) => (reads, None),
             };
-            Event::Opened { stream: self.number_in_history(), asked, narrowed, after: self.registration.record.start() }
+            Event::Opened {
+                stream: self.id_in_user_history(),
+                asked,
+                narrowed,
+                after: self.registration.record.start(),
+            }
         });
     }
 
@@ -47,30 +52,31 @@ impl Stream {
 
     /// Records the stream's end in its user's history. Call this before dropping the stream, so that a diagnosis always
     /// finds it either open or recorded.
-    pub(crate) fn remember_end(&mut self) -> EndReason {
+    pub(crate) fn record_end_for_user(&mut self) -> EndReason {
         let record = &self.registration.record;
-        if self.is_joining() {
-            self.registration.record_skips(self.position);
+        if self.is_reassembling() {
+            self.registration.record_retained_messages_omitted(self.position);
         }
         let reason = self.ending.end(if record.is_stalled() { EndReason::Stalled } else { EndReason::Closed });
-        self.remember(|| Event::Ended { coverage: record.coverage(self.number_in_history()), reason });
+        self.record_user_event(|| Event::Ended { coverage: record.coverage(self.id_in_user_history()), reason });
         reason
     }
 
     /// Records a gap in the user's history. `next` is the position of the next available message of any topic.
-    pub(super) fn remember_gap(&self, after: Position, reason: GapReason, topics: &[TopicName], next: Position) {
-        // Later messages come from the broker, even if their topics no longer keep them.
+    pub(super) fn record_gap_for_user(&self, after: Position, reason: GapReason, topics: &[TopicName], next: Position) {
+        // A gap can't extend beyond the position where live delivery begins, because the broker delivers later messages
+        // even if their topics have evicted them.
         let live_after = if let Phase::History { upto, .. } = self.phase { upto } else { self.position };
-        self.registration.record_holes(live_after);
+        self.registration.record_evicted_messages_omitted(live_after);
 
         let last_lost = |topic| {
-            let missed = self.replay.as_ref().and_then(|replay| replay.announced.get(topic)?.missed);
+            let missed = self.replay.as_ref().and_then(|replay| replay.reported_gaps.get(topic)?.missed);
             let missed = missed.map(Missed::up_to);
             missed.unwrap_or_default().max(Position::new(next.get().saturating_sub(1))).min(live_after)
         };
 
-        self.remember(|| Event::Gap {
-            stream: self.number_in_history(),
+        self.record_user_event(|| Event::Gap {
+            stream: self.id_in_user_history(),
             loss: match reason {
                 GapReason::Retention => Loss::Expired,
                 GapReason::Overrun => Loss::Overrun,
@@ -83,12 +89,13 @@ impl Stream {
         });
     }
 
-    fn number_in_history(&self) -> u64 {
+    fn id_in_user_history(&self) -> u64 {
         self.poll().map_or(self.id(), |poll| poll.series)
     }
 
-    /// Whether this is a poll that follows another. Without a token, it joins the series that has ended at its cursor.
-    fn continue_series(&mut self) -> bool {
+    /// Returns whether this is a poll that continues earlier polls, which diagnostics show as one stream. A poll
+    /// without a token adopts the id of the user's polls that ended at its cursor.
+    fn continue_earlier_polls(&mut self) -> bool {
         let Kind::Poll(poll) = &mut self.kind else { return false };
         if !poll.is_first() {
             return true;
@@ -101,9 +108,9 @@ impl Stream {
         true
     }
 
-    fn remember(&self, event: impl FnOnce() -> Event) {
+    fn record_user_event(&self, event: impl FnOnce() -> Event) {
         if let Some(user) = self.user() {
-            self.node.remember(user, event());
+            self.node.record_user_event(user, event());
         }
     }
 }

@@ -18,9 +18,10 @@ use crate::domain::{Position, Selection, Timestamp, UserId, lookup_hash};
 use crate::node::Node;
 
 /// A stream counts as slow when its client has read nothing for this long. An unblocked write takes microseconds.
-const SLOW_AFTER: Duration = Duration::from_secs(1);
+const SLOW_AFTER_BLOCKED_FOR: Duration = Duration::from_secs(1);
 
-/// Maximum records read per lock acquisition, since opening and closing streams wait for that lock.
+/// The most streams that are read from the registry per lock acquisition, since opening and closing streams wait for
+/// that lock.
 const LOOKUPS_PER_LOCK_MAX: usize = 1_000;
 
 /// The sentinel for a stream whose start position is not known yet.
@@ -37,9 +38,9 @@ pub(in crate::node) struct StreamRegistry {
 
 #[derive(Debug, Default)]
 struct Entries {
-    newest: u64,
+    last_stream_id: u64,
     records: BTreeMap<u64, Arc<TrackedStream>>,
-    /// The hash of a user, and the number of one of their streams.
+    /// An index for finding a user's streams. Each element is the hash of a user id, and a stream id.
     by_user: BTreeSet<(u64, u64)>,
 }
 
@@ -55,13 +56,13 @@ pub(in crate::node) struct TrackedStream {
     position: AtomicU64,
     bytes: AtomicU64,
     /// When the pending write began: 1 plus the milliseconds since `opened`. 0 if no write is pending.
-    pending_since_ms: AtomicU64,
-    /// What `position` was before the pending write.
-    pending_after: AtomicU64,
-    /// This field and the next two correspond to the fields of [`Coverage`].
-    after: AtomicU64,
-    holes_until: AtomicU64,
-    skips: AtomicBool,
+    write_pending_since_ms: AtomicU64,
+    /// The stream's position before the socket write that is in progress. Messages up to it are completely written.
+    position_before_write: AtomicU64,
+    /// The position after which the stream began to send messages, or [`NOT_STARTED`].
+    started_after: AtomicU64,
+    omits_evicted_until: AtomicU64,
+    may_omit_retained: AtomicBool,
 }
 
 /// The metadata of a stream, fixed when it is opened.
@@ -107,7 +108,7 @@ pub struct StreamView {
     pub blocked: Duration,
 }
 
-/// Counters since the node started, and one gauge.
+/// A node's metrics about resumed streams and slow streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamStats {
     /// Streams that resumed from a cursor and missed nothing.
@@ -122,7 +123,7 @@ impl StreamView {
     /// Whether the stream's client fails to keep up.
     #[must_use]
     pub fn is_slow(&self) -> bool {
-        self.phase == StreamPhase::CatchingUp || self.blocked >= SLOW_AFTER
+        self.phase == StreamPhase::CatchingUp || self.blocked >= SLOW_AFTER_BLOCKED_FOR
     }
 }
 
@@ -162,16 +163,16 @@ impl StreamRegistry {
             phase: AtomicU8::new(StreamPhase::Live as u8),
             position: AtomicU64::new(position.get()),
             bytes: AtomicU64::default(),
-            pending_since_ms: AtomicU64::default(),
-            pending_after: AtomicU64::default(),
-            after: AtomicU64::new(NOT_STARTED),
-            holes_until: AtomicU64::default(),
-            skips: AtomicBool::default(),
+            write_pending_since_ms: AtomicU64::default(),
+            position_before_write: AtomicU64::default(),
+            started_after: AtomicU64::new(NOT_STARTED),
+            omits_evicted_until: AtomicU64::default(),
+            may_omit_retained: AtomicBool::default(),
         });
 
         let mut entries = self.lock();
-        entries.newest += 1;
-        let id = entries.newest;
+        entries.last_stream_id += 1;
+        let id = entries.last_stream_id;
         entries.records.insert(id, Arc::clone(&record));
         entries.by_user.extend(record.user_key(id));
         drop(entries);
@@ -188,9 +189,9 @@ impl StreamRegistry {
     }
 
     /// Counts a stream as slow until the guard is dropped.
-    pub(super) fn count_slow(self: &Arc<Self>) -> SlowGuard {
+    pub(super) fn count_slow(self: &Arc<Self>) -> SlowStreamGuard {
         self.slow.fetch_add(1, Ordering::Relaxed);
-        SlowGuard(Arc::clone(self))
+        SlowStreamGuard(Arc::clone(self))
     }
 
     pub(in crate::node) fn stats(&self) -> StreamStats {
@@ -201,7 +202,7 @@ impl StreamRegistry {
         }
     }
 
-    /// As [`Self::after`], without looking at the streams of other users.
+    /// The next page of one user's open streams, with ids above `after`.
     pub(in crate::node) fn of_user(&self, user: &UserId, after: u64) -> Vec<(u64, Arc<TrackedStream>)> {
         let hash = lookup_hash(user);
         let entries = self.lock();
@@ -223,7 +224,7 @@ impl StreamRegistry {
 }
 
 impl TrackedStream {
-    /// Counts `bytes` of events, up to `position`.
+    /// Records that the stream has sent `bytes` more bytes, and has reached `position`.
     pub(super) fn count_sent(&self, bytes: usize, position: Position) {
         self.position.store(position.get(), Ordering::Release);
         // A stream has one writer at a time, so no atomic addition is needed.
@@ -232,7 +233,7 @@ impl TrackedStream {
 
     /// The position after which the stream started, if it is known yet.
     pub(super) fn start(&self) -> Option<Position> {
-        let after = self.after.load(Ordering::Acquire);
+        let after = self.started_after.load(Ordering::Acquire);
         if after == NOT_STARTED { None } else { Some(Position::new(after)) }
     }
 
@@ -247,19 +248,26 @@ impl TrackedStream {
             opened: self.since,
             reads: self.metadata.selection.as_ref().into(),
             after,
-            written: if self.pending_since().is_some() { read(&self.pending_after).min(writing) } else { writing },
+            written: if self.write_pending_since().is_some() {
+                read(&self.position_before_write).min(writing)
+            } else {
+                writing
+            },
             writing,
-            holes_until: read(&self.holes_until),
-            skips: self.skips.load(Ordering::Relaxed),
+            holes_until: read(&self.omits_evicted_until),
+            skips: self.may_omit_retained.load(Ordering::Relaxed),
         }
     }
 
     pub(in crate::node) fn is_stalled(&self) -> bool {
-        self.pending_since().is_some_and(|since| since.elapsed() >= SLOW_AFTER)
+        self.write_pending_since().is_some_and(|since| since.elapsed() >= SLOW_AFTER_BLOCKED_FOR)
     }
 
-    fn pending_since(&self) -> Option<Instant> {
-        self.pending_since_ms.load(Ordering::Relaxed).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms))
+    fn write_pending_since(&self) -> Option<Instant> {
+        self.write_pending_since_ms
+            .load(Ordering::Relaxed)
+            .checked_sub(1)
+            .map(|ms| self.opened + Duration::from_millis(ms))
     }
 
     fn user_key(&self, id: u64) -> Option<(u64, u64)> {
@@ -269,7 +277,7 @@ impl TrackedStream {
     pub(in crate::node) fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let phase = StreamPhase::from_code(self.phase.load(Ordering::Relaxed));
-        let sent_at = self.pending_since();
+        let sent_at = self.write_pending_since();
         let is_up_to_date = phase == StreamPhase::Waiting || phase == StreamPhase::Live && sent_at.is_none();
         StreamView {
             id,
@@ -290,7 +298,7 @@ impl StreamPhase {
     }
 }
 
-/// A stream's handle to its own record.
+/// A stream's handle for updating its statistics in the registry. Dropping it unregisters the stream.
 #[derive(Debug)]
 pub(super) struct Registration {
     registry: Arc<StreamRegistry>,
@@ -302,32 +310,33 @@ impl Registration {
     /// Records that the stream sends the messages after this position.
     pub(super) fn record_start(&self, after: Position) {
         self.record.position.store(after.get(), Ordering::Relaxed);
-        self.record.after.store(after.get(), Ordering::Release);
+        self.record.started_after.store(after.get(), Ordering::Release);
     }
 
-    /// Records that messages up to this position are left out if they are no longer kept.
-    pub(super) fn record_holes(&self, until: Position) {
-        self.record.holes_until.fetch_max(until.get(), Ordering::Relaxed);
+    /// Records for diagnostics that, up to this position, the stream omits messages that their topics no longer retain.
+    pub(super) fn record_evicted_messages_omitted(&self, until: Position) {
+        self.record.omits_evicted_until.fetch_max(until.get(), Ordering::Relaxed);
     }
 
-    /// Records that any message up to this position may be left out.
-    pub(super) fn record_skips(&self, until: Position) {
-        self.record.skips.store(true, Ordering::Relaxed);
-        self.record_holes(until);
+    /// Records for diagnostics that, up to this position, the stream may omit even messages that are still retained.
+    pub(super) fn record_retained_messages_omitted(&self, until: Position) {
+        self.record.may_omit_retained.store(true, Ordering::Relaxed);
+        self.record_evicted_messages_omitted(until);
     }
 
     /// Records that the last write has completed, and that the stream is polled for more.
-    pub(super) fn record_polled(&self, phase: StreamPhase) {
+    pub(super) fn record_write_completed(&self, phase: StreamPhase) {
         self.record.phase.store(phase as u8, Ordering::Relaxed);
-        self.record.pending_since_ms.store(0, Ordering::Relaxed);
+        self.record.write_pending_since_ms.store(0, Ordering::Relaxed);
     }
 
     /// Records that `bytes` of events, up to `position`, were handed to the connection.
     pub(super) fn record_sent(&self, bytes: usize, position: Position, now: Instant) {
-        let TrackedStream { opened, pending_since_ms, pending_after, position: before, .. } = &*self.record;
+        let TrackedStream { opened, write_pending_since_ms, position_before_write, position: before, .. } =
+            &*self.record;
         let ms = u64::try_from(now.duration_since(*opened).as_millis()).unwrap_or(u64::MAX);
-        pending_after.store(before.load(Ordering::Relaxed), Ordering::Relaxed);
-        pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
+        position_before_write.store(before.load(Ordering::Relaxed), Ordering::Relaxed);
+        write_pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
         self.record.count_sent(bytes, position);
     }
 }
@@ -343,9 +352,9 @@ impl Drop for Registration {
 }
 
 #[derive(Debug)]
-pub(super) struct SlowGuard(Arc<StreamRegistry>);
+pub(super) struct SlowStreamGuard(Arc<StreamRegistry>);
 
-impl Drop for SlowGuard {
+impl Drop for SlowStreamGuard {
     fn drop(&mut self) {
         self.0.slow.fetch_sub(1, Ordering::Relaxed);
     }
@@ -381,7 +390,7 @@ mod tests {
         stream.record_sent(5, Position::new(4), Instant::now());
         advance(ALMOST_SLOW).await;
         assert_eq!(view(&registry), (false, 6));
-        advance(SLOW_AFTER - ALMOST_SLOW).await;
+        advance(SLOW_AFTER_BLOCKED_FOR - ALMOST_SLOW).await;
         assert_eq!(view(&registry), (true, 6));
         for (phase, expected) in [
             (StreamPhase::CatchingUp, (true, 6)),
@@ -389,7 +398,7 @@ mod tests {
             (StreamPhase::Live, (false, 0)),
             (StreamPhase::Waiting, (false, 0)),
         ] {
-            stream.record_polled(phase);
+            stream.record_write_completed(phase);
             assert_eq!(view(&registry), expected, "{phase:?}");
         }
     }

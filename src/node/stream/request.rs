@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{KnownVersions, MissingCheck, PollRequest, StreamAuth};
+use super::{KnownVersions, PollRequest, StreamAuth, UnverifiedSession};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
@@ -23,7 +23,8 @@ pub(crate) struct StreamRequest {
     pub(crate) presence_user: Option<PresenceUser>,
     /// The topics and users whose presence the stream reports.
     pub(crate) presence_targets: PresenceTargets,
-    /// The presence that the client already has. A poll's token takes precedence.
+    /// The versions of the member lists that the client already has, so that it only needs the changes. The version in
+    /// a poll's token takes precedence.
     pub(crate) known_versions: KnownVersions,
     /// The recheck interval that a proxy requests. It applies if `--presence-recheck` is longer or unset.
     pub(crate) recheck_interval: Option<Duration>,
@@ -66,10 +67,10 @@ pub(crate) struct Subscriber {
     /// What the user's token allows them to read. `None` for a ticket, which doesn't show that.
     pub(crate) allowed: Option<Allowed>,
     pub(crate) address: Option<SocketAddr>,
-    /// The client that is charged for the stream's searches.
+    /// The client whose CPU budget is charged for searching the stream's history.
     pub(crate) payer: Payer,
-    /// Set for a guest who may be signed in.
-    pub(crate) missing_check: Option<MissingCheck>,
+    /// Why the subscriber's session cookies weren't verified, if they are served anonymously for that reason.
+    pub(crate) unverified_session: Option<UnverifiedSession>,
 }
 
 /// Where a stream starts.

@@ -16,22 +16,24 @@ use crate::state::{EncodedList, Roster};
 /// A list is written in chunks of at most this size, because TLS keeps an encrypted copy of a write until the client has room for it.
 const CHUNK_BYTES: usize = 8 * 1024;
 
-/// The average size of a section. A change to one member affects only the chunks of their section.
+/// The average size of the sections into which an encoded member list is split. A change to one member affects only one
+/// section, so versions of the list share the others.
 const SECTION_BYTES: u64 = 16 * 1024;
 
-/// The part of a list's `data:` line that one stream has yet to send.
+/// A topic's encoded member list, whose memory all streams share, and how much of it one stream has sent.
 #[derive(Debug)]
-pub(super) struct SharedList {
-    /// Marks the chunks as belonging together, so that compressed streams share them too.
+pub(super) struct SharedMemberList {
+    /// The topic with which each chunk is tagged, so that gzip streams can also share the compressed chunks.
     topic: TopicName,
     chunks: EncodedList,
-    sent: usize,
+    chunks_sent: usize,
 }
 
-impl SharedList {
-    /// The current members of a topic. `None` unless the topic is a large room.
+impl SharedMemberList {
+    /// The encoded list of a topic's current members. `None` unless the topic has enough members for its list to be
+    /// cached.
     pub(super) fn of(node: &Node, topic: &TopicName) -> Option<Self> {
-        let (chunks, earlier, roster) = node.inner.consensus.replica().read(|machine| {
+        let (chunks, previous_list, roster) = node.inner.consensus.replica().read(|machine| {
             let chunks = machine.encoded_list(topic)?;
             let roster = if chunks.get().is_none() { Some(machine.roster(topic, None, usize::MAX)?) } else { None };
             Some((chunks, machine.last_encoded_list(topic), roster))
@@ -39,9 +41,9 @@ impl SharedList {
 
         // Encoding takes milliseconds, so it must not hold the lock of the state.
         if let Some(roster) = roster {
-            chunks.get_or_init(|| encode(topic, &roster, &earlier));
+            chunks.get_or_init(|| encode(topic, &roster, &previous_list));
         }
-        Some(Self { topic: TopicName::presence(topic), chunks, sent: 0 })
+        Some(Self { topic: TopicName::presence(topic), chunks, chunks_sent: 0 })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -50,30 +52,35 @@ impl SharedList {
 
     pub(super) fn next_chunk(&mut self) -> Option<Chunk> {
         let chunk = Chunk::from_http_chunk(self.peek()?.clone());
-        self.sent += 1;
+        self.chunks_sent += 1;
         Some(chunk.with_topic(Some(self.topic.clone())))
     }
 
     fn peek(&self) -> Option<&Bytes> {
-        self.chunks.get()?.get(self.sent)
+        self.chunks.get()?.get(self.chunks_sent)
     }
 }
 
-fn encode(topic: &TopicName, roster: &Roster, earlier: &EncodedList) -> Box<[Bytes]> {
+fn encode(topic: &TopicName, roster: &Roster, previous_list: &EncodedList) -> Box<[Bytes]> {
     let mut data = String::new();
     frame::event_data(&Control::roster(topic, roster), &mut data);
 
-    let earlier: HashSet<&Bytes> = earlier.get().into_iter().flatten().collect();
+    let previous_list: HashSet<&Bytes> = previous_list.get().into_iter().flatten().collect();
     let share = |chunk: &[u8]| {
         let chunk = Chunk::from(chunk);
         let bytes = chunk.http_chunk_bytes();
-        earlier.get(bytes).copied().unwrap_or(bytes).clone()
+        previous_list.get(bytes).copied().unwrap_or(bytes).clone()
     };
-    sections(&data).into_iter().flat_map(|section| section.as_bytes().chunks(CHUNK_BYTES)).map(share).collect()
+    split_into_sections(&data)
+        .into_iter()
+        .flat_map(|section| section.as_bytes().chunks(CHUNK_BYTES))
+        .map(share)
+        .collect()
 }
 
-/// Cuts a list after some of its members, which their hashes select. A cut within a member's data is harmless.
-fn sections(list: &str) -> Vec<&str> {
+/// Splits a JSON member list at boundaries that the members' hashes select, so that a join or a leave doesn't shift the
+/// other boundaries. A split within a member's data is harmless.
+fn split_into_sections(list: &str) -> Vec<&str> {
     let mut sections = Vec::new();
     let mut start = 0;
     let mut end = 0;

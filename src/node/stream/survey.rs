@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::auth::revocation;
-use super::window::{BASE_TOPICS, Share, Window};
+use super::auth::wait_for_revocation;
+use super::window::{MemoryReservation, ReplayTopicWindow, UNRESERVED_TOPICS_MAX};
 use super::{Phase, Start, Stream};
 use crate::broker::frame::GapReason;
 use crate::domain::{Cursor, Position};
@@ -14,29 +14,31 @@ use crate::node::Payer;
 use crate::state::{Found, Survey, Wanted};
 
 #[derive(Debug)]
-pub(super) struct Surveying {
+pub(super) struct UnreadTopicSearch {
     survey: Survey,
     upto: Position,
     gap_reason: GapReason,
-    /// The client's cursor, if it belongs to another history.
-    foreign_cursor: Option<Cursor>,
-    /// The pending request for a share of the window budget, which a large window needs.
-    pending_share: Option<oneshot::Receiver<Share>>,
-    share: Option<Share>,
+    /// The client's cursor if it is from another epoch, which is reported as a gap.
+    other_epoch_cursor: Option<Cursor>,
+    /// The pending request for a share of the node's memory budget, which a stream needs to replay very many topics at
+    /// once.
+    pending_reservation: Option<oneshot::Receiver<MemoryReservation>>,
+    reservation: Option<MemoryReservation>,
 }
 
 impl Stream {
     /// Enters the stream's first phase. `from` is the position at which its subscription to the broker begins.
     pub(super) fn start(&mut self, start: Start, tail: Option<u64>, from: Position) {
-        let (wanted, foreign_cursor) = match (start, tail) {
+        let (wanted, other_epoch_cursor) = match (start, tail) {
             (Start::Now, None) => {
                 self.registration.record_start(from);
                 return self.go_live();
             }
             (Start::Now, Some(count)) => {
-                // The tail of one topic may begin before that of another.
+                // The stream sends only the last `count` messages of each topic. With several topics, it may thus skip
+                // messages that are newer than the first one that it sends.
                 if self.selection.topics.len() > 1 || !self.selection.patterns.is_empty() {
-                    self.registration.record_skips(from);
+                    self.registration.record_retained_messages_omitted(from);
                 }
                 (Wanted::Tail(count), None)
             }
@@ -53,73 +55,91 @@ impl Stream {
             }
         };
 
-        self.begin_survey(Surveying { foreign_cursor, ..self.surveying(wanted, from, GapReason::Retention) });
+        self.begin_topic_search(UnreadTopicSearch {
+            other_epoch_cursor,
+            ..self.new_topic_search(wanted, from, GapReason::Retention)
+        });
     }
 
     /// Subscribes to the broker again, and reads the messages before the new subscription from history.
     pub(super) fn catch_up(&mut self, gap_reason: GapReason) {
         let upto = self.subscription.resubscribe();
-        self.begin_survey(self.surveying(Wanted::After(self.position), upto, gap_reason));
+        self.begin_topic_search(self.new_topic_search(Wanted::After(self.position), upto, gap_reason));
     }
 
-    /// Finishes a window. Surveys the messages that the window left out, or goes live if there are none.
-    pub(super) fn leave_window(&mut self, upto: Position, gap_reason: GapReason) {
+    /// Continues after the topics in memory have been replayed: searches for the remaining topics with unread messages,
+    /// or switches to live delivery if there are none.
+    pub(super) fn search_more_topics_or_go_live(&mut self, upto: Position, gap_reason: GapReason) {
         let replay = self.replay();
         let surveyed = replay.surveyed;
-        let work = std::mem::take(&mut replay.work);
-        let Some((after, topics)) = std::mem::take(&mut replay.window).into_next() else {
+        let search_cost = std::mem::take(&mut replay.search_cost);
+        let Some((after, topics)) = std::mem::take(&mut replay.window).into_next_start_and_size() else {
             self.position = self.position.max(upto);
             return self.go_live();
         };
 
         self.position = after;
-        let pending_share =
-            if topics > BASE_TOPICS { Some(self.node.request_share(self.payer, topics, work)) } else { None };
-        self.begin_survey(Surveying {
-            pending_share,
-            ..self.surveying(Wanted::Rest(after, surveyed), upto, gap_reason)
+        let pending_reservation = if topics > UNRESERVED_TOPICS_MAX {
+            Some(self.node.request_replay_memory(self.payer, topics, search_cost))
+        } else {
+            None
+        };
+        self.begin_topic_search(UnreadTopicSearch {
+            pending_reservation,
+            ..self.new_topic_search(Wanted::Rest(after, surveyed), upto, gap_reason)
         });
     }
 
-    fn surveying(&self, wanted: Wanted, upto: Position, gap_reason: GapReason) -> Surveying {
+    fn new_topic_search(&self, wanted: Wanted, upto: Position, gap_reason: GapReason) -> UnreadTopicSearch {
         let survey = Survey::new(Arc::clone(&self.selection), wanted, upto);
-        Surveying { survey, upto, gap_reason, foreign_cursor: None, pending_share: None, share: None }
+        UnreadTopicSearch {
+            survey,
+            upto,
+            gap_reason,
+            other_epoch_cursor: None,
+            pending_reservation: None,
+            reservation: None,
+        }
     }
 
-    fn begin_survey(&mut self, surveying: Surveying) {
-        self.phase = Phase::Survey(Box::new(surveying));
+    fn begin_topic_search(&mut self, search: UnreadTopicSearch) {
+        self.phase = Phase::Survey(Box::new(search));
     }
 
-    /// Takes one step of the survey.
-    pub(super) async fn survey(&mut self) {
+    /// Does a bounded amount of the search for topics with unread messages. Enters the history phase when the search is
+    /// complete.
+    pub(super) async fn continue_topic_search(&mut self) {
         if self.announce_deletions() {
             return;
         }
 
-        // Keep enough gaps to fill an event even after those that were already reported are removed.
-        let gaps_max = usize::from(self.gap_topics_max) + self.replay().announced.len();
-        let Phase::Survey(surveying) = &mut self.phase else { return };
-        if let Some(pending_share) = &mut surveying.pending_share {
+        // A `repl.gap` event names up to `gap_topics_max` topics. Collect more than that, since gaps that were already
+        // reported are filtered out later.
+        let gaps_max = usize::from(self.gap_topics_max) + self.replay().reported_gaps.len();
+        let Phase::Survey(search) = &mut self.phase else { return };
+        if let Some(pending_reservation) = &mut search.pending_reservation {
             tokio::select! {
-                share = pending_share => {
-                    surveying.pending_share = None;
-                    surveying.share = share.ok();
+                reservation = pending_reservation => {
+                    search.pending_reservation = None;
+                    search.reservation = reservation.ok();
                 }
                 () = self.timer.as_mut() => self.keep_alive(),
-                () = self.migration.begun(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
-                () = revocation(self.auth.as_deref()) => {}
+                () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+                () = wait_for_revocation(self.auth.as_deref()) => {}
             }
             return;
         }
 
-        let Surveying { upto, gap_reason, foreign_cursor, .. } = **surveying;
-        let topics_max = surveying.share.as_ref().map_or(BASE_TOPICS, |share| share.topics);
-        match self.node.inner.consensus.replica().read(|machine| surveying.survey.step(machine)) {
-            ControlFlow::Continue(work) => {
-                // A survey with a share was paid for in advance.
-                let payer = if surveying.share.is_some() { Payer::default() } else { self.payer };
-                let found = &mut surveying.survey.found;
-                // Truncating takes time proportional to the window's size, so it waits until the excess is a quarter.
+        let UnreadTopicSearch { upto, gap_reason, other_epoch_cursor, .. } = **search;
+        let topics_max = search.reservation.as_ref().map_or(UNRESERVED_TOPICS_MAX, |reservation| reservation.topics);
+        match self.node.inner.consensus.replica().read(|machine| search.survey.step(machine)) {
+            ControlFlow::Continue(search_cost) => {
+                // If the stream has reserved memory for this search, its client was charged for the CPU time then, and
+                // isn't charged again.
+                let payer = if search.reservation.is_some() { Payer::default() } else { self.payer };
+                let found = &mut search.survey.found;
+                // Trimming the found topics to `topics_max` takes linear time, so it is done only once there are 25%
+                // too many.
                 if found.unread.next.len() > topics_max + topics_max / 4 {
                     found.unread.keep_first(topics_max);
                 }
@@ -127,18 +147,20 @@ impl Stream {
                 let after = found.after;
                 let deleted = found.keep_gaps(gaps_max);
                 if !deleted.is_empty() {
-                    // Only a survey that knows where the stream starts finds gaps.
+                    // Deletion events need a cursor. `after` is valid here, since deletions are found only once the
+                    // start position is known.
                     self.start_after(after, upto);
                     self.replay().deleted = deleted;
                 }
 
-                self.replay().work += work;
-                self.node.pace(payer, work).await;
+                self.replay().search_cost += search_cost;
+                self.node.charge_cpu_time(payer, search_cost).await;
                 self.keep_alive();
             }
             ControlFlow::Break(mut found) => {
                 found.unread.keep_first(topics_max);
-                let window = Window::new(&self.node, std::mem::take(&mut found.unread), surveying.share.take());
+                let window =
+                    ReplayTopicWindow::new(&self.node, std::mem::take(&mut found.unread), search.reservation.take());
                 let replay = self.replay();
                 replay.window = window;
                 replay.surveyed = found.surveyed;
@@ -146,7 +168,7 @@ impl Stream {
 
                 self.phase = Phase::History { upto, gap_reason };
                 self.start_after(found.after, upto);
-                self.announce_found(found, upto, gap_reason, foreign_cursor);
+                self.announce_found_gaps(found, upto, gap_reason, other_epoch_cursor);
             }
         }
     }
@@ -154,18 +176,24 @@ impl Stream {
     fn start_after(&mut self, after: Position, upto: Position) {
         self.position = after;
         if self.registration.record.start().is_none() {
-            self.registration.record_holes(upto);
+            self.registration.record_evicted_messages_omitted(upto);
             self.registration.record_start(after);
         }
     }
 
-    fn announce_found(&mut self, found: Found, upto: Position, gap_reason: GapReason, foreign_cursor: Option<Cursor>) {
+    fn announce_found_gaps(
+        &mut self,
+        found: Found,
+        upto: Position,
+        gap_reason: GapReason,
+        other_epoch_cursor: Option<Cursor>,
+    ) {
         let Found { first, gaps, has_unnamed_gap, truncated, .. } = found;
         let gaps = gaps.into_vec();
         let truncated = truncated.into_vec();
         let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());
 
-        if let Some(cursor) = foreign_cursor {
+        if let Some(cursor) = other_epoch_cursor {
             self.announce_gap(cursor, GapReason::Epoch, &[], next);
         } else if self.is_revoked() {
             // A revoked stream reports no gaps. Rewind its cursor, so that the client learns of them when it resumes.

@@ -9,34 +9,35 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::Stream;
-use super::shared_list::SharedList;
+use super::shared_list::SharedMemberList;
 use crate::broker::frame::{self, Control};
 use crate::domain::{Timestamp, TopicName};
 use crate::node::PresenceTargets;
 use crate::state::{Event, Machine, Roster};
 
-/// Each stream has its own copy of the changes, so they are limited to the size of a page of history. Lists are shared.
+/// The most bytes of missed presence changes that a stream sends. Beyond that, it sends whole member lists, whose
+/// memory streams can share.
 const CHANGES_BYTES_MAX: usize = 64 * 1024;
 
 /// The presence that a stream watches.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct PresenceWatch {
     pub(super) targets: PresenceTargets,
     pub(super) known: KnownVersions,
 }
 
-/// The presence that a client already has.
+/// The versions of presence that a client already has, so that it can be sent only the later changes.
 #[derive(Clone, Debug)]
 pub(crate) enum KnownVersions {
     Nothing,
-    /// The version of each member list that the client has kept.
+    /// The client has these versions of the topics' member lists from an earlier stream.
     Lists(BTreeMap<TopicName, u64>),
     /// The client has everything that it watches up to this version.
     All(u64),
 }
 
 /// The changes and snapshots that bring a client up to `version`.
-struct Update {
+struct PresenceCatchUp {
     version: u64,
     changes: Vec<Event>,
     /// The topics and users for which the client needs a snapshot instead of changes.
@@ -44,7 +45,8 @@ struct Update {
 }
 
 impl KnownVersions {
-    /// The version of a topic's member list or, without a topic, of the users' status.
+    /// The version that the client has of a topic's member list or, if `topic` is `None`, of the watched users' online
+    /// status.
     pub(super) fn of(&self, topic: Option<&TopicName>) -> Option<u64> {
         match self {
             Self::Nothing => None,
@@ -54,10 +56,10 @@ impl KnownVersions {
     }
 }
 
-impl Watch {
-    /// Computes what the client is missing. `now` is the current cluster time, which is needed because the state's own
-    /// time stands still while nothing is written.
-    fn update(&self, machine: &Machine, now: Timestamp) -> Update {
+impl PresenceWatch {
+    /// Computes the presence changes and member lists that the client lacks. `now` is the current cluster time, which
+    /// determines whether a change is too old to be revealed.
+    fn catch_up_for_client(&self, machine: &Machine, now: Timestamp) -> PresenceCatchUp {
         let usable = |topic: Option<&TopicName>| {
             self.known.of(topic).filter(|known| machine.remembers_presence_since(topic, *known))
         };
@@ -72,8 +74,10 @@ impl Watch {
         for (time, event) in machine.presence_events_since(oldest) {
             let is_private = || machine.is_private(event, now.since(*time));
             let is_sent = match event {
-                Event::Presence { topic, version, .. } => admit_change(&mut of_topics, topic, *version, is_private),
-                Event::Status { user, version, .. } => admit_change(&mut of_users, user, *version, is_private),
+                Event::Presence { topic, version, .. } => {
+                    should_send_change(&mut of_topics, topic, *version, is_private)
+                }
+                Event::Status { user, version, .. } => should_send_change(&mut of_users, user, *version, is_private),
                 Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => false,
             };
             if is_sent {
@@ -85,44 +89,46 @@ impl Watch {
             topics: topics.iter().filter(|topic| !of_topics.contains_key(topic)).cloned().collect(),
             users: users.iter().filter(|user| !of_users.contains_key(user)).cloned().collect(),
         };
-        Update { version, changes, snapshots }
+        PresenceCatchUp { version, changes, snapshots }
     }
 }
 
 impl Stream {
-    /// Brings the client up to date. The broker may repeat some changes afterwards, which clients skip by their versions.
+    /// Sends the presence changes or member lists that the client lacks. The broker may repeat some changes afterwards,
+    /// which clients recognize by their versions.
     pub(super) fn announce_presence(&mut self) {
         let Some(mut watch) = self.watch.take() else { return };
         let now = self.node.leader_time();
-        let update = self.node.inner.consensus.replica().read(|machine| watch.update(machine, now));
+        let update = self.node.inner.consensus.replica().read(|machine| watch.catch_up_for_client(machine, now));
         match self.encode_changes(&update.changes) {
             Some(changes) => {
                 if !changes.is_empty() {
                     self.push_messages(changes.as_bytes().into());
                 }
-                self.announce_snapshots(&update.snapshots);
+                self.send_presence_snapshots(&update.snapshots);
             }
-            None => self.announce_snapshots(&watch.targets),
+            None => self.send_presence_snapshots(&watch.targets),
         }
 
-        // Other streams get their changes from the broker, and don't keep track of the versions.
+        // Only a poll tracks the client's presence version. Other streams get further changes straight from the broker,
+        // so a saved version would become stale.
         watch.known = if self.is_poll() { KnownVersions::All(update.version) } else { KnownVersions::Nothing };
         self.watch = Some(watch);
     }
 
     /// Encodes the changes as events. Returns `None` if they exceed [`CHANGES_BYTES_MAX`].
     fn encode_changes(&self, changes: &[Event]) -> Option<String> {
-        changes.iter().filter_map(control_of).try_fold(String::new(), |mut encoded, control| {
+        changes.iter().filter_map(to_control_event).try_fold(String::new(), |mut encoded, control| {
             frame::control(&control, self.cursor(), &mut encoded);
             (encoded.len() <= CHANGES_BYTES_MAX).then_some(encoded)
         })
     }
 
-    fn announce_snapshots(&mut self, targets: &PresenceTargets) {
+    fn send_presence_snapshots(&mut self, targets: &PresenceTargets) {
         for topic in &targets.topics {
-            match SharedList::of(&self.node, topic) {
-                Some(list) => self.announce_shared_list(list),
-                None => self.announce_short_list(topic),
+            match SharedMemberList::of(&self.node, topic) {
+                Some(list) => self.send_shared_member_list(list),
+                None => self.send_short_member_list(topic),
             }
         }
         for user in &targets.users {
@@ -131,20 +137,20 @@ impl Stream {
         }
     }
 
-    fn announce_shared_list(&mut self, list: SharedList) {
+    fn send_shared_member_list(&mut self, list: SharedMemberList) {
         if let Some(poll) = self.poll_mut() {
             poll.end_soon();
         }
         if !self.ending.has_ended() {
             let mut head = String::new();
             frame::event_head("repl.presence", self.cursor(), &mut head);
-            self.pending.push_list(head.as_bytes().into(), list);
+            self.pending.push_member_list(head.as_bytes().into(), list);
         }
     }
 
-    fn announce_short_list(&mut self, topic: &TopicName) {
+    fn send_short_member_list(&mut self, topic: &TopicName) {
         let read = |machine: &Machine| (machine.roster(topic, None, usize::MAX), machine.presence_version());
-        // An empty list needs the current version too, or a client would keep the members that it has.
+        // Even an empty member list needs the current version, or the client would ignore it as outdated.
         let (roster, version) = self.node.inner.consensus.replica().read(read);
         if roster.is_none() && self.node.is_presence_off(topic) {
             let mut event = String::new();
@@ -157,9 +163,9 @@ impl Stream {
     }
 }
 
-/// Returns whether a client gets a change of a topic or a user. If it has missed a private change, its known version is
-/// discarded, so that it gets a snapshot in place of this change and all later ones.
-fn admit_change<T: Ord>(
+/// Returns whether to send a presence change of `target`, a topic or a user. If the client has missed a change that may
+/// no longer be revealed, `target` is removed from `known`, so that the client gets its current state instead.
+fn should_send_change<T: Ord>(
     known: &mut BTreeMap<&T, u64>,
     target: &T,
     version: u64,
@@ -173,7 +179,7 @@ fn admit_change<T: Ord>(
     is_missed
 }
 
-fn control_of(event: &Event) -> Option<Control<'_>> {
+fn to_control_event(event: &Event) -> Option<Control<'_>> {
     match event {
         Event::Presence { topic, version, change, .. } => Some(Control::presence(topic, *version, change)),
         Event::Status { user, version, since, .. } => Some(Control::status(user, *version, *since)),
@@ -224,8 +230,9 @@ mod tests {
             (with_bob, 900_000, (0, 0, 0)),
         ] {
             let targets = PresenceTargets { topics: [room()].into(), users: ["ada", "bob"].map(user).into() };
-            let watch = Watch { targets, known: KnownVersions::All(known) };
-            let Update { changes, snapshots, .. } = watch.update(&machine, Timestamp::from_millis(millis));
+            let watch = PresenceWatch { targets, known: KnownVersions::All(known) };
+            let PresenceCatchUp { changes, snapshots, .. } =
+                watch.catch_up_for_client(&machine, Timestamp::from_millis(millis));
             assert_eq!((changes.len(), snapshots.topics.len(), snapshots.users.len()), expected, "{known} at {millis}");
         }
     }

@@ -3,7 +3,7 @@
 //! To send history in order, a stream needs the next message of each topic. Its *window* holds only the topics whose
 //! messages come first. After sending those messages, the stream surveys the topics again. A survey takes as long for a
 //! small window as for a large one, so windows grow with what the client has read: the third window can hold a million
-//! topics. For more than [`BASE_TOPICS`] topics, a stream must queue for a share of the budget.
+//! topics. For more than [`UNRESERVED_TOPICS_MAX`] topics, a stream must queue for a share of the budget.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -17,98 +17,101 @@ use crate::domain::Position;
 use crate::node::{Node, Payer};
 use crate::state::{MessageRef, Search, Unread};
 
-/// How many topics a window may hold without a share of the budget. They take 64 KiB, like a page of history.
-pub(super) const BASE_TOPICS: usize = 4 * 1024;
+/// How many topics a replaying stream may hold in memory without reserving any of the node's budget. They take 64 KiB,
+/// like a page of history.
+pub(super) const UNRESERVED_TOPICS_MAX: usize = 4 * 1024;
 
-/// How many topics the large windows of one user may hold together. They take 16 MiB.
-const USER_TOPICS: usize = 1024 * 1024;
+/// How many topics one user's replaying streams may reserve memory for in total. They take 16 MiB.
+const RESERVED_TOPICS_PER_USER_MAX: usize = 1024 * 1024;
 
-/// How many topics all large windows of a node may hold together. They take 64 MiB.
-const NODE_TOPICS: usize = 4 * USER_TOPICS;
+/// How many topics all replaying streams of a node may reserve memory for in total. They take 64 MiB.
+const RESERVED_TOPICS_PER_NODE_MAX: usize = 4 * RESERVED_TOPICS_PER_USER_MAX;
 
-/// A window may hold this many topics for each message that was read from the previous window.
-const GROWTH_FACTOR: usize = 16;
+/// For each message that a stream has read from one window (the topics that it holds in memory), its next window may
+/// hold this many topics. Only clients that really read get much memory.
+const WINDOW_GROWTH_FACTOR: usize = 16;
 
-/// How long a stream keeps its share while others wait. That is several times as long as a survey of a million topics.
-const TIME_SLICE: Duration = Duration::from_secs(5);
+/// How long a replaying stream may keep its reserved memory while other streams wait for some. That is several times as
+/// long as a search of a million topics.
+const RESERVATION_TIME_SLICE: Duration = Duration::from_secs(5);
 
-/// How often a window whose time slice is over checks whether other streams are waiting.
+/// How often to check whether other streams are waiting for memory that a stream has held beyond its time slice.
 const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The topics whose messages a stream sends next. A separate task shrinks the window after its time slice, since the
-/// stream may be stuck in a write.
+/// The topics whose stored messages a stream sends next. The mutex lets another task reclaim their memory, since the
+/// stream itself may be stuck in a write.
 #[derive(Debug, Default)]
-pub(super) struct Window(Arc<Mutex<Contents>>);
+pub(super) struct ReplayTopicWindow(Arc<Mutex<WindowContents>>);
 
 #[derive(Debug, Default)]
-struct Contents {
+struct WindowContents {
     unread: Unread,
-    share: Option<Share>,
-    /// How many messages were taken from the window.
-    located: usize,
+    reservation: Option<MemoryReservation>,
+    /// How many messages were taken from these topics. It determines how many topics the stream may hold next.
+    messages_taken: usize,
 }
 
-/// A share of the budget, which permits a window to hold `topics` topics.
+/// A reservation from the node's memory budget, which lets a replaying stream hold `topics` topics in memory.
 #[derive(Debug)]
-pub(super) struct Share {
+pub(super) struct MemoryReservation {
     pub(super) topics: usize,
-    permits: Vec<(Arc<Pool>, OwnedSemaphorePermit)>,
+    permits: Vec<(Arc<TopicPermitPool>, OwnedSemaphorePermit)>,
 }
 
 #[derive(Debug)]
-pub(in crate::node) struct WindowBudget {
-    node: Arc<Pool>,
-    users: Mutex<HashMap<u64, Weak<Pool>>>,
+pub(in crate::node) struct ReplayMemoryBudget {
+    node: Arc<TopicPermitPool>,
+    users: Mutex<HashMap<u64, Weak<TopicPermitPool>>>,
 }
 
 #[derive(Debug)]
-struct Pool {
+struct TopicPermitPool {
     topics: Arc<Semaphore>,
     /// Each waiting stream holds a clone, so the reference count shows whether any stream is waiting.
-    waiting: Arc<()>,
+    waiter_refcount: Arc<()>,
 }
 
-impl Window {
-    pub(super) fn new(node: &Node, unread: Unread, share: Option<Share>) -> Self {
-        let has_share = share.is_some();
-        let contents = Arc::new(Mutex::new(Contents { unread, share, located: 0 }));
-        if has_share {
+impl ReplayTopicWindow {
+    pub(super) fn new(node: &Node, unread: Unread, reservation: Option<MemoryReservation>) -> Self {
+        let has_reservation = reservation.is_some();
+        let contents = Arc::new(Mutex::new(WindowContents { unread, reservation, messages_taken: 0 }));
+        if has_reservation {
             node.inner.tasks.spawn("window timeout", release_when_contended(Arc::downgrade(&contents)));
         }
         Self(contents)
     }
 
-    /// See [`Unread::locate`].
+    /// Removes and returns the topics and positions of the next unread messages up to `up_to`, in order.
     pub(super) fn locate(&self, node: &Node, up_to: Position) -> VecDeque<MessageRef> {
         let mut contents = self.0.lock();
-        let located = node.inner.consensus.replica().read(|machine| contents.unread.locate(machine, up_to));
-        contents.located += located.len();
-        located
+        let messages_taken = node.inner.consensus.replica().read(|machine| contents.unread.locate(machine, up_to));
+        contents.messages_taken += messages_taken.len();
+        messages_taken
     }
 
-    /// See [`Unread::first`].
+    /// A lower bound for the position of the next unread message.
     pub(super) fn first(&self) -> Option<Position> {
         self.0.lock().unread.first()
     }
 
-    /// Returns the position after which the next window begins and how many topics it may hold, or `None` if this
-    /// window left out no messages.
-    pub(super) fn into_next(self) -> Option<(Position, usize)> {
+    /// Returns the position after which the stream must search for more topics to replay, and how many it may then
+    /// hold. Returns `None` if no messages remain.
+    pub(super) fn into_next_start_and_size(self) -> Option<(Position, usize)> {
         let contents = self.0.lock();
         let rest = contents.unread.left_out()?;
-        let topics = rest.topics.min(GROWTH_FACTOR * contents.located).min(USER_TOPICS);
+        let topics = rest.topics.min(WINDOW_GROWTH_FACTOR * contents.messages_taken).min(RESERVED_TOPICS_PER_USER_MAX);
         Some((rest.after, topics))
     }
 }
 
-/// Shrinks a window and releases its share once its time slice is over and other streams are waiting.
-async fn release_when_contended(window: Weak<Mutex<Contents>>) {
-    sleep(TIME_SLICE).await;
+/// Reclaims the memory that a replaying stream has reserved, once its time slice is over and other streams are waiting.
+async fn release_when_contended(window: Weak<Mutex<WindowContents>>) {
+    sleep(RESERVATION_TIME_SLICE).await;
     while let Some(window) = window.upgrade() {
         {
             let mut contents = window.lock();
-            if let Some(_share) = contents.share.take_if(|share| share.is_contended()) {
-                return contents.unread.keep_first(BASE_TOPICS);
+            if let Some(_share) = contents.reservation.take_if(|reservation| reservation.is_contended()) {
+                return contents.unread.keep_first(UNRESERVED_TOPICS_MAX);
             }
         }
         drop(window);
@@ -117,21 +120,26 @@ async fn release_when_contended(window: Weak<Mutex<Contents>>) {
 }
 
 impl Node {
-    /// Queues for a share, until the result is dropped. The client first pays for the work of its survey, so that it doesn't hold
-    /// the share while it is [paced](Self::pace).
-    pub(super) fn request_share(&self, payer: Payer, topics: usize, work: usize) -> oneshot::Receiver<Share> {
+    /// Requests memory for replaying `topics` topics. Dropping the receiver cancels the request. The client is first
+    /// charged for the coming search, so that it doesn't hold the memory while it is throttled.
+    pub(super) fn request_replay_memory(
+        &self,
+        payer: Payer,
+        topics: usize,
+        search_cost: usize,
+    ) -> oneshot::Receiver<MemoryReservation> {
         let (mut sender, receiver) = oneshot::channel();
         let node = self.clone();
-        let share = async move {
-            for _ in 0..work.div_ceil(Search::STEP_NAMES) {
-                node.pace(payer, Search::STEP_NAMES).await;
+        let reservation = async move {
+            for _ in 0..search_cost.div_ceil(Search::STEP_NAMES) {
+                node.charge_cpu_time(payer, Search::STEP_NAMES).await;
             }
-            node.inner.windows.share(payer, topics).await
+            node.inner.replay_memory_budget.reserve(payer, topics).await
         };
 
         self.inner.tasks.spawn("window request", async move {
             tokio::select! {
-                share = share => drop(sender.send(share)),
+                reservation = reservation => drop(sender.send(reservation)),
                 () = sender.closed() => {}
             }
         });
@@ -139,24 +147,24 @@ impl Node {
     }
 }
 
-impl WindowBudget {
-    /// Acquires a share from the user's pool and then from the node's, so that only a few of one user's streams are in
-    /// the node's queue.
-    async fn share(&self, payer: Payer, topics: usize) -> Share {
+impl ReplayMemoryBudget {
+    /// Reserves memory for `topics` topics from the user's budget and then from the node's. This order keeps one user's
+    /// streams from filling the node's queue.
+    async fn reserve(&self, payer: Payer, topics: usize) -> MemoryReservation {
         let count = u32::try_from(topics).expect("no more than a user's");
         let mut permits = Vec::new();
         for pool in [payer.0.map(|user| self.pool_of(user)), Some(Arc::clone(&self.node))].into_iter().flatten() {
-            let _waiting = Arc::clone(&pool.waiting);
+            let _waiting = Arc::clone(&pool.waiter_refcount);
             let permit = Arc::clone(&pool.topics).acquire_many_owned(count).await.expect("it is never closed");
             permits.push((pool, permit));
         }
-        Share { topics, permits }
+        MemoryReservation { topics, permits }
     }
 
-    fn pool_of(&self, user: u64) -> Arc<Pool> {
+    fn pool_of(&self, user: u64) -> Arc<TopicPermitPool> {
         let mut users = self.users.lock();
         users.get(&user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let pool = Pool::of(USER_TOPICS);
+            let pool = TopicPermitPool::of(RESERVED_TOPICS_PER_USER_MAX);
             users.retain(|_, other| other.strong_count() > 0);
             users.insert(user, Arc::downgrade(&pool));
             pool
@@ -164,21 +172,21 @@ impl WindowBudget {
     }
 }
 
-impl Default for WindowBudget {
+impl Default for ReplayMemoryBudget {
     fn default() -> Self {
-        Self { node: Pool::of(NODE_TOPICS), users: Mutex::default() }
+        Self { node: TopicPermitPool::of(RESERVED_TOPICS_PER_NODE_MAX), users: Mutex::default() }
     }
 }
 
-impl Pool {
+impl TopicPermitPool {
     fn of(topics: usize) -> Arc<Self> {
-        Arc::new(Self { topics: Arc::new(Semaphore::new(topics)), waiting: Arc::default() })
+        Arc::new(Self { topics: Arc::new(Semaphore::new(topics)), waiter_refcount: Arc::default() })
     }
 }
 
-impl Share {
+impl MemoryReservation {
     fn is_contended(&self) -> bool {
-        self.permits.iter().any(|(pool, _)| Arc::strong_count(&pool.waiting) > 1)
+        self.permits.iter().any(|(pool, _)| Arc::strong_count(&pool.waiter_refcount) > 1)
     }
 }
 
@@ -190,41 +198,41 @@ mod tests {
     use super::*;
     use crate::domain::TopicName;
 
-    fn whole_share(budget: &WindowBudget, user: u64) -> Option<Share> {
-        budget.share(Payer(Some(user)), USER_TOPICS).now_or_never()
+    fn whole_reservation(budget: &ReplayMemoryBudget, user: u64) -> Option<MemoryReservation> {
+        budget.reserve(Payer(Some(user)), RESERVED_TOPICS_PER_USER_MAX).now_or_never()
     }
 
     /// A window of 5,000 topics whose stream reads nothing.
-    fn stalled(share: Option<Share>) -> Window {
+    fn stalled(reservation: Option<MemoryReservation>) -> ReplayTopicWindow {
         let mut unread = Unread::default();
         (1..=5_000).for_each(|position| unread.push(Position::new(position), TopicName::hub()));
-        let contents = Arc::new(Mutex::new(Contents { unread, share, located: 0 }));
+        let contents = Arc::new(Mutex::new(WindowContents { unread, reservation, messages_taken: 0 }));
         tokio::spawn(release_when_contended(Arc::downgrade(&contents)));
-        Window(contents)
+        ReplayTopicWindow(contents)
     }
 
     #[tokio::test]
     async fn a_user_gets_a_quarter_of_the_budget() {
-        let budget = WindowBudget::default();
-        let shares = [1, 1, 2, 3, 4, 5].map(|user| whole_share(&budget, user));
+        let budget = ReplayMemoryBudget::default();
+        let shares = [1, 1, 2, 3, 4, 5].map(|user| whole_reservation(&budget, user));
         assert_eq!(shares.each_ref().map(Option::is_some), [true, false, true, true, true, false]);
         drop(shares);
-        assert!(whole_share(&budget, 6).is_some());
+        assert!(whole_reservation(&budget, 6).is_some());
         assert_eq!(budget.users.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_stream_gives_its_share_back_after_its_turn_to_one_that_waits_for_it() {
-        let (budget, begun) = (WindowBudget::default(), Instant::now());
-        let [own, other] = [1, 2].map(|user| stalled(whole_share(&budget, user)));
-        let _next = budget.share(Payer(Some(1)), 5_000).await;
-        assert_eq!(begun.elapsed(), TIME_SLICE);
-        sleep(10 * TIME_SLICE).await;
-        assert_eq!([&own, &other].map(|window| window.0.lock().unread.next.len()), [BASE_TOPICS, 5_000]);
-        assert_eq!(own.into_next().map(|(after, _)| after.get()), Some(BASE_TOPICS as u64));
+        let (budget, begun) = (ReplayMemoryBudget::default(), Instant::now());
+        let [own, other] = [1, 2].map(|user| stalled(whole_reservation(&budget, user)));
+        let _next = budget.reserve(Payer(Some(1)), 5_000).await;
+        assert_eq!(begun.elapsed(), RESERVATION_TIME_SLICE);
+        sleep(10 * RESERVATION_TIME_SLICE).await;
+        assert_eq!([&own, &other].map(|window| window.0.lock().unread.next.len()), [UNRESERVED_TOPICS_MAX, 5_000]);
+        assert_eq!(own.into_next_start_and_size().map(|(after, _)| after.get()), Some(UNRESERVED_TOPICS_MAX as u64));
 
-        let _services = [(); 2].map(|()| budget.share(Payer(None), USER_TOPICS).now_or_never());
-        budget.share(Payer(None), USER_TOPICS).await;
-        assert_eq!(other.0.lock().unread.next.len(), BASE_TOPICS);
+        let _services = [(); 2].map(|()| budget.reserve(Payer(None), RESERVED_TOPICS_PER_USER_MAX).now_or_never());
+        budget.reserve(Payer(None), RESERVED_TOPICS_PER_USER_MAX).await;
+        assert_eq!(other.0.lock().unread.next.len(), UNRESERVED_TOPICS_MAX);
     }
 }

@@ -32,7 +32,7 @@ impl Node {
         messages: Vec<(TopicName, NewMessage)>,
         deadline: Instant,
     ) -> Result<Vec<BatchItem>, WriteError> {
-        self.hold_for_policies(deadline).await?;
+        self.wait_for_declared_policies(deadline).await?;
         let replica = self.inner.consensus.replica();
         let new_topics = &self.inner.settings.new_topics;
         let mut items: Vec<_> =
@@ -145,7 +145,7 @@ impl Node {
 
         let taken = items.len();
         let messages: Vec<_> = items.iter().map(BatchItem::topic_messages).collect();
-        self.growth().record(None, &self.growth().addition(&messages));
+        self.growth().record(None, &self.growth().estimate_growth(&messages));
 
         let command = Command::Feed { after_batch, rows: rows.into_iter().zip(items).collect() };
         self.write(&command, deadline).await.map(|_| taken).map_err(FeedError::Write)

@@ -152,7 +152,7 @@ impl Node {
         topic: &TopicName,
         deadline: Instant,
     ) -> Result<Option<DefaultSettings>, WriteError> {
-        self.hold_for_policies(deadline).await?;
+        self.wait_for_declared_policies(deadline).await?;
         let replica = self.inner.consensus.replica();
         let settings = |machine: &Machine| self.inner.settings.new_topics.on_publish(machine, topic);
 

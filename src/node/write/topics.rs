@@ -28,7 +28,7 @@ impl Node {
         settings: SettingsChange,
         deadline: Instant,
     ) -> Result<Created, WriteError> {
-        self.hold_for_policies(deadline).await?;
+        self.wait_for_declared_policies(deadline).await?;
         let default = self.inner.settings.new_topics.settings(&name);
         let settings = self.omit_unsupported_defaults(settings, deadline).await?;
 
@@ -69,7 +69,9 @@ impl Node {
 
     /// Creates a missing topic if a publish would create it automatically.
     pub(crate) async fn create_as_by_publish(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
-        if self.auto_create_settings(name, deadline).await?.is_some() && !self.knows_topic(name) && !self.is_gone(name)
+        if self.auto_create_settings(name, deadline).await?.is_some()
+            && !self.knows_topic(name)
+            && !self.has_topic_ended_and_expired(name)
         {
             self.ensure_topic(name.clone(), SettingsChange::default(), deadline).await?;
         }
