@@ -13,7 +13,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::membership::{CAUGHT_UP_ENTRIES, Change, VOTERS_MAX, promotion};
+use super::membership::{CAUGHT_UP_LAG_ENTRIES_MAX, MembershipChangeOutcome, VOTERS_MAX, promotion_changes};
 use super::timing::runtime::RaftInstant;
 use super::types::{Metrics, NodeKind, RaftNode, TypeConfig};
 use super::{Consensus, Role};
@@ -49,7 +49,7 @@ pub enum AdminCommandRefused {
     UnknownNode { node: NodeId },
     #[error("node {node} is the only voter")]
     LastVoter { node: NodeId },
-    /// `voters` would be left, and fewer than a majority of them respond to the leader.
+    /// Removing the node would leave `voters` voters, of which fewer than a majority respond to the leader.
     #[error("without node {node}, only {answering} of {voters} voters would be reachable")]
     QuorumAtRisk { node: NodeId, voters: usize, answering: usize },
     #[error("the cluster already has {VOTERS_MAX} voters")]
@@ -68,7 +68,7 @@ pub enum AdminCommandRefused {
 }
 
 /// How long a command waits for a membership change to commit. The change itself continues after the timeout.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consensus {
     /// Executes a command, if this node is the leader. Draining and rebalancing are up to the node that they name.
@@ -81,16 +81,16 @@ impl Consensus {
         }
 
         match command {
-            AdminCommand::Promote { node } => self.promote(node).await,
-            AdminCommand::Remove { node, force } => self.remove(node, force).await,
-            AdminCommand::TransferLeader { to } => self.transfer(to).await,
+            AdminCommand::Promote { node } => self.promote_to_voter(node).await,
+            AdminCommand::Remove { node, force } => self.remove_member(node, force).await,
+            AdminCommand::TransferLeader { to } => self.transfer_leadership_on_request(to).await,
             AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
                 Err(AdminCommandRefused::UnknownNode { node })
             }
         }
     }
 
-    async fn promote(&self, node: NodeId) -> Result<(), AdminCommandRefused> {
+    async fn promote_to_voter(&self, node: NodeId) -> Result<(), AdminCommandRefused> {
         if self.role(node)? != Role::Learner {
             return Ok(());
         }
@@ -99,28 +99,29 @@ impl Consensus {
         }
 
         // The limit on voters is checked both before and after the wait, since the membership may change meanwhile.
-        let changes = || promotion(node, &self.members(), Some(self.inner.node)).ok_or(AdminCommandRefused::VotersFull);
+        let changes =
+            || promotion_changes(node, &self.members(), Some(self.inner.node)).ok_or(AdminCommandRefused::VotersFull);
         changes()?;
-        self.wait_for(|metrics| self.has_caught_up(metrics, node))
+        self.wait_for_condition(|metrics| self.has_caught_up(metrics, node))
             .await
             .map_err(|()| AdminCommandRefused::NotCaughtUp { node })?;
 
         let mut member = self.members().get_node(&node).cloned().ok_or(AdminCommandRefused::UnknownNode { node })?;
         member.kind = NodeKind::Voter;
         let changes = [vec![ChangeMembers::SetNodes([(node, member)].into())], changes()?].concat();
-        self.change(ChangeMembers::Batch(changes)).await?;
+        self.change_members_with_timeout(ChangeMembers::Batch(changes)).await?;
         info!(node = node.get(), "promoted to voter by an operator");
         Ok(())
     }
 
-    async fn remove(&self, node: NodeId, force: bool) -> Result<(), AdminCommandRefused> {
+    async fn remove_member(&self, node: NodeId, force: bool) -> Result<(), AdminCommandRefused> {
         let role = match self.role(node) {
             Err(_) if self.was_removed(node) => return Ok(()),
             role => role?,
         };
 
         if role == Role::Learner {
-            self.change(ChangeMembers::RemoveNodes([node].into())).await?;
+            self.change_members_with_timeout(ChangeMembers::RemoveNodes([node].into())).await?;
         } else {
             let rest: Vec<NodeId> = self.members().voter_ids().filter(|voter| *voter != node).collect();
             if rest.is_empty() {
@@ -133,26 +134,26 @@ impl Consensus {
             let answering = |metrics: &Metrics| rest.iter().filter(|voter| responded(metrics, voter)).count();
             // Only responses from now on count, because a voter may have died since its last response. Without a
             // majority of the remaining voters, the change would never complete, and would block all other writes.
-            let has_quorum = self.wait_for(|metrics| answering(metrics) >= majority(rest.len())).await;
+            let has_quorum = self.wait_for_condition(|metrics| answering(metrics) >= majority(rest.len())).await;
             if has_quorum.is_err() && !force {
                 let answering = answering(&self.inner.raft.metrics().borrow_watched());
                 return Err(AdminCommandRefused::QuorumAtRisk { node, voters: rest.len(), answering });
             }
 
             if node == self.inner.node {
-                // The next leader removes this node.
+                // A leader doesn't remove itself. It steps down, and the caller retries the command on the next leader.
                 self.find_successor().await?;
                 self.step_down().await;
                 return Err(AdminCommandRefused::NotLeader);
             }
-            self.change(ChangeMembers::RemoveVoters([node].into())).await?;
+            self.change_members_with_timeout(ChangeMembers::RemoveVoters([node].into())).await?;
         }
 
         info!(node = node.get(), "removed by an operator");
         Ok(())
     }
 
-    async fn transfer(&self, to: Option<NodeId>) -> Result<(), AdminCommandRefused> {
+    async fn transfer_leadership_on_request(&self, to: Option<NodeId>) -> Result<(), AdminCommandRefused> {
         let target = match to {
             Some(to) if to == self.inner.node => return Ok(()),
             Some(to) if self.role(to)? == Role::Learner => return Err(AdminCommandRefused::NotVoter { node: to }),
@@ -161,16 +162,17 @@ impl Consensus {
         };
 
         let not_caught_up = AdminCommandRefused::NotCaughtUp { node: target };
-        // Proposals are paused only once the target has nearly caught up.
-        if self.wait_for(|metrics| self.has_caught_up(metrics, target)).await.is_err() {
+        // The transfer pauses all writes until the target has the whole log. To keep that pause short, first wait until
+        // the target has nearly caught up.
+        if self.wait_for_condition(|metrics| self.has_caught_up(metrics, target)).await.is_err() {
             return Err(not_caught_up);
         }
 
-        let (successor, paused) = self.catch_up(to).await.ok_or(not_caught_up)?;
-        self.transfer_to(successor, "an operator has asked for it", Some(paused)).await;
+        let (successor, proposal_pause) = self.pause_until_successor_ready(to).await.ok_or(not_caught_up)?;
+        self.transfer_to(successor, "an operator has asked for it", Some(proposal_pause)).await;
         match self.leader() {
             Some((leader, _)) if leader == successor => Ok(()),
-            // Another node was elected.
+            // The chosen successor has not become the leader, so the caller must retry the transfer.
             _ => Err(AdminCommandRefused::NotLeader),
         }
     }
@@ -190,21 +192,24 @@ impl Consensus {
     fn has_caught_up(&self, metrics: &Metrics, node: NodeId) -> bool {
         let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&node)?);
         let last = metrics.last_log_index.unwrap_or(0);
-        matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
+        matched.is_some_and(|matched| matched.index + CAUGHT_UP_LAG_ENTRIES_MAX >= last)
             && self.responded_within(metrics, node, self.contact_timeout())
     }
 
     /// Waits until a condition on Raft's metrics holds, for at most [`Self::contact_timeout`].
-    async fn wait_for(&self, holds: impl Fn(&Metrics) -> bool + Send) -> Result<(), ()> {
-        let held = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
+    async fn wait_for_condition(&self, condition: impl Fn(&Metrics) -> bool + Send) -> Result<(), ()> {
+        let held = self.wait_for_metrics(move |metrics| condition(metrics).then_some(()));
         TypeConfig::timeout(self.contact_timeout(), held).await.ok().flatten().ok_or(())
     }
 
-    async fn change(&self, change: ChangeMembers<NodeId, RaftNode>) -> Result<(), AdminCommandRefused> {
-        match timeout(CHANGE_TIMEOUT, self.change_members(change)).await {
-            Ok(Change::Done) => Ok(()),
-            Ok(Change::NotLeader) => Err(AdminCommandRefused::NotLeader),
-            Ok(Change::Retry) | Err(_) => Err(AdminCommandRefused::Busy),
+    async fn change_members_with_timeout(
+        &self,
+        change: ChangeMembers<NodeId, RaftNode>,
+    ) -> Result<(), AdminCommandRefused> {
+        match timeout(MEMBERSHIP_CHANGE_TIMEOUT, self.change_members(change)).await {
+            Ok(MembershipChangeOutcome::Done) => Ok(()),
+            Ok(MembershipChangeOutcome::NotLeader) => Err(AdminCommandRefused::NotLeader),
+            Ok(MembershipChangeOutcome::Retry) | Err(_) => Err(AdminCommandRefused::Busy),
         }
     }
 }

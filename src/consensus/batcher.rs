@@ -11,23 +11,25 @@ use super::types::{ProposeError, Proposed};
 use crate::state::EncodedCommand;
 
 /// Maximum number of commands in a batch.
-const COMMANDS_MAX: usize = 1024;
+const BATCH_COMMANDS_MAX: usize = 1024;
 
 /// Size limit of a batch. A larger request is sent alone.
-const BYTES_MAX: usize = 1024 * 1024;
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// The capacity of the request queue. When the queue is full, callers wait.
-const QUEUE_MAX: usize = 16 * 1024;
+const QUEUED_REQUESTS_MAX: usize = 16 * 1024;
 
-/// How often [`coalesce`] yields at most, which bounds the delay of the first request while others keep arriving.
-const YIELDS_MAX: usize = 16;
+/// The maximum number of times that [`coalesce`] yields to let more requests join a batch. This bounds the delay of the
+/// first request.
+const COALESCE_YIELDS_MAX: usize = 16;
 
 /// The batch size at which [`coalesce`] stops waiting. Larger batches are no cheaper per byte.
-const TARGET_BYTES: usize = 64 * 1024;
+const TARGET_BATCH_BYTES: usize = 64 * 1024;
 
 type Reply = oneshot::Sender<Result<Proposed, ProposeError>>;
 
-/// Commands that belong in one batch, and their context.
+/// One caller's commands, which must stay in the same batch. `context` is extra data for sending them, such as a
+/// deadline.
 struct Request<T> {
     commands: Vec<EncodedCommand>,
     context: T,
@@ -54,7 +56,7 @@ impl<T: Send + 'static> Batcher<T> {
     where
         F: Future<Output = Result<Proposed, ProposeError>> + Send + 'static,
     {
-        let (queue, requests) = mpsc::channel(QUEUE_MAX);
+        let (queue, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         (Self(queue), run(in_flight_max, send, requests))
     }
 
@@ -85,7 +87,7 @@ async fn run<T, F>(
         let Some(first) = first else { return };
 
         coalesce(&queue, first.bytes()).await;
-        let (mut batch, next) = gather(first, &mut queue);
+        let (mut batch, next) = fill_batch(first, &mut queue);
         carried_over = next;
 
         // Drop requests whose caller timed out: it was told that the outcome is unknown, so don't write them now.
@@ -96,7 +98,7 @@ async fn run<T, F>(
 
         let mut commands = Vec::new();
         let mut contexts = Vec::with_capacity(batch.len());
-        let mut callers = Callers(Vec::with_capacity(batch.len()));
+        let mut callers = WaitingCallers(Vec::with_capacity(batch.len()));
         for request in batch {
             callers.0.push((request.commands.len(), request.reply));
             commands.extend(request.commands);
@@ -113,14 +115,14 @@ async fn run<T, F>(
 }
 
 /// Takes more queued requests, up to the limits of a batch. Returns the request that no longer fits separately.
-fn gather<T>(first: Request<T>, queue: &mut mpsc::Receiver<Request<T>>) -> (Vec<Request<T>>, Option<Request<T>>) {
+fn fill_batch<T>(first: Request<T>, queue: &mut mpsc::Receiver<Request<T>>) -> (Vec<Request<T>>, Option<Request<T>>) {
     let mut count = first.commands.len();
     let mut bytes = first.bytes();
     let mut batch = vec![first];
     while let Ok(request) = queue.try_recv() {
         count += request.commands.len();
         bytes += request.bytes();
-        if count > COMMANDS_MAX || bytes > BYTES_MAX {
+        if count > BATCH_COMMANDS_MAX || bytes > BATCH_BYTES_MAX {
             return (batch, Some(request));
         }
         batch.push(request);
@@ -129,9 +131,9 @@ fn gather<T>(first: Request<T>, queue: &mut mpsc::Receiver<Request<T>>) -> (Vec<
 }
 
 /// The callers of a batch that is in flight, each with its number of commands.
-struct Callers(Vec<(usize, Reply)>);
+struct WaitingCallers(Vec<(usize, Reply)>);
 
-impl Callers {
+impl WaitingCallers {
     fn respond(&mut self, result: Result<Proposed, ProposeError>) {
         let (index, outcomes) = match result {
             Ok(Proposed { index, outcomes }) => (Ok(index), outcomes),
@@ -146,7 +148,7 @@ impl Callers {
     }
 }
 
-impl Drop for Callers {
+impl Drop for WaitingCallers {
     /// Tells any remaining callers that the outcome is unknown, since Raft may have stopped with the batch in flight.
     fn drop(&mut self) {
         self.respond(Err(ProposeError::Unknown));
@@ -154,15 +156,15 @@ impl Drop for Callers {
 }
 
 /// Yields to the scheduler until a yield adds no request, or until the batch is large enough if all requests have
-/// `first_bytes`. Clients that were answered together send their next requests together, and without this the first one
+/// `first_request_bytes`. Clients that were answered together send their next requests together, and without this the first one
 /// would get a batch of its own. Uses no timer, and hardly delays a single request.
 ///
 /// Measured with 64 publishers. One node: 35 commands in an entry instead of 15, and a third less CPU time for each. Three
 /// nodes, batches that followers forward to the leader: 22 commands instead of 14.
-pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_bytes: usize) {
+pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_request_bytes: usize) {
     let mut waiting = queue.len();
-    for _ in 0..YIELDS_MAX {
-        if (waiting + 1) * first_bytes >= TARGET_BYTES {
+    for _ in 0..COALESCE_YIELDS_MAX {
+        if (waiting + 1) * first_request_bytes >= TARGET_BATCH_BYTES {
             return;
         }
 
@@ -235,23 +237,23 @@ mod tests {
     async fn coalescing_does_not_wait_once_the_batch_is_large_enough() {
         let (sender, queue) = mpsc::channel(8);
         let producer = tokio::spawn(async move { sender.send(()).await });
-        coalesce(&queue, TARGET_BYTES).await;
+        coalesce(&queue, TARGET_BATCH_BYTES).await;
         assert_eq!(queue.len(), 0);
         producer.await.expect("no panic").expect("the queue has space");
-        coalesce(&queue, TARGET_BYTES / 2).await;
+        coalesce(&queue, TARGET_BATCH_BYTES / 2).await;
         assert_eq!(queue.len(), 1);
     }
 
     #[tokio::test]
     async fn endless_requests_do_not_hold_up_the_first() {
-        let (sender, queue) = mpsc::channel(10 * YIELDS_MAX);
+        let (sender, queue) = mpsc::channel(10 * COALESCE_YIELDS_MAX);
         let producer = tokio::spawn(async move {
             while sender.send(()).await.is_ok() {
                 yield_now().await;
             }
         });
         coalesce(&queue, 1).await;
-        assert!((YIELDS_MAX - 1..=YIELDS_MAX + 1).contains(&queue.len()), "{}", queue.len());
+        assert!((COALESCE_YIELDS_MAX - 1..=COALESCE_YIELDS_MAX + 1).contains(&queue.len()), "{}", queue.len());
         drop(queue);
         producer.await.expect("it ends with the queue");
     }

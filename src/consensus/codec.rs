@@ -46,39 +46,41 @@ pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Defaul
     T::deserialize(field).or_else(|_| Ok(T::default()))
 }
 
-const BLANK: u8 = 0;
-const NORMAL: u8 = 1;
-const MEMBERSHIP: u8 = 2;
+const ENTRY_KIND_BLANK: u8 = 0;
+const ENTRY_KIND_NORMAL: u8 = 1;
+const ENTRY_KIND_MEMBERSHIP: u8 = 2;
 
-const HEADER_LEN: usize = 1 + size_of::<u64>();
+const ENTRY_HEADER_LEN: usize = 1 + size_of::<u64>();
 
 pub(super) fn encode_entry(entry: &RaftEntry) -> Bytes {
     let term = *entry.log_id.leader_id;
     let (kind, payload) = match &entry.payload {
-        EntryPayload::Blank => (BLANK, Bytes::new()),
-        EntryPayload::Normal(proposal) => (NORMAL, proposal.0.clone()),
-        EntryPayload::Membership(membership) => (MEMBERSHIP, encode(membership)),
+        EntryPayload::Blank => (ENTRY_KIND_BLANK, Bytes::new()),
+        EntryPayload::Normal(proposal) => (ENTRY_KIND_NORMAL, proposal.0.clone()),
+        EntryPayload::Membership(membership) => (ENTRY_KIND_MEMBERSHIP, encode(membership)),
     };
 
-    let mut bytes = BytesMut::with_capacity(HEADER_LEN + payload.len());
+    let mut bytes = BytesMut::with_capacity(ENTRY_HEADER_LEN + payload.len());
     bytes.put_u8(kind);
     bytes.put_u64(term);
     bytes.put(payload);
     bytes.freeze()
 }
 
+/// Decodes the Raft entry that is stored under `index`.
+///
 /// # Errors
 /// The bytes are not an entry. Their checksum was right, so another version of the program wrote them.
 pub(super) fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<RaftEntry> {
-    let term = bytes.get(1..HEADER_LEN).and_then(|term| <[u8; 8]>::try_from(term).ok());
+    let term = bytes.get(1..ENTRY_HEADER_LEN).and_then(|term| <[u8; 8]>::try_from(term).ok());
     let term = term.ok_or_else(|| io::Error::other(format!("entry {index} is too short")))?;
     let log_id = LogId { leader_id: u64::from_be_bytes(term).into(), index };
 
-    let payload = bytes.slice(HEADER_LEN..);
+    let payload = bytes.slice(ENTRY_HEADER_LEN..);
     let payload = match bytes.first() {
-        Some(&BLANK) => EntryPayload::Blank,
-        Some(&NORMAL) => EntryPayload::Normal(Proposal(payload)),
-        Some(&MEMBERSHIP) => EntryPayload::Membership(decode(&payload).map_err(io::Error::other)?),
+        Some(&ENTRY_KIND_BLANK) => EntryPayload::Blank,
+        Some(&ENTRY_KIND_NORMAL) => EntryPayload::Normal(Proposal(payload)),
+        Some(&ENTRY_KIND_MEMBERSHIP) => EntryPayload::Membership(decode(&payload).map_err(io::Error::other)?),
         _ => return Err(io::Error::other(format!("entry {index} is of a kind that this version doesn't know"))),
     };
     Ok(RaftEntry::new(log_id, payload))

@@ -12,7 +12,7 @@ use super::Consensus;
 use super::transport::wire::InstallSnapshot;
 use super::types::{LogId, RaftEntry, TypeConfig, Vote};
 
-/// This node's Raft state when a request arrives.
+/// This node's Raft state, against which a leader's request is checked for contradictions.
 #[derive(Clone, Copy, Debug)]
 struct LocalHistory {
     applied: LogId,
@@ -20,7 +20,7 @@ struct LocalHistory {
     term: u64,
     vote: Vote,
     /// Whether the node has learned of a commit since it was started.
-    has_rejoined: bool,
+    has_seen_commit_since_start: bool,
 }
 
 impl Consensus {
@@ -33,7 +33,8 @@ impl Consensus {
         self.inner.diverged.cancelled().await;
     }
 
-    /// Checks an append, and returns whether openraft may handle it.
+    /// Checks whether a leader's append request contradicts the applied entries. Returns `true` if openraft may handle
+    /// it.
     pub(super) async fn admits_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         if let Some(own) = self.local_history()
             && self.is_contradicted_by(own, request).await
@@ -47,8 +48,8 @@ impl Consensus {
     pub(super) fn admits_snapshot(&self, request: &InstallSnapshot) -> bool {
         let mut committed = request.term_starts.iter().chain(&request.offer.meta.last_log_id);
         if let Some(own) = self.local_history()
-            && own.follows(request.vote)
-            && committed.any(|id| !fit_one_log(own.applied, *id))
+            && own.is_up_to_date_leader(request.vote)
+            && committed.any(|id| !can_be_in_same_log(own.applied, *id))
         {
             self.inner.diverged.cancel();
         }
@@ -56,22 +57,27 @@ impl Consensus {
     }
 
     async fn is_contradicted_by(&self, own: LocalHistory, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        // Terms of different histories can't be compared, so a returning node yields to a leader of any term. Otherwise it could
-        // depose that leader, and the majority would have to stop.
-        if !own.has_rejoined
+        // A node that has just started checks the commit index of any leader, even one with a lower term, because terms
+        // of different histories can't be compared. Otherwise it could depose that leader, and the majority would have
+        // to stop instead of this node.
+        if !own.has_seen_commit_since_start
             && let Some(committed) = request.leader_commit
-            && (own.has_other_leader_of(request.vote) || self.has_applied_other_than(own, committed).await)
+            && (own.had_other_leader_in_same_term(request.vote) || self.conflicts_with_applied(own, committed).await)
         {
             return true;
         }
 
-        // A former leader may have entries that were never committed. Raft rejects its request.
-        if !own.follows(request.vote) {
+        // An outdated leader may have uncommitted entries that differ from this node's. That is no divergence, and Raft
+        // rejects its request anyway.
+        if !own.is_up_to_date_leader(request.vote) {
             return false;
         }
 
         let entry_ids = request.entries.iter().map(|entry| &entry.log_id);
-        if entry_ids.chain(&request.prev_log_id).chain(&request.leader_commit).any(|id| !fit_one_log(own.applied, *id))
+        if entry_ids
+            .chain(&request.prev_log_id)
+            .chain(&request.leader_commit)
+            .any(|id| !can_be_in_same_log(own.applied, *id))
         {
             return true;
         }
@@ -82,21 +88,22 @@ impl Consensus {
         let Some(theirs) = last_applied.or(request.entries.first()) else { return false };
         match self.own_entry(own, theirs.log_id.index).await {
             Some(ours) if ours.log_id == theirs.log_id => ours.payload != theirs.payload,
-            Some(_) => self.has_applied_other_than(own, theirs.log_id).await,
+            Some(_) => self.conflicts_with_applied(own, theirs.log_id).await,
             None => false,
         }
     }
 
-    /// Whether the applied entries are known to rule out an entry with this id.
-    async fn has_applied_other_than(&self, own: LocalHistory, id: LogId) -> bool {
-        if !fit_one_log(own.applied, id) {
+    /// Whether this node has applied entries that can't be in the same log as the entry `id`.
+    async fn conflicts_with_applied(&self, own: LocalHistory, id: LogId) -> bool {
+        if !can_be_in_same_log(own.applied, id) {
             return true;
         }
         if id.index >= own.applied.index {
             return false;
         }
 
-        // Just after a snapshot was installed, the log may still hold entries that were never committed.
+        // The local log counts as evidence only if it has the last applied entry. Just after a snapshot was installed,
+        // it may still hold entries that were never committed.
         let last_applied = self.own_entry(own, own.applied.index).await;
         let is_log_applied = last_applied.is_some_and(|entry| entry.log_id == own.applied);
         is_log_applied && self.own_entry(own, id.index).await.is_some_and(|entry| entry.log_id != id)
@@ -110,7 +117,8 @@ impl Consensus {
         self.inner.entries.entry(index).await
     }
 
-    /// Returns `None` if this node has applied nothing.
+    /// Reads the Raft state against which a leader's requests are checked. Returns `None` if this node has applied
+    /// nothing.
     fn local_history(&self) -> Option<LocalHistory> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -119,20 +127,22 @@ impl Consensus {
             last_index: metrics.last_log_index,
             term: metrics.current_term,
             vote: metrics.vote,
-            has_rejoined: metrics.cluster_committed.is_some(),
+            has_seen_commit_since_start: metrics.cluster_committed.is_some(),
         })
     }
 }
 
 impl LocalHistory {
     /// Whether a leader is recent enough that its log must have all the applied entries (Leader Completeness, Raft, section 5.4).
-    fn follows(self, leader: Vote) -> bool {
+    fn is_up_to_date_leader(self, leader: Vote) -> bool {
         // A node that has fetched a snapshot during its start may have applied entries of a later term than its own.
-        leader.leader_id.term >= self.term.max(self.applied.leader_id.term) && !self.has_other_leader_of(leader)
+        leader.leader_id.term >= self.term.max(self.applied.leader_id.term)
+            && !self.had_other_leader_in_same_term(leader)
     }
 
-    /// Whether the last applied entry is of this leader's term, but came from another node.
-    fn has_other_leader_of(self, leader: Vote) -> bool {
+    /// Whether this node's last applied entry came from a different leader of the same term, which is impossible within
+    /// one history.
+    fn had_other_leader_in_same_term(self, leader: Vote) -> bool {
         let term = leader.leader_id.term;
         self.vote.committed
             && self.vote.leader_id.term == term
@@ -142,7 +152,7 @@ impl LocalHistory {
 }
 
 /// Whether one log can have both entries: an index has one term, and terms never decrease.
-fn fit_one_log(one: LogId, other: LogId) -> bool {
+fn can_be_in_same_log(one: LogId, other: LogId) -> bool {
     let by_term = one.leader_id.term.cmp(&other.leader_id.term);
     by_term.is_eq() || by_term == one.index.cmp(&other.index)
 }
@@ -171,9 +181,9 @@ mod tests {
             last_index: Some(last),
             term,
             vote: vote(term, 1),
-            has_rejoined: true,
+            has_seen_commit_since_start: true,
         };
-        let returning = LocalHistory { has_rejoined: false, ..running };
+        let returning = LocalHistory { has_seen_commit_since_start: false, ..running };
         let commit =
             |vote, id| AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: Some(id) };
         let blank = |vote, log_id| {

@@ -20,8 +20,9 @@ use crate::domain::NodeId;
 /// it takes longer, the cluster isn't healthy.
 pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Timeout for a successor to receive the backlog: a few entries of several megabytes, over a saturated link.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a leadership transfer waits for the next leader to receive the remaining entries. It allows for a few
+/// entries of several megabytes over a saturated link.
+const SUCCESSOR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NOT_POISONED: &str = "nothing panics under these locks";
 
@@ -125,11 +126,12 @@ impl Consensus {
     pub(crate) async fn leadership_changed(&self, known: &Leadership) -> bool {
         let differs = |leader, term| (leader, term) != (known.leader, known.term);
         let _ = self.inner.leader_and_term.clone().wait_for(|(leader, term)| differs(*leader, *term)).await;
-        // openraft updates its full metrics slightly later, so wait for them too.
+        // openraft updates the metrics that callers read slightly after it announces a new leader, so wait until they
+        // show the change too.
         self.wait(|now| now.stopped || differs(now.leader, now.term)).await
     }
 
-    /// Waits until `find` finds something. `None` if consensus has ended first.
+    /// Calls `find` whenever Raft's metrics change, until it returns a value. Returns `None` if consensus stops first.
     pub(super) async fn wait_for_metrics<T>(&self, find: impl Fn(&Metrics) -> Option<T> + Send) -> Option<T> {
         let mut metrics = self.inner.raft.metrics();
         loop {
@@ -154,9 +156,10 @@ impl Consensus {
     /// Transfers leadership because this node is leaving or its disk doesn't work. The transfer goes ahead even if no
     /// successor catches up in time.
     pub(super) async fn step_down(&self) {
-        // Without a working disk, proposals never complete.
-        let ready = if self.can_store() { self.catch_up(None).await } else { None };
-        let (successor, paused) = ready.unzip();
+        // Letting a successor catch up includes waiting for pending writes. Without a working disk they never complete,
+        // so this is skipped.
+        let ready = if self.can_store() { self.pause_until_successor_ready(None).await } else { None };
+        let (successor, proposal_pause) = ready.unzip();
         let successor = successor.or_else(|| self.successor(&self.inner.raft.metrics().borrow_watched()));
 
         if let Some(successor) = successor {
@@ -167,14 +170,17 @@ impl Consensus {
             } else {
                 "this node is leaving"
             };
-            self.transfer_to(successor, reason, paused).await;
+            self.transfer_to(successor, reason, proposal_pause).await;
         }
     }
 
     /// Pauses proposals until the successor (`to`, or else the first voter to catch up) has the whole log: without the
     /// last entry it would lose the election (Raft dissertation, section 3.10). They resume when the guard is
     /// dropped. `None` if it takes too long.
-    pub(super) async fn catch_up(&self, to: Option<NodeId>) -> Option<(NodeId, OwnedRwLockWriteGuard<()>)> {
+    pub(super) async fn pause_until_successor_ready(
+        &self,
+        to: Option<NodeId>,
+    ) -> Option<(NodeId, OwnedRwLockWriteGuard<()>)> {
         let ready = |metrics: &Metrics| {
             let successor = to.or_else(|| self.successor(metrics))?;
             let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&successor)?);
@@ -182,25 +188,31 @@ impl Consensus {
         };
 
         let caught_up = async {
-            let paused = self.inner.proposer.pause().await;
-            Some((self.wait_for_metrics(ready).await?, paused))
+            let proposal_pause = self.inner.proposer.pause().await;
+            Some((self.wait_for_metrics(ready).await?, proposal_pause))
         };
-        timeout(CATCH_UP_TIMEOUT, caught_up).await.ok()?
+        timeout(SUCCESSOR_CATCH_UP_TIMEOUT, caught_up).await.ok()?
     }
 
     /// Transfers leadership, and waits until another node is the leader. This node proposes nothing more in its term. If
     /// `successor` fails to take over, there is an ordinary election.
-    pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str, paused: Option<OwnedRwLockWriteGuard<()>>) {
+    pub(super) async fn transfer_to(
+        &self,
+        successor: NodeId,
+        reason: &str,
+        proposal_pause: Option<OwnedRwLockWriteGuard<()>>,
+    ) {
         info!("handing leadership to node {successor}, because {reason}");
         let term = self.leadership().term;
-        self.record_transfer(term);
+        self.record_leadership_transfer(term);
         *self.inner.resigned_at.lock().expect(NOT_POISONED) = Some(RaftInstant::now());
-        self.update_candidacy();
+        self.update_election_eligibility();
 
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
-            // The proposals that have waited learn at once that they must go to the successor.
+            // Reject the writes that were paused for the transfer, so that their callers retry on the new leader at
+            // once.
             self.inner.proposer.resign(term);
-            drop(paused);
+            drop(proposal_pause);
 
             let elsewhere = self.wait(|now| now.stopped || now.leader.is_some_and(|leader| leader != self.inner.node));
             let _ = TypeConfig::timeout(MAJORITY_TIMEOUT, elsewhere).await;
@@ -210,19 +222,19 @@ impl Consensus {
     /// Tells openraft whether this node may start an election. It may not while its disk is full or stalled, or while
     /// its successor still has time to take over. openraft would give the successor only one election timeout, which
     /// two slow flushes can exceed.
-    pub(super) fn update_candidacy(&self) {
+    pub(super) fn update_election_eligibility(&self) {
         let resigned_at = *self.inner.resigned_at.lock().expect(NOT_POISONED);
         let hands_over = self.is_leader() && resigned_at.is_some_and(|at| at.elapsed() < MAJORITY_TIMEOUT);
         self.inner.raft.runtime_config().elect(self.can_store() && !hands_over);
     }
 
-    pub(super) fn record_transfer(&self, term: u64) {
-        self.inner.transferred_term.fetch_max(term, Ordering::Relaxed);
+    pub(super) fn record_leadership_transfer(&self, term: u64) {
+        self.inner.last_leadership_transfer_term.fetch_max(term, Ordering::Relaxed);
     }
 
     /// Whether the leader of a term has stepped down voluntarily.
     pub(crate) fn was_transferred(&self, term: u64) -> bool {
-        self.inner.transferred_term.load(Ordering::Relaxed) == term
+        self.inner.last_leadership_transfer_term.load(Ordering::Relaxed) == term
     }
 
     /// Whether the leader of the previous term has stepped down voluntarily.
@@ -244,7 +256,7 @@ impl Consensus {
 }
 
 /// Publishes the leader and the term whenever they change. On a follower, openraft's metrics change with each append.
-pub(super) async fn publish_leaders(raft: Raft, published: watch::Sender<(Option<NodeId>, u64)>) {
+pub(super) async fn publish_leader_changes(raft: Raft, published: watch::Sender<(Option<NodeId>, u64)>) {
     let mut server = raft.server_metrics();
     loop {
         let now = {

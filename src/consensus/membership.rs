@@ -33,17 +33,18 @@ use crate::state::log::{Command, Reply};
 pub const VOTERS_MAX: usize = 5;
 
 /// Maximum lag, in entries, at which a learner is promoted to voter. It closes such a gap quickly.
-pub(super) const CAUGHT_UP_ENTRIES: u64 = 64;
+pub(super) const CAUGHT_UP_LAG_ENTRIES_MAX: u64 = 64;
 
 /// How often the leader checks whether a learner has caught up.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Timeout for a node to respond at its former address. Connecting takes several round trips.
-const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a response at a node's former address, when checking for a duplicate process. Connecting takes
+/// several round trips.
+const DUPLICATE_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of a change of the membership.
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum MembershipChangeOutcome {
     Done,
     NotLeader,
     /// Another change is in progress, or the outcome is unknown: retry.
@@ -69,15 +70,15 @@ impl Consensus {
                 }
                 _ => JoinReply::NotLeader { leader: None },
             },
-            // If an id was allocated anyway, it stays unused, which does no harm.
+            // The failed proposal may still have allocated a node id. That id stays unused, which does no harm.
             Err(ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Stopping) => {
-                JoinReply::NotLeader { leader: self.other_leader() }
+                JoinReply::NotLeader { leader: self.remote_leader_address() }
             }
         }
     }
 
     /// The peer address of the leader, if it is another node.
-    pub(super) fn other_leader(&self) -> Option<String> {
+    pub(super) fn remote_leader_address(&self) -> Option<String> {
         let (node, member) = self.leader()?;
         if node == self.inner.node {
             return None;
@@ -98,7 +99,7 @@ impl Consensus {
 
         let is_leader = self.is_leader();
         if !is_leader && self.has_leader_contact() {
-            return AnnounceReply::NotLeader { leader: self.other_leader() };
+            return AnnounceReply::NotLeader { leader: self.remote_leader_address() };
         }
 
         let members = self.members();
@@ -106,10 +107,10 @@ impl Consensus {
         let known = members.get_node(&node);
         if let Some(known) = known {
             let before = peers.address(node).unwrap_or_else(|| known.peer.clone());
-            if let Some(duplicate) = find_duplicate(peers, node, &before, &member.peer).await {
+            if let Some(duplicate) = find_duplicate_process(peers, node, &before, &member.peer).await {
                 return AnnounceReply::Expelled(duplicate);
             }
-            peers.moved(node, &member.peer);
+            peers.record_announced_address(node, &member.peer);
         }
         if !is_leader {
             return AnnounceReply::NotLeader { leader: None };
@@ -128,11 +129,13 @@ impl Consensus {
         };
 
         match self.change_members(change).await {
-            Change::Done => {
+            MembershipChangeOutcome::Done => {
                 info!(node = node.get(), peer = member.peer, "node announced its address");
                 AnnounceReply::Done
             }
-            Change::NotLeader | Change::Retry => AnnounceReply::NotLeader { leader: self.other_leader() },
+            MembershipChangeOutcome::NotLeader | MembershipChangeOutcome::Retry => {
+                AnnounceReply::NotLeader { leader: self.remote_leader_address() }
+            }
         }
     }
 
@@ -149,21 +152,21 @@ impl Consensus {
             let addresses = members.nodes().map(|(node, member)| (*node, member.peer.clone())).collect();
             self.inner.peers.set_addresses(addresses);
             if !self.is_leader() && self.has_leader_contact() {
-                self.inner.peers.forget_moved();
+                self.inner.peers.forget_announced_addresses();
             }
 
             let next = next_change(&metrics.borrow_watched());
             if let Some((description, change)) = next
-                && matches!(self.change_members(change).await, Change::Done)
+                && matches!(self.change_members(change).await, MembershipChangeOutcome::Done)
             {
                 info!("{description}");
             }
         }
     }
 
-    pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, RaftNode>) -> Change {
+    pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, RaftNode>) -> MembershipChangeOutcome {
         // openraft would refuse a second change and log an error, but it is normal that several nodes join at once.
-        let Ok(guard) = self.inner.membership_lock.try_lock() else { return Change::Retry };
+        let Ok(guard) = self.inner.membership_lock.try_lock() else { return MembershipChangeOutcome::Retry };
         self.change_members_locked(change, guard).await
     }
 
@@ -171,29 +174,30 @@ impl Consensus {
         &self,
         change: ChangeMembers<NodeId, RaftNode>,
         _guard: MutexGuard<'_, ()>,
-    ) -> Change {
-        // openraft also refuses a change until a new leader has committed an entry.
+    ) -> MembershipChangeOutcome {
+        // openraft rejects a membership change until a new leader has committed an entry of its own term, so wait for
+        // that.
         let may_change = |metrics: &Metrics| {
             let has_committed =
                 metrics.cluster_committed.is_some_and(|last| last.leader_id.term == metrics.current_term);
             (has_committed || metrics.current_leader != Some(metrics.id)).then_some(())
         };
         let Ok(Some(())) = TypeConfig::timeout(MAJORITY_TIMEOUT, self.wait_for_metrics(may_change)).await else {
-            return Change::Retry;
+            return MembershipChangeOutcome::Retry;
         };
 
         match self.inner.raft.change_membership(change, false).await {
-            Ok(_) => Change::Done,
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Change::NotLeader,
+            Ok(_) => MembershipChangeOutcome::Done,
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => MembershipChangeOutcome::NotLeader,
             Err(RaftError::APIError(
                 error @ (ClientWriteError::ChangeMembershipError(_)
                 | ClientWriteError::LogEntryDiscarded(_)
                 | ClientWriteError::PreconditionFailed(_)),
             )) => {
                 warn!(error = &error as &dyn std::error::Error, "can't change the membership yet");
-                Change::Retry
+                MembershipChangeOutcome::Retry
             }
-            Err(RaftError::Fatal(_)) => Change::Retry,
+            Err(RaftError::Fatal(_)) => MembershipChangeOutcome::Retry,
         }
     }
 
@@ -204,24 +208,25 @@ impl Consensus {
         let members = metrics.committed_membership_config.membership();
         let node = self.inner.node;
         members.get_node(&node).is_none()
-            || is_joint(members)
+            || is_joint_consensus(members)
             || awaits_promotion(node, members, metrics.current_leader)
     }
 
-    /// Whether the voters are being changed, or will be for a learner that `is_up`. Until the change is complete, it needs a
-    /// majority of the former voters.
+    /// Whether the set of voters is changing, or is about to because a running learner awaits promotion. Until such a
+    /// change is complete, it needs a majority of the former voters.
     pub(crate) fn is_changing_voters(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.committed_membership_config.membership();
         metrics.membership_config != metrics.committed_membership_config
-            || is_joint(members)
+            || is_joint_consensus(members)
             || members
                 .non_write_voter_ids()
                 .any(|node| is_up(node) && awaits_promotion(node, members, metrics.current_leader))
     }
 
-    /// The recent sightings of other clusters, while this node is the only member of its own.
+    /// The other clusters that have recently called this node or answered at its `--join` addresses. The list is empty
+    /// unless this node is the only member of its own cluster.
     pub(crate) fn other_clusters(&self) -> Vec<(Sighting, Uuid)> {
         let mut sightings = self.inner.peers.local().last_contact.sightings();
         if !sightings.is_empty() && !self.is_sole_member() {
@@ -273,19 +278,19 @@ pub(super) fn members(raft: &Raft) -> Membership {
 }
 
 /// Probes a node's former address. If another process still runs there, returns the error for a duplicate node id.
-pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, now: &str) -> Option<Expelled> {
+pub(super) async fn find_duplicate_process(peers: &Peers, node: NodeId, before: &str, now: &str) -> Option<Expelled> {
     if before == now {
         return None;
     }
 
     let before = peers.connect(before, Some(node), Channel::Status);
-    let peer = before.ask(&Identify, IDENTIFY_TIMEOUT).await.ok()?;
+    let peer = before.ask(&Identify, DUPLICATE_PROBE_TIMEOUT).await.ok()?;
     // If the process at the old address advertises the new address, both addresses lead to the same process.
     (peer != now).then_some(Expelled::Doubled { address: peer })
 }
 
 /// Whether a learner has moved to an address at which another member is still listed. The move must wait until that
-/// member has announced its own new address, because the learner could otherwise [replace](predecessors) it. Ephemeral
+/// member has announced its own new address, because the learner could otherwise [replace](older_members_at_same_address) it. Ephemeral
 /// nodes are exempt: they replace no permanent member, and simply rejoin if they are replaced.
 fn learner_address_conflicts(members: &Membership, node: NodeId, now: &RaftNode) -> bool {
     let is_permanent = |member: &RaftNode| member.kind != NodeKind::Ephemeral;
@@ -303,25 +308,25 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
     }
 
     let membership = metrics.membership_config.membership();
-    if is_joint(membership) {
-        // A previous leader began this change. Until it is complete, each decision needs the old majority as well. Any
-        // change completes it, even an empty one.
+    if is_joint_consensus(membership) {
+        // A previous leader left the cluster in joint consensus, where each decision needs both the old and the new
+        // majority. Any membership change ends that state, even an empty one.
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
         return Some(("completed a change of voters that a previous leader began".into(), nothing));
     }
 
     let caught_up = |node: &NodeId| {
         let matched = replication.get(node).and_then(Option::as_ref).map(|matched| matched.index);
-        matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
+        matched.is_some_and(|matched| matched + CAUGHT_UP_LAG_ENTRIES_MAX >= last)
     };
     membership.non_write_voter_ids().filter(caught_up).find_map(|learner| {
         let leader = Some(metrics.id);
         if awaits_promotion(learner, membership, leader) {
-            let changes = promotion(learner, membership, leader)?;
+            let changes = promotion_changes(learner, membership, leader)?;
             return Some((format!("learner {learner} became a voter"), ChangeMembers::Batch(changes)));
         }
 
-        let (_, replaced) = predecessors(learner, membership, leader);
+        let (_, replaced) = older_members_at_same_address(learner, membership, leader);
         if replaced.is_empty() {
             return None;
         }
@@ -329,7 +334,7 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
     })
 }
 
-fn is_joint(membership: &Membership) -> bool {
+fn is_joint_consensus(membership: &Membership) -> bool {
     membership.get_joint_config().len() > 1
 }
 
@@ -337,18 +342,19 @@ fn is_joint(membership: &Membership) -> bool {
 fn awaits_promotion(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> bool {
     membership.non_write_voter_ids().any(|learner| learner == node)
         && membership.get_node(&node).is_some_and(|member| member.kind == NodeKind::Voter)
-        && promotion(node, membership, leader).is_some()
+        && promotion_changes(node, membership, leader).is_some()
 }
 
-/// The changes that promote a learner to voter and remove its [`predecessors`]. Returns `None` if there would be more
+/// The changes that promote a learner to voter and remove the [`older_members_at_same_address`]. Returns `None` if there would be more
 /// than [`VOTERS_MAX`] voters.
-pub(super) fn promotion(
+pub(super) fn promotion_changes(
     learner: NodeId,
     membership: &Membership,
     leader: Option<NodeId>,
 ) -> Option<Vec<ChangeMembers<NodeId, RaftNode>>> {
-    // A removed voter leaves the membership when the change is complete; a learner can leave at once.
-    let (old_voters, old_learners) = predecessors(learner, membership, leader);
+    // The learner replaces older members with its address. Voters and learners are removed by different operations: a
+    // voter leaves when the change is complete, and a learner at once.
+    let (old_voters, old_learners) = older_members_at_same_address(learner, membership, leader);
     if membership.voter_ids().count() - old_voters.len() >= VOTERS_MAX {
         return None;
     }
@@ -365,7 +371,11 @@ pub(super) fn promotion(
 
 /// The voters and the learners that `node` may replace because they have its address. Only members with lower ids
 /// count: a dead node still appears caught up for a while, and must not replace its successor.
-fn predecessors(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+fn older_members_at_same_address(
+    node: NodeId,
+    membership: &Membership,
+    leader: Option<NodeId>,
+) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
     let Some(own) = membership.get_node(&node) else { return Default::default() };
     let may_replace = |other: &RaftNode| own.kind != NodeKind::Ephemeral || other.kind == NodeKind::Ephemeral;
     membership

@@ -57,7 +57,7 @@ pub(crate) use self::batcher::Batcher;
 pub use self::codec::CodecError;
 pub(crate) use self::disk::backup_origin::BackupOrigin;
 pub use self::disk::checkpoint::CheckpointOptions;
-pub(crate) use self::disk::erasure::{Erasure, Obstacle};
+pub(crate) use self::disk::erasure::{Erasure, ErasureObstacle};
 use self::disk::exports::SnapshotExports;
 use self::disk::log_storage::LogStorage;
 pub use self::disk::new_cluster::{
@@ -65,7 +65,7 @@ pub use self::disk::new_cluster::{
 };
 pub(crate) use self::disk::plan::{Headroom, Room};
 pub use self::disk::recovery::{Recovered, RecoveryError, recover};
-pub(crate) use self::disk::recovery::{open_log, recover_reporting};
+pub(crate) use self::disk::recovery::{open_log, recover_reporting_disk_full};
 pub(crate) use self::disk::redundancy::MajorityCopy;
 pub use self::disk::replica::{CheckpointError, Progress, Replica};
 pub(crate) use self::disk::rescue::{Loss, Rescue};
@@ -73,7 +73,7 @@ pub use self::disk::snapshot::SnapshotError;
 use self::disk::state_machine::StateMachine;
 pub use self::disk::upkeep::CompactionError;
 use self::disk::upkeep::MaintenanceLoop;
-pub(crate) use self::ephemeral::Absences;
+pub(crate) use self::ephemeral::SilentNodeTracker;
 pub use self::leadership::Leadership;
 pub use self::membership::VOTERS_MAX;
 pub use self::options::{Options, Timing};
@@ -85,7 +85,7 @@ pub(crate) use self::timing::log_clock::LogClock;
 use self::timing::runtime::RaftInstant;
 use self::transport::network::Network;
 pub use self::transport::peers::Peers;
-use self::transport::piggyback::Piggyback;
+use self::transport::piggyback::CommitPiggyback;
 use self::transport::round_trips::RoundTrips;
 pub(crate) use self::transport::{call, wire};
 pub use self::types::{ClusterNode, ProposeError};
@@ -144,8 +144,8 @@ struct Inner {
     replica: Replica,
     clock: LogClock,
     proposer: Proposer,
-    /// Lets the commit index travel with the next entry.
-    piggyback: Piggyback,
+    /// Saves requests to followers by sending the commit index with the next entry instead of separately.
+    piggyback: CommitPiggyback,
     exports: SnapshotExports,
     peers: Peers,
     log: Log,
@@ -156,15 +156,15 @@ struct Inner {
     export_dir: PathBuf,
     incoming_dir: PathBuf,
     timing: Timing,
-    /// Held while a snapshot is fetched and installed.
-    installing: tokio::sync::Mutex<()>,
-    /// Held while the membership is changed.
+    /// Held while a snapshot is fetched and installed, so that only one installation runs at a time.
+    snapshot_install_lock: tokio::sync::Mutex<()>,
+    /// Serializes membership changes, since openraft allows only one at a time.
     membership_lock: tokio::sync::Mutex<()>,
     /// When this node last accepted an append of the leader.
     last_append: Mutex<RaftInstant>,
     round_trips: Mutex<RoundTrips>,
     /// The last term whose leader has begun a leadership transfer.
-    transferred_term: AtomicU64,
+    last_leadership_transfer_term: AtomicU64,
     /// When this node last began to hand over its leadership.
     resigned_at: Mutex<Option<RaftInstant>>,
 }
@@ -215,7 +215,7 @@ impl Consensus {
 
         let exports = SnapshotExports::default();
         let clock = LogClock::new(replica.clone());
-        let piggyback = Piggyback::default();
+        let piggyback = CommitPiggyback::default();
         let late_replies = LateReplies::new(timing.heartbeat);
         let network = Network {
             peers: peers.clone(),
@@ -245,7 +245,7 @@ impl Consensus {
         // elections.
         let before = membership::members(&raft).get_node(&node).cloned();
         if let Some(before) = before
-            && let Some(duplicate) = membership::find_duplicate(&peers, node, &before.peer, &member.peer).await
+            && let Some(duplicate) = membership::find_duplicate_process(&peers, node, &before.peer, &member.peer).await
         {
             let _ = raft.shutdown().await;
             return Err(StartError::Expelled(duplicate));
@@ -253,7 +253,7 @@ impl Consensus {
         raft.runtime_config().elect(true);
 
         let (leaders, leader_and_term) = watch::channel((None, 0));
-        tasks.spawn("leader changes", leadership::publish_leaders(raft.clone(), leaders));
+        tasks.spawn("leader changes", leadership::publish_leader_changes(raft.clone(), leaders));
         let now = clock.clone();
         let (proposer, proposing) = Proposer::new(raft.clone(), move || now.now(), dedup_window, quotas);
         tasks.spawn("proposer", proposing);
@@ -276,11 +276,11 @@ impl Consensus {
             export_dir,
             incoming_dir,
             timing,
-            installing: tokio::sync::Mutex::default(),
+            snapshot_install_lock: tokio::sync::Mutex::default(),
             membership_lock: tokio::sync::Mutex::default(),
             last_append: Mutex::new(RaftInstant::now()),
             round_trips: Mutex::default(),
-            transferred_term: AtomicU64::default(),
+            last_leadership_transfer_term: AtomicU64::default(),
             resigned_at: Mutex::default(),
         };
         let consensus = Self { inner: Arc::new(inner) };
@@ -319,7 +319,8 @@ impl Consensus {
         self.replicate_in_term(commands, None).await
     }
 
-    /// As [`Self::replicate`]. If there is a `term`, the commands are rejected in any other term.
+    /// Proposes commands in one entry, and waits until this node has applied them. If `term` is given, they are
+    /// rejected in any other Raft term.
     pub(crate) async fn replicate_in_term(
         &self,
         commands: Vec<EncodedCommand>,
@@ -333,7 +334,7 @@ impl Consensus {
     }
 
     /// Notes that a follower has forwarded a write, and needs to learn of its commit without delay.
-    pub(crate) fn record_forwarded(&self) {
+    pub(crate) fn record_forwarded_write(&self) {
         self.inner.piggyback.pause();
     }
 
@@ -478,7 +479,8 @@ impl Consensus {
     async fn checkpoint(&self, min_id: Option<LogId>) -> bool {
         let Inner { raft, replica, .. } = &*self.inner;
         let deadline = tokio::time::Instant::now() + CHECKPOINT_TIMEOUT;
-        // The trigger is repeated, because openraft ignores it while building a snapshot, which may be too old.
+        // The checkpoint is requested in a loop, because openraft ignores the request while an earlier checkpoint is
+        // running, and that one may not include `min_id`.
         while replica.last_checkpoint().applied < min_id {
             if !self.can_store() || !disk::checkpoint::has_room(replica).await || deadline.elapsed() > Duration::ZERO {
                 return false;

@@ -65,17 +65,17 @@ pub(super) fn config(cluster: Uuid, timing: Timing) -> Result<Config, openraft::
         heartbeat_interval: millis(timing.heartbeat),
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),
-        // Both are off by default. Without the first, a node that was cut off disrupts the cluster when it comes back;
-        // without the second, a leader that reaches only one node, which reaches the majority, stays leader for ever
+        // Pre-vote keeps a node that was cut off from disrupting the cluster when it returns. Without the quorum loss
+        // probe, a leader that reaches only one node, which itself reaches the majority, would stay leader forever
         // (openraft #2080).
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(millis(timing.election_max * 3)),
         // Elections are enabled later, once it is known that no other process votes as this node.
         enable_elect: false,
-        // Checkpoints decide when there is a snapshot and how far the log is purged.
+        // openraft's automatic snapshots and log purges are off, because the storage maintenance loop triggers both.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // The log reader also limits each append, in bytes.
+        // This limits the number of entries in an append request. `LogStorage` limits their total size.
         max_payload_entries: 4096,
         // A member that was restored from a copy has fewer entries than it acknowledged. The leader sends them again. Without
         // this, the leader would stop (or, in a release build, never reach that member again).

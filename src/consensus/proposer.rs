@@ -19,44 +19,48 @@ use crate::histogram::DurationHistogram;
 use crate::state::log::Entry;
 use crate::state::{DedupWindow, EncodedCommand, Quotas};
 
-/// Entries proposed and not yet applied. Two keep the disk busy while the last one is applied and answered; more only
-/// split batches into smaller ones.
+/// The maximum number of entries that are proposed but not yet applied. With two, the disk flushes one while the other
+/// is applied. More would only make the batches smaller.
 const ENTRIES_IN_FLIGHT: usize = 2;
 
 /// Proposes commands in batches. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Proposer {
-    /// The context of a request is the only term in which it may be appended, if it has one.
+    /// Combines concurrent requests into one entry. Each request may name the only Raft term in which it can be
+    /// appended.
     batcher: Batcher<Option<u64>>,
     commit_latency: DurationHistogram,
-    /// Each proposal holds a read lock until it is applied; [`Self::pause`] takes the write lock.
-    gate: Arc<RwLock<()>>,
+    /// Lets a leadership transfer pause proposals. Each proposal holds a read lock until it is applied, and
+    /// [`Self::pause`] takes the write lock.
+    pause_lock: Arc<RwLock<()>>,
     /// The last term in which this node has handed over its leadership.
     resigned_term: Arc<AtomicU64>,
 }
 
 impl Proposer {
-    /// The proposer, and its task, which ends when every handle is gone.
+    /// Creates the proposer and its batching task, which the caller must spawn. The task ends when all clones of the
+    /// proposer are dropped.
     pub(super) fn new(
         raft: Raft,
         clock: impl Fn() -> Timestamp + Send + 'static,
         dedup_window: DedupWindow,
         quotas: Quotas,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let gate = Arc::<RwLock<()>>::default();
+        let pause_lock = Arc::<RwLock<()>>::default();
         let resigned_term = Arc::<AtomicU64>::default();
-        let shared = (raft, gate.clone(), resigned_term.clone());
+        let shared = (raft, pause_lock.clone(), resigned_term.clone());
 
         let propose = move |commands: Vec<EncodedCommand>, terms: Vec<Option<u64>>| {
-            // One outdated request fails its whole batch. That is rare, and the other callers retry.
+            // Requests may be restricted to a Raft term, and the batch uses the oldest of these terms. One outdated
+            // request thus fails the whole batch, but that is rare, and the other callers retry.
             let term = terms.into_iter().flatten().min();
             let encoded_entry = Entry::join(clock(), dedup_window, quotas, &commands);
-            let (raft, gate, resigned_term) = shared.clone();
+            let (raft, pause_lock, resigned_term) = shared.clone();
             async move {
-                let _guard = gate.read().await;
-                // Raft would reject the proposal too, but only after flushing its vote. By then the caller may have
-                // given up.
-                if !leads_after(&raft, resigned_term.load(Ordering::Relaxed)) {
+                let _guard = pause_lock.read().await;
+                // Fail at once if this node no longer leads. openraft would reject the proposal too, but only after
+                // flushing its vote, and by then the caller may have timed out.
+                if !is_leader_after_term(&raft, resigned_term.load(Ordering::Relaxed)) {
                     return Err(ProposeError::NotLeader);
                 }
                 write(&raft, Proposal(encoded_entry), term).await
@@ -64,12 +68,12 @@ impl Proposer {
         };
 
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
-        (Self { batcher, commit_latency: DurationHistogram::default(), gate, resigned_term }, batching)
+        (Self { batcher, commit_latency: DurationHistogram::default(), pause_lock, resigned_term }, batching)
     }
 
     /// Waits until all pending proposals are applied here. Further proposals wait until the guard is dropped.
     pub(super) async fn pause(&self) -> OwnedRwLockWriteGuard<()> {
-        self.gate.clone().write_owned().await
+        self.pause_lock.clone().write_owned().await
     }
 
     /// Refuses all further proposals of this term.
@@ -98,8 +102,8 @@ impl Proposer {
     }
 }
 
-/// Whether this node is the leader of a later term.
-fn leads_after(raft: &Raft, term: u64) -> bool {
+/// Whether this node is the leader, and its current Raft term is greater than `term`.
+fn is_leader_after_term(raft: &Raft, term: u64) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     metrics.current_leader == Some(metrics.id) && metrics.current_term > term

@@ -28,7 +28,7 @@ mod tests {
 
     use super::super::testing::{TEST_TIMEOUT, endpoint, start_first_node};
     use super::super::transport::call::Body;
-    use super::super::transport::wire::{Append, RaftCall, RequestPreVote, RequestVote, Timed};
+    use super::super::transport::wire::{Append, RaftCall, RequestPreVote, RequestVote, Timestamped};
     use super::super::{ClusterNode, Timing};
     use super::*;
     use crate::rpc::{Channel, Connection, Request};
@@ -82,7 +82,7 @@ mod tests {
             Some(
                 RaftCall::RequestVote(RequestVote(candidacy), respond)
                 | RaftCall::RequestPreVote(RequestPreVote(candidacy), respond),
-            ) => respond(&Timed::now(VoteResponse::new(candidacy.vote, None, true))),
+            ) => respond(&Timestamped::now(VoteResponse::new(candidacy.vote, None, true))),
             _ => return,
         };
         request.replier.respond(response).expect("a small response");

@@ -12,14 +12,14 @@ use crate::domain::{RevocationTarget, TokenIdentity, lookup_hash};
 
 /// The key under which a token without a subject, id or ticket is watched. Only the removal of its signing key revokes
 /// such a token.
-const NAMELESS: u64 = 0;
+const ANONYMOUS_TOKEN_HASH: u64 = 0;
 
 /// The registered signals. The key is the hash of a watched subject, token id or ticket, followed by the signal's
 /// memory address to make it unique.
-type Signals = BTreeMap<(u64, usize), Arc<RevocationSignal>>;
+type SignalsByIdentityHash = BTreeMap<(u64, usize), Arc<RevocationSignal>>;
 
 #[derive(Debug, Default)]
-pub(super) struct RevocationWatchers(Mutex<Signals>);
+pub(super) struct RevocationWatchers(Mutex<SignalsByIdentityHash>);
 
 /// Set when a revocation that may cover a credential has been applied, before later messages reach any subscriber.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct RevocationSignal {
 pub(crate) struct RevocationWatch {
     pub(crate) signal: Arc<RevocationSignal>,
     watchers: Arc<RevocationWatchers>,
-    names: Box<[u64]>,
+    identity_hashes: Box<[u64]>,
 }
 
 impl RevocationWatchers {
@@ -41,14 +41,14 @@ impl RevocationWatchers {
     /// since it was checked.
     pub(super) fn watch(self: &Arc<Self>, identity: &TokenIdentity) -> RevocationWatch {
         let TokenIdentity { subject, token, ticket, issued_at: _ } = identity;
-        let names = [subject, token].into_iter().flatten().map(lookup_hash).chain(ticket.map(lookup_hash));
-        let mut names: Box<[u64]> = names.collect();
-        if names.is_empty() {
-            names = Box::new([NAMELESS]);
+        let identity_hashes = [subject, token].into_iter().flatten().map(lookup_hash).chain(ticket.map(lookup_hash));
+        let mut identity_hashes: Box<[u64]> = identity_hashes.collect();
+        if identity_hashes.is_empty() {
+            identity_hashes = Box::new([ANONYMOUS_TOKEN_HASH]);
         }
 
         let signal = Arc::new(RevocationSignal { is_set: AtomicBool::new(true), waker: AtomicWaker::new() });
-        let watch = RevocationWatch { signal, watchers: Arc::clone(self), names };
+        let watch = RevocationWatch { signal, watchers: Arc::clone(self), identity_hashes };
         self.lock().extend(watch.keys().map(|key| (key, Arc::clone(&watch.signal))));
         watch
     }
@@ -69,7 +69,7 @@ impl RevocationWatchers {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Signals> {
+    fn lock(&self) -> MutexGuard<'_, SignalsByIdentityHash> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
@@ -100,7 +100,7 @@ impl RevocationSignal {
 
 impl RevocationWatch {
     fn keys(&self) -> impl Iterator<Item = (u64, usize)> {
-        self.names.iter().map(|name| (*name, Arc::as_ptr(&self.signal).addr()))
+        self.identity_hashes.iter().map(|name| (*name, Arc::as_ptr(&self.signal).addr()))
     }
 }
 

@@ -52,13 +52,13 @@ pub(crate) struct Proposed {
 /// Why a proposal failed, and whether a retry can apply it twice. Sent to followers: don't reorder the variants.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeError {
-    /// Nothing was proposed.
+    /// This node can't act as the leader. Nothing was proposed, so a retry is safe.
     #[error("this node is not the leader, or has lost its quorum")]
     NotLeader,
     /// The entry was appended. It may be committed, now or later.
     #[error("leadership changed after the entry was appended")]
     Unknown,
-    /// Nothing was proposed.
+    /// Consensus is shutting down. Nothing was proposed, so a retry is safe.
     #[error("consensus has stopped")]
     Stopping,
 }

@@ -17,7 +17,7 @@ use crate::state::rows;
 /// What identifies the cluster of a backup.
 #[derive(Debug)]
 pub(crate) struct BackupOrigin {
-    /// `None` if a release before 0.6.0 wrote the backup.
+    /// The id of the cluster that was backed up, or `None` if a release before 0.6.0 wrote the backup.
     cluster: Option<Uuid>,
     membership: StoredMembership,
     oldest_topic_created_at: Option<Timestamp>,
@@ -44,14 +44,15 @@ impl BackupOrigin {
             return self.cluster == other.cluster;
         }
 
-        // A cluster that starts empty creates its topics anew, and a restore or a recovery appends a new membership.
+        // Old backups have no cluster id, so compare what would differ between clusters: one that started empty has
+        // created its topics at other times, and one that was restored or recovered has another membership entry.
         self.oldest_topic_created_at.is_some()
             && self.oldest_topic_created_at == other.oldest_topic_created_at
             && self.membership == other.membership
     }
 }
 
-/// The row of Raft's metadata as a backup has it.
+/// Encodes the row in which a backup stores Raft's metadata, followed by the cluster's id.
 pub(super) fn encode_row(metadata: &StoreMetadata, cluster: Uuid) -> Vec<u8> {
     [&codec::encode(metadata)[..], cluster.as_bytes()].concat()
 }

@@ -21,11 +21,12 @@ use crate::task;
 /// When to take a checkpoint: whichever limit is reached first.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointOptions {
-    /// The bytes that the log has grown by, or that were evicted from the store, since the last checkpoint.
+    /// A checkpoint is due once this many bytes were appended to the Raft log, or evicted from the store, since the
+    /// last one.
     pub bytes: u64,
-    /// The number of rows that have changed since the last checkpoint.
+    /// A checkpoint is due once this many rows have changed since the last one.
     pub rows: usize,
-    /// The time since the last checkpoint. It applies only if entries were applied in the meantime.
+    /// A checkpoint is due this long after the last one, if entries were applied in the meantime.
     pub interval: Duration,
     /// Segments of the log that are always kept, so that a follower that was down for a while needs no snapshot.
     pub log_keep_segments: u64,
@@ -39,15 +40,15 @@ impl Default for CheckpointOptions {
 
 /// A multiple of [`CheckpointOptions::bytes`] and [`CheckpointOptions::rows`]. If this much changes without a
 /// checkpoint, the store can't keep up, and the apply loop begins one itself to bound memory.
-const BACKLOG_MAX: u32 = 4;
+const BACKLOG_LIMIT_FACTOR: u32 = 4;
 
 /// The most damaged rows that one checkpoint rewrites. Encoding this many blocks the apply loop for about 10 ms.
 const REPAIRED_ROWS_MAX: usize = 16 * 1024;
 
 impl CheckpointOptions {
     pub(super) fn has_backlog(&self, machine: &Machine) -> bool {
-        let bytes_max = self.bytes.saturating_mul(BACKLOG_MAX.into());
-        let rows_max = self.rows.saturating_mul(usize::try_from(BACKLOG_MAX).unwrap_or(usize::MAX));
+        let bytes_max = self.bytes.saturating_mul(BACKLOG_LIMIT_FACTOR.into());
+        let rows_max = self.rows.saturating_mul(usize::try_from(BACKLOG_LIMIT_FACTOR).unwrap_or(usize::MAX));
         machine.held_bytes() >= bytes_max || machine.changed_rows() >= rows_max
     }
 }
@@ -63,7 +64,8 @@ pub(in crate::consensus) async fn take(replica: &Replica) -> Result<(), Checkpoi
     }
 }
 
-/// As [`take`], but returns once the state machine has handed over its changes.
+/// Starts a checkpoint, and returns as soon as it has captured the state machine's changes. They are written in the
+/// background.
 pub(super) async fn begin(replica: &Replica) -> Result<(), CheckpointError> {
     let (has_begun, _) = spawn(replica);
     let _ = has_begun.await;
@@ -74,31 +76,32 @@ pub(super) async fn begin(replica: &Replica) -> Result<(), CheckpointError> {
 /// checkpoint has begun.
 fn spawn(replica: &Replica) -> (oneshot::Receiver<()>, JoinHandle<Result<(), CheckpointError>>) {
     let replica = replica.clone();
-    let (beginning, has_begun) = oneshot::channel();
+    let (begun_sender, has_begun) = oneshot::channel();
     let task = tokio::spawn(async move {
         while !has_room(&replica).await && replica.disk_space().wait().await {}
-        let written = write(&replica, beginning).await;
-        replica.disk_space().end_waiting();
+        let written = write(&replica, begun_sender).await;
+        replica.disk_space().clear_disk_full();
         written
     });
     (has_begun, task)
 }
 
-async fn write(replica: &Replica, beginning: oneshot::Sender<()>) -> Result<(), CheckpointError> {
+async fn write(replica: &Replica, begun_sender: oneshot::Sender<()>) -> Result<(), CheckpointError> {
     let _lock = replica.lock_store().await;
     if let Some(failure) = replica.failure() {
         return Err(failure);
     }
 
-    // The store is fetched before the state is read. During shutdown, a snapshot installation may still be running
-    // without the lock, and can replace both at any time.
+    // Get the store before reading the state, so that an old state is never written to a new store. During shutdown, a
+    // snapshot installation may still be running without the lock, and can replace both at any time.
     let store = replica.store();
     let damaged = store.damaged_metadata_rows(REPAIRED_ROWS_MAX);
     let damage = if damaged.is_empty() { None } else { store.damage() };
 
     let taken = replica.write_state(|state| {
         let metadata = state.metadata();
-        // The state has no topics if a snapshot installation has failed, or is still running during shutdown.
+        // Installing a snapshot takes the topics out of the state. If it has failed, or is still running during
+        // shutdown, the state is incomplete and must not be saved.
         if !state.has_topics {
             return None;
         }
@@ -111,7 +114,7 @@ async fn write(replica: &Replica, beginning: oneshot::Sender<()>) -> Result<(), 
         }
         Some((state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata))
     });
-    drop(beginning);
+    drop(begun_sender);
     let Some((rows, checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = Arc::new(checkpoint.expect("one at a time, within lock_store"));
 
@@ -163,11 +166,11 @@ pub(in crate::consensus) async fn has_room(replica: &Replica) -> bool {
 /// The changes that a checkpoint commits to the store: the changed rows, and Raft's metadata.
 pub(super) fn changes(checkpoint: &Checkpoint, metadata: &StoreMetadata) -> impl Iterator<Item = Change> {
     let metadata = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(metadata).to_vec() };
-    checkpoint.changes().map(change).chain([metadata])
+    checkpoint.changes().map(to_store_change).chain([metadata])
 }
 
 /// Converts a row change of the state machine to the store's equivalent type.
-fn change(row: RowChange) -> Change {
+fn to_store_change(row: RowChange) -> Change {
     match row {
         RowChange::Put { key, value } => Change::Put { key, value },
         RowChange::Delete { key } => Change::Delete { key },

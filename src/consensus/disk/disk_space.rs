@@ -22,14 +22,14 @@ use crate::consensus::Consensus;
 /// then.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// How often a disk is checked.
+/// How often the node checks whether its disk is full or stalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The extra space that importing a snapshot needs, because the import writes rows before it frees the same part of the
 /// snapshot's file.
-const IMPORT_BYTES: u64 = 32 * 1024 * 1024;
+const IMPORT_OVERHEAD_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// How long an [`OversizedSnapshot`] is used to estimate the space that later snapshots need.
+/// For how long the space needed by a snapshot that didn't fit is used to estimate the space that later snapshots need.
 const OVERSIZED_SNAPSHOT_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// Tracks the free disk space, and whether a checkpoint or a snapshot is waiting for more.
@@ -38,9 +38,9 @@ pub(in crate::consensus) struct DiskSpace {
     is_full: watch::Sender<bool>,
     room: watch::Sender<Room>,
     /// The size of the last snapshot, if it was refused for lack of space. Otherwise zero.
-    refused_snapshot: AtomicU64,
+    refused_snapshot_bytes: AtomicU64,
     oversized: watch::Sender<Option<OversizedSnapshot>>,
-    /// Cancelled when the node stops.
+    /// Cancelled when the node stops, which ends every wait for disk space.
     stopping: CancellationToken,
 }
 
@@ -50,7 +50,7 @@ pub(in crate::consensus) struct DiskSpace {
 struct OversizedSnapshot {
     bytes: u64,
     needed_bytes: u64,
-    at: Instant,
+    rejected_at: Instant,
 }
 
 impl DiskSpace {
@@ -61,7 +61,7 @@ impl DiskSpace {
         self.stopping.run_until_cancelled(sleep(CHECK_INTERVAL)).await.is_some()
     }
 
-    pub(super) fn end_waiting(&self) {
+    pub(super) fn clear_disk_full(&self) {
         self.is_full.send_if_modified(std::mem::take);
     }
 
@@ -70,26 +70,28 @@ impl DiskSpace {
     }
 
     pub(super) fn record_refused_snapshot(&self, bytes: u64) {
-        self.refused_snapshot.store(bytes, Ordering::Relaxed);
+        self.refused_snapshot_bytes.store(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn record_oversized_snapshot(&self, bytes: u64, needed_bytes: u64) {
-        self.oversized.send_replace(Some(OversizedSnapshot { bytes, needed_bytes, at: Instant::now() }));
+        self.oversized.send_replace(Some(OversizedSnapshot { bytes, needed_bytes, rejected_at: Instant::now() }));
     }
 
     pub(super) fn refused_snapshot(&self) -> Option<u64> {
-        Some(self.refused_snapshot.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+        Some(self.refused_snapshot_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// Forgets the rejected snapshot. A node that applies entries again no longer needs a snapshot.
     pub(super) fn forget_refused_snapshot(&self) {
-        self.refused_snapshot.store(0, Ordering::Relaxed);
+        self.refused_snapshot_bytes.store(0, Ordering::Relaxed);
     }
 
     /// Estimates the free space that is needed to fetch and import a snapshot of `bytes`.
     pub(super) fn needed_for_snapshot(&self, bytes: u64) -> u64 {
-        let oversized = self.oversized.borrow().filter(|oversized| oversized.at.elapsed() < OVERSIZED_SNAPSHOT_TTL);
-        let needed_bytes = oversized.map_or(0, |oversized| scale(oversized.needed_bytes, bytes, oversized.bytes));
+        let oversized =
+            self.oversized.borrow().filter(|oversized| oversized.rejected_at.elapsed() < OVERSIZED_SNAPSHOT_TTL);
+        let needed_bytes =
+            oversized.map_or(0, |oversized| scale_by_ratio(oversized.needed_bytes, bytes, oversized.bytes));
         needed_bytes.max(with_import_overhead(bytes))
     }
 }
@@ -125,10 +127,10 @@ impl Consensus {
         let space = self.inner.replica.disk_space();
         let lacks_room = |bytes| space.room().free < space.needed_for_snapshot(bytes);
         self.is_disk_full()
-            || space.refused_snapshot().is_some_and(lacks_room) && self.inner.installing.try_lock().is_ok()
+            || space.refused_snapshot().is_some_and(lacks_room) && self.inner.snapshot_install_lock.try_lock().is_ok()
     }
 
-    /// Whether a write to the log is overdue.
+    /// Whether a write to the Raft log has been in progress for so long that the disk counts as stalled.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         self.inner.log.write_age() >= STALLED_AFTER
     }
@@ -166,7 +168,7 @@ impl Consensus {
                 }
             }
 
-            self.update_candidacy();
+            self.update_election_eligibility();
             let can_store = self.can_store();
             if can_store == could_store {
                 continue;
@@ -192,11 +194,11 @@ impl Consensus {
 }
 
 /// Scales `bytes` by the ratio `now / before`.
-pub(in crate::consensus) fn scale(bytes: u64, now: u64, before: u64) -> u64 {
+pub(in crate::consensus) fn scale_by_ratio(bytes: u64, now: u64, before: u64) -> u64 {
     u64::try_from(u128::from(bytes) * u128::from(now) / u128::from(before.max(1))).unwrap_or(u64::MAX)
 }
 
 /// The free space that importing a snapshot of this size needs.
 pub(super) fn with_import_overhead(bytes: u64) -> u64 {
-    bytes.saturating_add(IMPORT_BYTES.min(bytes))
+    bytes.saturating_add(IMPORT_OVERHEAD_BYTES_MAX.min(bytes))
 }

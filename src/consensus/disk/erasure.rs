@@ -18,13 +18,13 @@ pub(crate) struct Erasure {
 
 /// What keeps deleted messages on disk for too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum ErasureObstacle {
     Damage,
-    /// A backup or a snapshot that is being read.
+    /// A backup or a snapshot is still reading the files that contain the deleted messages.
     Export,
-    /// The log hasn't been purged.
+    /// Old segments of the Raft log, which may contain the deleted messages, haven't been purged.
     Log,
-    /// The disk is too slow or too full.
+    /// The disk is too slow or too full to rewrite the store's segments in time.
     Disk,
 }
 
@@ -34,24 +34,24 @@ impl Erasure {
     }
 
     fn is_overdue(self, since: Option<Instant>) -> bool {
-        let work = self.within / 4 + TOLERATED_DELAY;
-        self.started.elapsed() > work
-            && since.is_some_and(|since| since.elapsed().saturating_sub(work) > self.within / 2)
+        let time_to_erase = self.within / 4 + TOLERATED_DELAY;
+        self.started.elapsed() > time_to_erase
+            && since.is_some_and(|since| since.elapsed().saturating_sub(time_to_erase) > self.within / 2)
     }
 }
 
 impl Consensus {
-    /// Why erasing is overdue, if it is.
-    pub(crate) fn erasure_obstacle(&self, erasure: Erasure) -> Option<Obstacle> {
+    /// Returns the reason if deleted data has stayed on disk for longer than planned.
+    pub(crate) fn erasure_obstacle(&self, erasure: Erasure) -> Option<ErasureObstacle> {
         let store = self.inner.replica.store();
         if !erasure.is_overdue(store.unswept_since()) {
-            return erasure.is_overdue(self.inner.log.oldest_closed_at()).then_some(Obstacle::Log);
+            return erasure.is_overdue(self.inner.log.oldest_closed_at()).then_some(ErasureObstacle::Log);
         }
 
         Some(match store.damage() {
-            Some(_) => Obstacle::Damage,
-            None if store.is_exported() => Obstacle::Export,
-            None => Obstacle::Disk,
+            Some(_) => ErasureObstacle::Damage,
+            None if store.is_exported() => ErasureObstacle::Export,
+            None => ErasureObstacle::Disk,
         })
     }
 }

@@ -20,53 +20,53 @@ use crate::task;
 
 /// How long a snapshot is kept after it was last read, so that an interrupted transfer can resume. Until then, messages that
 /// were deleted after it keep their disk space.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+const UNREAD_SNAPSHOT_TTL: Duration = Duration::from_secs(30);
 
 /// The snapshots that other nodes are reading, oldest first. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(in crate::consensus) struct SnapshotExports {
-    exported: Arc<Mutex<Vec<Exported>>>,
-    /// The log may have been purged up to this entry.
-    purged: Arc<AtomicU64>,
+    exported: Arc<Mutex<Vec<ExportedSnapshot>>>,
+    /// The index up to which the Raft log may have been purged. Snapshots that end before it are no longer offered.
+    log_purged_upto: Arc<AtomicU64>,
     /// When a chunk of any snapshot was last read, or a follower last installed a snapshot.
-    active_at: Arc<Mutex<Option<Instant>>>,
-    /// The number of [`Transfer`]s.
-    transfers: Arc<AtomicUsize>,
+    last_activity_at: Arc<Mutex<Option<Instant>>>,
+    /// The number of snapshot transfers to followers that are in progress.
+    active_transfers: Arc<AtomicUsize>,
     /// The end of the time that a follower gets, after installing a snapshot, to fetch the entries that were appended
     /// meanwhile.
     catch_up_until: Arc<Mutex<Option<Instant>>>,
-    /// Held during an export.
-    exporting: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a snapshot is exported, so that concurrent requests can share one export.
+    export_lock: Arc<tokio::sync::Mutex<()>>,
     /// Held while a chunk is read. Reading one chunk at a time leaves cores and disk bandwidth for publishes, however
     /// many nodes join at once.
-    reading: Arc<tokio::sync::Mutex<()>>,
+    chunk_read_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
-struct Exported {
+struct ExportedSnapshot {
     offer: SnapshotOffer,
     content: Arc<VirtualExport>,
     created_at: Instant,
     last_used: Instant,
-    reading: Reading,
+    download: DownloadProgress,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reading {
+enum DownloadProgress {
     NotBegun,
-    /// A node has read a chunk other than the final one.
+    /// Another node has begun to download the snapshot, and hasn't reached its last chunk.
     UnderWay,
     Finished,
 }
 
 /// A guard that represents the transfer of a snapshot to a follower, from its export to its installation.
 #[derive(Debug)]
-pub(in crate::consensus) struct Transfer {
+pub(in crate::consensus) struct TransferGuard {
     exports: SnapshotExports,
     started: Instant,
 }
 
-impl Transfer {
+impl TransferGuard {
     pub(in crate::consensus) fn complete(self) {
         self.exports.record_activity();
         let mut until = self.exports.catch_up_until.lock().expect(NOT_POISONED);
@@ -84,16 +84,16 @@ impl Transfer {
     }
 }
 
-impl Drop for Transfer {
+impl Drop for TransferGuard {
     fn drop(&mut self) {
-        self.exports.transfers.fetch_sub(1, Ordering::Relaxed);
+        self.exports.active_transfers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl SnapshotExports {
-    pub(in crate::consensus) fn begin_transfer(&self) -> Transfer {
-        self.transfers.fetch_add(1, Ordering::Relaxed);
-        Transfer { exports: self.clone(), started: Instant::now() }
+    pub(in crate::consensus) fn begin_transfer(&self) -> TransferGuard {
+        self.active_transfers.fetch_add(1, Ordering::Relaxed);
+        TransferGuard { exports: self.clone(), started: Instant::now() }
     }
 
     /// Whether a follower is catching up from a snapshot, or a snapshot was read or installed in the last `within`.
@@ -110,20 +110,23 @@ impl SnapshotExports {
     /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an interrupted
     /// transfer can resume.
     pub(in crate::consensus) fn current(&self) -> Option<SnapshotMeta> {
-        self.lock().last().filter(|newest| self.is_current(newest)).map(|newest| newest.offer.meta.clone())
+        self.lock().last().filter(|newest| self.is_contiguous_with_log(newest)).map(|newest| newest.offer.meta.clone())
     }
 
     /// Stops offering snapshots that end before `entry`. Once the log is purged up to `entry`, a follower couldn't
     /// continue from them.
-    pub(super) fn withdraw_before(&self, entry: u64) {
-        self.purged.fetch_max(entry, Ordering::Relaxed);
+    pub(super) fn stop_offering_before(&self, entry: u64) {
+        self.log_purged_upto.fetch_max(entry, Ordering::Relaxed);
     }
 
     /// Forgets the snapshots that nobody reads any more, and those that hold more than `bytes_max` of segments.
     pub(super) fn remove_unwanted(&self, bytes_max: u64) {
-        // A follower begins to read when it is done with the snapshot of an earlier attempt, which can take minutes.
-        let is_awaited = |exported: &Exported| exported.reading == Reading::NotBegun && self.has_transfers();
-        let is_idle = |exported: &Exported| exported.last_used.elapsed() >= IDLE_MAX && !is_awaited(exported);
+        // An unread snapshot is kept while a transfer is in progress: the follower may still be busy with the snapshot
+        // of an earlier attempt, which can take minutes.
+        let is_awaited =
+            |exported: &ExportedSnapshot| exported.download == DownloadProgress::NotBegun && self.has_transfers();
+        let is_idle =
+            |exported: &ExportedSnapshot| exported.last_used.elapsed() >= UNREAD_SNAPSHOT_TTL && !is_awaited(exported);
         self.remove(|exported| is_idle(exported) || exported.content.segments_bytes() > bytes_max);
     }
 
@@ -131,23 +134,23 @@ impl SnapshotExports {
     pub(in crate::consensus) fn remove_older_than(&self, age: Duration) {
         let is_read = self.was_active(CHUNK_TIMEOUT);
         self.remove(|exported| {
-            exported.created_at.elapsed() >= age && !(exported.reading == Reading::UnderWay && is_read)
+            exported.created_at.elapsed() >= age && !(exported.download == DownloadProgress::UnderWay && is_read)
         });
     }
 
     fn has_transfers(&self) -> bool {
-        self.transfers.load(Ordering::Relaxed) > 0
+        self.active_transfers.load(Ordering::Relaxed) > 0
     }
 
     fn was_active(&self, within: Duration) -> bool {
-        self.active_at.lock().expect(NOT_POISONED).is_some_and(|at| at.elapsed() < within)
+        self.last_activity_at.lock().expect(NOT_POISONED).is_some_and(|at| at.elapsed() < within)
     }
 
     fn record_activity(&self) {
-        *self.active_at.lock().expect(NOT_POISONED) = Some(Instant::now());
+        *self.last_activity_at.lock().expect(NOT_POISONED) = Some(Instant::now());
     }
 
-    fn remove(&self, is_unwanted: impl Fn(&Exported) -> bool) {
+    fn remove(&self, is_unwanted: impl Fn(&ExportedSnapshot) -> bool) {
         let unwanted: Vec<_> = self.lock().extract_if(.., |exported| is_unwanted(exported)).collect();
         if !unwanted.is_empty() {
             // Dropping an export may delete files, which blocks.
@@ -161,9 +164,11 @@ impl SnapshotExports {
         replica: &Replica,
         min_id: Option<LogId>,
     ) -> Result<SnapshotOffer, SnapshotError> {
-        let _exporting = self.exporting.lock().await;
+        let _exporting = self.export_lock.lock().await;
 
-        let suffices = |newest: &&mut Exported| self.is_current(newest) && newest.offer.meta.last_log_id >= min_id;
+        let suffices = |newest: &&mut ExportedSnapshot| {
+            self.is_contiguous_with_log(newest) && newest.offer.meta.last_log_id >= min_id
+        };
         if let Some(newest) = self.lock().last_mut().filter(suffices) {
             newest.last_used = Instant::now();
             return Ok(newest.offer.clone());
@@ -176,12 +181,12 @@ impl SnapshotExports {
         let offer = SnapshotOffer { meta, bytes: content.bytes(), digest: content.digest };
         let content = Arc::new(content);
         let created_at = Instant::now();
-        self.lock().push(Exported {
+        self.lock().push(ExportedSnapshot {
             offer: offer.clone(),
             content,
             created_at,
             last_used: created_at,
-            reading: Reading::NotBegun,
+            download: DownloadProgress::NotBegun,
         });
         Ok(offer)
     }
@@ -190,13 +195,13 @@ impl SnapshotExports {
         let content =
             self.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
                 exported.last_used = Instant::now();
-                exported.reading = Reading::UnderWay;
+                exported.download = DownloadProgress::UnderWay;
                 Arc::clone(&exported.content)
             });
         let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
         self.record_activity();
 
-        let _reading = self.reading.lock().await;
+        let _reading = self.chunk_read_lock.lock().await;
         let offset = request.offset;
         let exports = self.clone();
         let read = task::spawn_blocking(move || {
@@ -209,17 +214,17 @@ impl SnapshotExports {
 
         for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
             let has_more = offset + (data.len() as u64) < exported.offer.bytes;
-            exported.reading = if has_more { Reading::UnderWay } else { Reading::Finished };
+            exported.download = if has_more { DownloadProgress::UnderWay } else { DownloadProgress::Finished };
         }
         Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
     }
 
     /// Whether the log still has all entries that follow the snapshot.
-    fn is_current(&self, exported: &Exported) -> bool {
-        exported.offer.meta.last_log_id.is_some_and(|last| last.index >= self.purged.load(Ordering::Relaxed))
+    fn is_contiguous_with_log(&self, exported: &ExportedSnapshot) -> bool {
+        exported.offer.meta.last_log_id.is_some_and(|last| last.index >= self.log_purged_upto.load(Ordering::Relaxed))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Exported>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<ExportedSnapshot>> {
         self.exported.lock().expect(NOT_POISONED)
     }
 }
@@ -237,19 +242,20 @@ pub(in crate::consensus) async fn export(
             return Err(damage);
         }
 
-        let (meta, rows) = freeze(replica, cluster).await?;
+        let (meta, rows) = freeze_checkpoint_rows(replica, cluster).await?;
         Ok((meta, task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
     };
     retry_after_repair(replica, attempt).await
 }
 
-/// Like [`export`], but omits damaged records, and all earlier records of the same kind in their topics.
+/// Exports what is intact in the last checkpoint, and lists what was left out: each damaged message or idempotency key,
+/// and all earlier ones of its topic.
 pub(in crate::consensus) async fn export_intact(
     replica: &Replica,
     cluster: Uuid,
 ) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
     let attempt = || async {
-        let (_, mut rows) = freeze(replica, Some(cluster)).await?;
+        let (_, mut rows) = freeze_checkpoint_rows(replica, Some(cluster)).await?;
         let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
         task::spawn_blocking(export).await.expect("an export never panics")
     };
@@ -262,12 +268,15 @@ where
     Attempt: Future<Output = Result<T, StoreError>>,
 {
     match attempt().await {
-        Err(StoreError::Damaged { .. }) if repair::all_metadata_rows(replica).await => attempt().await,
+        Err(StoreError::Damaged { .. }) if repair::restore_damaged_metadata(replica).await => attempt().await,
         done => done,
     }
 }
 
-async fn freeze(replica: &Replica, cluster: Option<Uuid>) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
+async fn freeze_checkpoint_rows(
+    replica: &Replica,
+    cluster: Option<Uuid>,
+) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
     // No checkpoint may change the rows between reading the metadata and freezing them.
     let _lock = replica.lock_store().await;
     let metadata = replica.last_checkpoint();

@@ -11,22 +11,22 @@ use crate::consensus::codec;
 use crate::state::{self, Contents, Machine, MachineBuilder, RestoreError, RowCounts, Salvage, UnindexedTopics, rows};
 use crate::storage::{Row, Store, StoreError, exported_rows};
 
-type Loaded = Result<(Machine, StoreMetadata), SnapshotError>;
+type LoadResult = Result<(Machine, StoreMetadata), SnapshotError>;
 
 /// Opens a store if `check` accepts it, and loads its rows.
 pub(super) fn open<E: From<StoreError>>(
     dir: &Path,
     check: impl FnOnce(&Store) -> Result<(), E>,
-) -> Result<(Store, Loaded), E> {
+) -> Result<(Store, LoadResult), E> {
     let store = Store::open_if(dir, check)?;
     let loaded = load(&store, UnindexedTopics::default());
     Ok((store, loaded))
 }
 
-/// Loads the state from an open store, and reuses the memory of the `earlier` topics. For messages, it reads only the
+/// Loads the state from an open store, and reuses the memory of `reusable_topics`. For messages, it reads only the
 /// rows' summaries.
-pub(super) fn load(store: &Store, earlier: UnindexedTopics) -> Loaded {
-    let mut builder = MachineBuilder::reusing(earlier);
+pub(super) fn load(store: &Store, reusable_topics: UnindexedTopics) -> LoadResult {
+    let mut builder = MachineBuilder::reusing(reusable_topics);
 
     let before_messages = store.range(&[], &rows::MESSAGE_ROWS.start, false);
     let after_messages = store.range(&rows::MESSAGE_ROWS.end, &[u8::MAX], false);
@@ -42,7 +42,7 @@ pub(super) fn load(store: &Store, earlier: UnindexedTopics) -> Loaded {
 }
 
 /// Loads the state from a store with missing or damaged rows, by reading every row that is intact. See [`Salvage`].
-pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
+pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> LoadResult {
     let mut rows = store.all();
     while let Some((key, value)) = rows.next_with_key() {
         match value {
@@ -65,12 +65,13 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> Loaded {
 pub(super) fn check(file: &Path, mut visit: impl FnMut(&Row)) -> Result<(Contents, StoreMetadata), SnapshotError> {
     let mut metadata_row = None;
     let rows = exported_rows(file)?.inspect(|row| row.iter().for_each(&mut visit));
-    let mut rows = rows.inspect(|row| keep_metadata(row, &mut metadata_row)).peekable();
+    let mut rows = rows.inspect(|row| capture_raft_metadata_row(row, &mut metadata_row)).peekable();
 
     let contents = if file.is_file() {
         Machine::check(rows, || exported_rows(file))
     } else {
-        // A pipe can be read only once, so the rows up to the last topic are kept.
+        // The check reads the rows up to the last topic twice. A pipe can be read only once, so these rows are buffered
+        // in memory.
         let is_head = |(key, _): &Row| key.as_slice() < rows::TOPIC_ROWS.end.as_slice();
         let head = iter::from_fn(|| rows.next_if(|row| row.as_ref().is_ok_and(is_head)));
         let head: Vec<Row> = head.collect::<Result<_, _>>()?;
@@ -100,7 +101,7 @@ fn decode_metadata(row: Option<Vec<u8>>) -> Result<StoreMetadata, SnapshotError>
     Ok(row.map(|row| codec::decode(&row)).transpose()?.unwrap_or_default())
 }
 
-fn keep_metadata(row: &Result<Row, StoreError>, metadata_row: &mut Option<Vec<u8>>) {
+fn capture_raft_metadata_row(row: &Result<Row, StoreError>, metadata_row: &mut Option<Vec<u8>>) {
     if let Ok((key, value)) = row
         && *key == [rows::RESERVED_CONSENSUS]
     {

@@ -22,7 +22,7 @@ const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The largest proposal that stays in memory while it waits to be applied. openraft holds a thousand or more such
 /// entries, so larger proposals are read from the log again when they are applied.
-const WAITING_PROPOSAL_BYTES_MAX: usize = 1024;
+const UNAPPLIED_PROPOSAL_BYTES_MAX: usize = 1024;
 
 /// The log as openraft sees it. Every clone is a handle to the same log.
 #[derive(Clone, Debug)]
@@ -38,23 +38,28 @@ impl LogStorage {
 
     /// The entry at an index. `None` if the log doesn't have it, or can't read it.
     pub(in crate::consensus) async fn entry(&self, index: u64) -> Option<RaftEntry> {
-        self.read_from(index, index + 1, None).await.ok()?.pop()
+        self.read_unless_purged(index, index + 1, None).await.ok()?.pop()
     }
 
-    /// Reads an entry's proposal from the log again, if [`strip_large_proposal`] has removed it.
+    /// Reads an entry's commands from the Raft log again, if [`strip_large_proposal`] has dropped them to save memory.
     pub(super) async fn restore_proposal(&self, entry: RaftEntry) -> io::Result<RaftEntry> {
         if !matches!(&entry.payload, EntryPayload::Normal(Proposal(bytes)) if bytes.is_empty()) {
             return Ok(entry);
         }
 
         let index = entry.log_id.index;
-        let read = self.read_from(index, index + 1, None).await?.pop();
+        let read = self.read_unless_purged(index, index + 1, None).await?.pop();
         read.ok_or_else(|| io::Error::other(format!("entry {index} has left the log before it was applied")))
     }
 
-    /// As [`Self::read`], but fails if the first entry was purged. openraft doesn't check that, and would send or apply the
-    /// next entry under the wrong index.
-    async fn read_from(&self, from: u64, to_exclusive: u64, max_bytes: Option<u64>) -> io::Result<Vec<RaftEntry>> {
+    /// Reads a range of entries, and fails if the first one was purged. openraft doesn't check that, and would send or
+    /// apply the next entry under the wrong index.
+    async fn read_unless_purged(
+        &self,
+        from: u64,
+        to_exclusive: u64,
+        max_bytes: Option<u64>,
+    ) -> io::Result<Vec<RaftEntry>> {
         let entries = self.read(from, to_exclusive, max_bytes).await?;
         if entries.first().is_some_and(|first| first.log_id.index != from) {
             return Err(io::Error::other(format!("entry {from} has been purged while it was needed")));
@@ -79,9 +84,9 @@ impl LogStorage {
 }
 
 /// Queues a write to the log and waits until it is on disk.
-async fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
+async fn write_and_flush(enqueue_write: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
     let (done, wait) = oneshot::channel();
-    queue(Box::new(move |result| {
+    enqueue_write(Box::new(move |result| {
         let _ = done.send(result);
     }));
     wait.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
@@ -90,14 +95,14 @@ async fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Sen
 /// Replaces a large proposal with an empty placeholder. No real proposal is empty.
 fn strip_large_proposal(mut entry: RaftEntry) -> RaftEntry {
     if let EntryPayload::Normal(Proposal(bytes)) = &mut entry.payload
-        && bytes.len() > WAITING_PROPOSAL_BYTES_MAX
+        && bytes.len() > UNAPPLIED_PROPOSAL_BYTES_MAX
     {
         *bytes = Bytes::new();
     }
     entry
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
         Bound::Excluded(from) => from + 1,
@@ -112,12 +117,13 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<TypeConfig> for LogStorage {
-    /// Streams the entries to apply, [without their large proposals](strip_large_proposal).
+    /// Streams the entries to apply. [Large payloads are left out](strip_large_proposal) to save memory, and are read
+    /// again when their entries are applied.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<RaftEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (from, to) = bounds(&range);
+        let (from, to) = half_open_bounds(&range);
         let storage = self.clone();
 
         // The entries are read in chunks, because a node that was down may have gigabytes to apply.
@@ -127,7 +133,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
                 if from >= to {
                     return None;
                 }
-                match storage.read_from(from, to, Some(READ_BYTES_MAX)).await {
+                match storage.read_unless_purged(from, to, Some(READ_BYTES_MAX)).await {
                     Ok(entries) if entries.is_empty() => None,
                     Ok(entries) => {
                         let next = from + u64::try_from(entries.len()).expect("fewer entries than indexes");
@@ -147,12 +153,12 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<RaftEntry>> {
-        let (from, to) = bounds(&range);
+        let (from, to) = half_open_bounds(&range);
         self.read(from, to, None).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
-        self.read_from(start, end, Some(READ_BYTES_MAX)).await
+        self.read_unless_purged(start, end, Some(READ_BYTES_MAX)).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -183,8 +189,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // The election timeout is adjusted before the flush, so that the flush doesn't use it up, and again afterwards,
-        // in case the disk has only now become slow.
+        // Saving a vote means that an election is under way, whose timeouts must allow for slow flushes. They are
+        // extended before this flush, and again afterwards, in case the disk has only now become slow.
         let back_off = || self.backoff.record_vote(vote.leader_id.term, self.log.flush_time());
         back_off();
         write_and_flush(|done| self.log.save_vote(codec::encode(vote), done)).await?;

@@ -73,9 +73,9 @@ pub struct BackupSummary {
 /// The point in the old cluster's log from which a new cluster continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
-    /// The last entry.
+    /// The index of the last entry that the new cluster inherits.
     pub entry: LogIndex,
-    /// The timestamp of that entry.
+    /// The cluster time as of the last inherited entry.
     pub time: Timestamp,
 }
 
@@ -133,7 +133,7 @@ pub fn force_new_cluster(
 
     let is_recent = |store: &Store| if loading::metadata(store)?.applied < purged { Err(hole) } else { Ok(()) };
     let (store, loaded) = loading::open(state_dir, is_recent)?;
-    // As a sole member, the node will start with whatever is intact.
+    // If the store is damaged, load its intact rows, as the node will do when it starts as the only member.
     let (machine, checkpoint_meta) = loaded.or_else(|_| loading::salvage(&store, Salvage::new()))?;
 
     // Find the last log id, membership and timestamp, including uncommitted entries.
@@ -184,9 +184,9 @@ pub(super) fn append_sole_member(
 }
 
 /// Queues a write to the log and blocks until it is on disk.
-fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> Result<(), NewClusterError> {
+fn write_and_flush(enqueue_write: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> Result<(), NewClusterError> {
     let (done, wait) = mpsc::channel();
-    queue(Box::new(move |result| {
+    enqueue_write(Box::new(move |result| {
         let _ = done.send(result);
     }));
     Ok(wait.recv().unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))?)

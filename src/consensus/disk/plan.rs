@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use super::checkpoint::CheckpointOptions;
 
-/// After this long without headroom, checkpoints and log rotation are brought forward so that the whole log can be
-/// purged. By then, followers have the entries that were published before.
-const FULL_PURGE_AFTER: Duration = Duration::from_secs(2);
+/// After the disk has had no room for publishes for this long, checkpoints and log rotation are brought forward so that
+/// the whole Raft log can be purged. By then, followers have the entries that were published before.
+const DISK_SHORTAGE_BEFORE_FULL_PURGE: Duration = Duration::from_secs(2);
 
 /// A checkpoint is due when it would take this fraction of the free space, so that it still fits when it is late.
-const FREE_SPACE_DIVISOR: u64 = 4;
+const FREE_SPACE_TO_CHECKPOINT_RATIO: u64 = 4;
 
 /// The minimum time for which a snapshot is kept, so that a follower can begin to read it even if `--erase-within` is
 /// very short.
@@ -30,13 +30,14 @@ const SNAPSHOT_AGE_MIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Headroom {
     Plenty,
-    /// Deleted messages leave the disk at once, and the log keeps only what followers are known to need.
+    /// Space is running low, so deleted messages leave the disk at once, and the Raft log keeps only what followers are
+    /// known to need.
     Low,
-    /// Publishes are refused. The log keeps nothing for followers.
+    /// No space is left for publishes. The Raft log is purged even if followers still need its entries.
     None,
 }
 
-/// The room on a disk, in bytes.
+/// The free space of a disk, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     pub(crate) free: u64,
@@ -45,7 +46,7 @@ pub(crate) struct Room {
     pub(crate) headroom: Headroom,
 }
 
-/// The room is assumed to be unlimited until it is measured.
+/// The free disk space is assumed to be unlimited until it is measured.
 impl Default for Room {
     fn default() -> Self {
         Self { free: u64::MAX, spare: u64::MAX, headroom: Headroom::Plenty }
@@ -54,19 +55,20 @@ impl Default for Room {
 
 /// The measurements of the log and the store on which a plan is based.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct StorageUsage {
     pub(super) limits: CheckpointOptions,
     pub(super) room: Room,
     /// The changes since the last checkpoint, or `None` if the store includes every applied entry.
     pub(super) pending: Option<PendingChanges>,
     pub(super) store_bytes: u64,
     /// The size of the deleted data that can't be freed because a snapshot or a backup is reading its segments.
-    pub(super) held_bytes: u64,
+    pub(super) bytes_pinned_by_exports: u64,
     pub(super) log_bytes: u64,
-    /// The last entry before [`CheckpointOptions::log_keep_segments`] segments of the log.
-    pub(super) before_kept: Option<u64>,
+    /// The last entry that can be purged while keeping the newest [`CheckpointOptions::log_keep_segments`] segments of
+    /// the Raft log.
+    pub(super) last_entry_before_kept_segments: Option<u64>,
     /// The last entry before the log's newest segment.
-    pub(super) before_newest: Option<u64>,
+    pub(super) last_entry_before_newest_segment: Option<u64>,
 }
 
 /// What has changed since the last checkpoint.
@@ -81,40 +83,43 @@ pub(super) struct PendingChanges {
     pub(super) logged_bytes: u64,
 }
 
-/// The ages on which a plan is based. An age is zero if the thing that it describes doesn't exist.
+/// The elapsed times that decide which storage maintenance is due. An age is zero if the thing that it describes
+/// doesn't exist.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Ages {
+pub(super) struct MaintenanceAges {
     /// The time within which deleted data must be erased from all files (`--erase-within`).
-    pub(super) bound: Duration,
+    pub(super) erase_within: Duration,
     pub(super) checkpoint: Duration,
     pub(super) newest_log_segment: Duration,
-    /// The last entry in the log segments that have been closed for more than half of `bound`.
-    pub(super) last_old_entry: Option<u64>,
+    /// The last entry of the log segments that were closed more than half of `--erase-within` ago, and are therefore
+    /// due to be purged.
+    pub(super) last_entry_due_for_erasure: Option<u64>,
     /// The age of the oldest deletion whose data is still in the store's files.
-    pub(super) unswept: Duration,
+    pub(super) oldest_unswept_deletion: Duration,
     /// The time since the leftovers of interrupted snapshot transfers were last removed.
-    pub(super) incoming: Duration,
-    /// For how long there has been [no headroom](Headroom::None).
-    pub(super) shortage: Duration,
+    pub(super) since_download_cleanup: Duration,
+    /// For how long the disk has had [no room for publishes](Headroom::None).
+    pub(super) without_headroom: Duration,
 }
 
 /// How much of a leader's log its followers still need. An index is `None` if one of the followers is not known to have
 /// any entry.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Followers {
+pub(super) struct FollowerProgress {
     /// The last entry that all responding followers have.
-    pub(super) responding: Option<u64>,
-    /// Like `responding`, but also counts followers that have been silent so briefly that they may only be restarting.
-    pub(super) expected: Option<u64>,
+    pub(super) replicated_to_responding: Option<u64>,
+    /// The last entry that all recently seen followers have, including those that are silent now but may only be
+    /// restarting.
+    pub(super) replicated_to_recently_seen: Option<u64>,
     /// Whether a follower is receiving a snapshot, or the entries that were appended during the transfer.
     pub(super) is_catching_up: bool,
     /// Whether a follower is catching up from a snapshot, or has done so recently.
-    pub(super) had_snapshot: bool,
+    pub(super) had_recent_snapshot: bool,
 }
 
 /// A step of storage maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Upkeep {
+pub(super) enum MaintenanceStep {
     Checkpoint,
     /// Closes the newest segment of the log: only closed ones can be deleted.
     RollLog,
@@ -122,7 +127,7 @@ pub(super) enum Upkeep {
     PurgeLog {
         upto: u64,
     },
-    RemoveIncoming,
+    RemoveSnapshotDownloads,
     /// Rewrites the segments that have had deleted rows for this long.
     Sweep {
         age: Duration,
@@ -133,29 +138,32 @@ pub(super) enum Upkeep {
         age_max: Duration,
         bytes_max: u64,
     },
-    /// Removes the damaged stores that were set aside this long ago.
-    RemoveSetAside {
+    /// Deletes the damaged stores that were replaced and moved aside at least `age` ago. `why` is the reason to log.
+    RemoveDamagedStores {
         age: Duration,
         why: &'static str,
     },
     /// Rewrites the segments in which enough space can be freed.
-    Reclaim {
+    ReclaimSpace {
         spare_bytes: u64,
         is_urgent: bool,
     },
 }
 
 /// Returns the maintenance steps to run next, in order.
-pub(super) fn plan(disk: &Usage, ages: &Ages, followers: &Followers) -> Vec<Upkeep> {
+pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &FollowerProgress) -> Vec<MaintenanceStep> {
     let is_low = disk.room.headroom != Headroom::Plenty;
 
     // `delay_max` is how long the next checkpoint and the next log rotation may be delayed.
-    let delay_max =
-        if ages.shortage >= FULL_PURGE_AFTER { FULL_PURGE_AFTER.min(ages.bound / 8) } else { ages.bound / 8 };
+    let delay_max = if ages.without_headroom >= DISK_SHORTAGE_BEFORE_FULL_PURGE {
+        DISK_SHORTAGE_BEFORE_FULL_PURGE.min(ages.erase_within / 8)
+    } else {
+        ages.erase_within / 8
+    };
     let is_due = |pending: PendingChanges| {
         pending.logged_bytes.max(pending.freed_bytes) >= disk.limits.bytes
             || pending.rows >= disk.limits.rows
-            || pending.bytes >= disk.room.free / FREE_SPACE_DIVISOR
+            || pending.bytes >= disk.room.free / FREE_SPACE_TO_CHECKPOINT_RATIO
             || (pending.freed_bytes > 0 && is_low)
             || ages.checkpoint >= disk.limits.interval.min(delay_max)
     };
@@ -163,57 +171,66 @@ pub(super) fn plan(disk: &Usage, ages: &Ages, followers: &Followers) -> Vec<Upke
     let (age, why) = if is_low {
         (Duration::ZERO, "the disk is nearly full")
     } else {
-        (ages.bound / 4 * 3, "it may hold deleted messages (--erase-within)")
+        (ages.erase_within / 4 * 3, "it may hold deleted messages (--erase-within)")
     };
 
     let bytes_max = if is_low { disk.store_bytes + disk.store_bytes / 4 } else { u64::MAX };
     // If nodes keep joining, their overlapping snapshots could keep deleted data on disk until the disk is full.
-    let holds_much = is_low && disk.held_bytes > disk.room.spare.max(disk.store_bytes / 4);
-    let age_max = if holds_much { SNAPSHOT_AGE_MIN } else { SNAPSHOT_AGE_MIN.max(ages.bound / 4) };
+    let holds_much = is_low && disk.bytes_pinned_by_exports > disk.room.spare.max(disk.store_bytes / 4);
+    let age_max = if holds_much { SNAPSHOT_AGE_MIN } else { SNAPSHOT_AGE_MIN.max(ages.erase_within / 4) };
 
     let steps = [
-        disk.pending.is_some_and(is_due).then_some(Upkeep::Checkpoint),
-        (ages.newest_log_segment > delay_max).then_some(Upkeep::RollLog),
+        disk.pending.is_some_and(is_due).then_some(MaintenanceStep::Checkpoint),
+        (ages.newest_log_segment > delay_max).then_some(MaintenanceStep::RollLog),
         purge_target_for_space(disk, followers)
             .max(purge_target_for_age(ages, followers))
-            .map(|upto| Upkeep::PurgeLog { upto }),
-        (ages.incoming >= ages.bound / 4).then_some(Upkeep::RemoveIncoming),
-        Some(Upkeep::DropSnapshots { age_max, bytes_max }),
-        Some(Upkeep::RemoveSetAside { age, why }),
-        Some(Upkeep::Reclaim { spare_bytes: disk.room.spare, is_urgent: is_low }),
-        (ages.unswept > ages.bound / 2).then_some(Upkeep::Sweep { age: ages.bound / 2 }),
+            .map(|upto| MaintenanceStep::PurgeLog { upto }),
+        (ages.since_download_cleanup >= ages.erase_within / 4).then_some(MaintenanceStep::RemoveSnapshotDownloads),
+        Some(MaintenanceStep::DropSnapshots { age_max, bytes_max }),
+        Some(MaintenanceStep::RemoveDamagedStores { age, why }),
+        Some(MaintenanceStep::ReclaimSpace { spare_bytes: disk.room.spare, is_urgent: is_low }),
+        (ages.oldest_unswept_deletion > ages.erase_within / 2)
+            .then_some(MaintenanceStep::Sweep { age: ages.erase_within / 2 }),
     ];
     steps.into_iter().flatten().collect()
 }
 
-fn purge_target_for_space(disk: &Usage, followers: &Followers) -> Option<u64> {
+fn purge_target_for_space(disk: &StorageUsage, followers: &FollowerProgress) -> Option<u64> {
     let is_smaller_than_snapshot = disk.log_bytes < disk.store_bytes;
     let (upto, waits) = match disk.room.headroom {
         // The log is kept for a follower that is catching up. Otherwise it would need another snapshot as soon as it
         // has installed a large one.
-        Headroom::Plenty => (disk.before_kept, is_smaller_than_snapshot || followers.is_catching_up),
-        Headroom::Low => (disk.before_newest, is_smaller_than_snapshot),
-        Headroom::None => (disk.before_newest, false),
+        Headroom::Plenty => {
+            (disk.last_entry_before_kept_segments, is_smaller_than_snapshot || followers.is_catching_up)
+        }
+        Headroom::Low => (disk.last_entry_before_newest_segment, is_smaller_than_snapshot),
+        Headroom::None => (disk.last_entry_before_newest_segment, false),
     };
-    if waits { upto.min(followers.expected) } else { upto }
+    if waits { upto.min(followers.replicated_to_recently_seen) } else { upto }
 }
 
-fn purge_target_for_age(ages: &Ages, followers: &Followers) -> Option<u64> {
-    if followers.had_snapshot { ages.last_old_entry.min(followers.responding) } else { ages.last_old_entry }
+fn purge_target_for_age(ages: &MaintenanceAges, followers: &FollowerProgress) -> Option<u64> {
+    if followers.had_recent_snapshot {
+        ages.last_entry_due_for_erasure.min(followers.replicated_to_responding)
+    } else {
+        ages.last_entry_due_for_erasure
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Upkeep::{Checkpoint, DropSnapshots, PurgeLog, Reclaim, RemoveIncoming, RemoveSetAside, RollLog, Sweep};
+    use super::MaintenanceStep::{
+        Checkpoint, DropSnapshots, PurgeLog, ReclaimSpace, RemoveDamagedStores, RemoveSnapshotDownloads, RollLog, Sweep,
+    };
     use super::*;
 
     const MIB: u64 = 1 << 20;
 
     #[derive(Default)]
     struct Case {
-        disk: Usage,
-        ages: Ages,
-        followers: Followers,
+        disk: StorageUsage,
+        ages: MaintenanceAges,
+        followers: FollowerProgress,
     }
 
     type Given = fn(&mut Case);
@@ -223,18 +240,18 @@ mod tests {
     }
 
     /// For a store of 100 MiB and a bound of 800 s, with a follower that has entry 5, and a silent one that has entry 3.
-    fn plan_for(given: &[Given]) -> Vec<Upkeep> {
+    fn plan_for(given: &[Given]) -> Vec<MaintenanceStep> {
         let mut case = Case::default();
-        (case.disk.store_bytes, case.disk.log_bytes, case.ages.bound) = (100 * MIB, 200 * MIB, seconds(800));
-        (case.followers.responding, case.followers.expected) = (Some(5), Some(3));
+        (case.disk.store_bytes, case.disk.log_bytes, case.ages.erase_within) = (100 * MIB, 200 * MIB, seconds(800));
+        (case.followers.replicated_to_responding, case.followers.replicated_to_recently_seen) = (Some(5), Some(3));
         for given in given {
             given(&mut case);
         }
         plan(&case.disk, &case.ages, &case.followers)
     }
 
-    fn is_routine(step: &Upkeep) -> bool {
-        matches!(step, DropSnapshots { .. } | RemoveSetAside { .. } | Reclaim { .. })
+    fn is_routine(step: &MaintenanceStep) -> bool {
+        matches!(step, DropSnapshots { .. } | RemoveDamagedStores { .. } | ReclaimSpace { .. })
     }
 
     fn pending(case: &mut Case) -> &mut PendingChanges {
@@ -245,16 +262,18 @@ mod tests {
     const DELETED: Given = |case| pending(case).freed_bytes = 1;
     const LOW: Given = |case| case.disk.room = Room { free: 12 * MIB, spare: 3 * MIB, headroom: Headroom::Low };
     const FULL: Given = |case| case.disk.room = Room { free: 8 * MIB, spare: 0, headroom: Headroom::None };
-    const FOR_LONG: Given = |case| case.ages.shortage = seconds(2);
+    const FOR_LONG: Given = |case| case.ages.without_headroom = seconds(2);
     const LATELY: Given = |case| (case.ages.checkpoint, case.ages.newest_log_segment) = (seconds(3), seconds(3));
-    const LONG_LOG: Given = |case| (case.disk.before_kept, case.disk.before_newest) = (Some(10), Some(40));
+    const LONG_LOG: Given = |case| {
+        (case.disk.last_entry_before_kept_segments, case.disk.last_entry_before_newest_segment) = (Some(10), Some(40))
+    };
     const LARGE_STORE: Given = |case| case.disk.store_bytes = 900 * MIB;
-    const OLD_LOG: Given = |case| case.ages.last_old_entry = Some(20);
-    const SNAPSHOT: Given = |case| (case.followers.is_catching_up, case.followers.had_snapshot) = (true, true);
+    const OLD_LOG: Given = |case| case.ages.last_entry_due_for_erasure = Some(20);
+    const SNAPSHOT: Given = |case| (case.followers.is_catching_up, case.followers.had_recent_snapshot) = (true, true);
 
     #[test]
     fn space_decides_when_files_go_and_age_bounds_it() {
-        let cases: &[(&str, &[Given], &[Upkeep])] = &[
+        let cases: &[(&str, &[Given], &[MaintenanceStep])] = &[
             ("small changes wait", &[CHANGED, DELETED, LATELY], &[]),
             ("an idle node takes no checkpoint", &[|case| case.ages.checkpoint = seconds(900)], &[]),
             ("the interval", &[CHANGED, |case| case.ages.checkpoint = seconds(60)], &[Checkpoint]),
@@ -266,10 +285,14 @@ mod tests {
             ("it would soon not fit", &[LOW, |case| pending(case).bytes = 3 * MIB], &[Checkpoint]),
             ("publishes are refused for a moment", &[FULL, CHANGED, LATELY], &[]),
             ("or for long", &[FULL, FOR_LONG, CHANGED, LATELY], &[Checkpoint, RollLog]),
-            ("a short bound", &[CHANGED, LATELY, |case| case.ages.bound = seconds(16)], &[Checkpoint, RollLog]),
+            ("a short bound", &[CHANGED, LATELY, |case| case.ages.erase_within = seconds(16)], &[Checkpoint, RollLog]),
             ("the log keeps some segments", &[LONG_LOG], &[PurgeLog { upto: 10 }]),
             ("more is cheaper than a snapshot", &[LONG_LOG, LARGE_STORE], &[PurgeLog { upto: 3 }]),
-            ("a follower has nothing", &[LONG_LOG, LARGE_STORE, |case| case.followers.expected = None], &[]),
+            (
+                "a follower has nothing",
+                &[LONG_LOG, LARGE_STORE, |case| case.followers.replicated_to_recently_seen = None],
+                &[],
+            ),
             ("one snapshot is enough", &[LONG_LOG, SNAPSHOT], &[PurgeLog { upto: 3 }]),
             ("unless space is low", &[LONG_LOG, SNAPSHOT, LOW], &[PurgeLog { upto: 40 }]),
             ("a short log still waits", &[LONG_LOG, LARGE_STORE, LOW], &[PurgeLog { upto: 3 }]),
@@ -277,9 +300,9 @@ mod tests {
             ("old entries wait for nobody", &[LONG_LOG, LARGE_STORE, OLD_LOG], &[PurgeLog { upto: 20 }]),
             ("but for who responds after a snapshot", &[LONG_LOG, OLD_LOG, SNAPSHOT], &[PurgeLog { upto: 5 }]),
             ("space goes further than age", &[LONG_LOG, OLD_LOG, LOW], &[PurgeLog { upto: 40 }]),
-            ("a recent deletion", &[|case| case.ages.unswept = seconds(400)], &[]),
-            ("an old one", &[|case| case.ages.unswept = seconds(401)], &[Sweep { age: seconds(400) }]),
-            ("an old transfer", &[|case| case.ages.incoming = seconds(200)], &[RemoveIncoming]),
+            ("a recent deletion", &[|case| case.ages.oldest_unswept_deletion = seconds(400)], &[]),
+            ("an old one", &[|case| case.ages.oldest_unswept_deletion = seconds(401)], &[Sweep { age: seconds(400) }]),
+            ("an old transfer", &[|case| case.ages.since_download_cleanup = seconds(200)], &[RemoveSnapshotDownloads]),
         ];
         for (name, given, expected) in cases {
             let steps: Vec<_> = plan_for(given).into_iter().filter(|step| !is_routine(step)).collect();
@@ -292,21 +315,21 @@ mod tests {
         let age_max = seconds(200);
         let with_plenty = [
             DropSnapshots { age_max, bytes_max: u64::MAX },
-            RemoveSetAside { age: seconds(600), why: "it may hold deleted messages (--erase-within)" },
-            Reclaim { spare_bytes: u64::MAX, is_urgent: false },
+            RemoveDamagedStores { age: seconds(600), why: "it may hold deleted messages (--erase-within)" },
+            ReclaimSpace { spare_bytes: u64::MAX, is_urgent: false },
         ];
         assert_eq!(plan_for(&[]), with_plenty);
         let without = [
             DropSnapshots { age_max, bytes_max: 125 * MIB },
-            RemoveSetAside { age: Duration::ZERO, why: "the disk is nearly full" },
-            Reclaim { spare_bytes: 3 * MIB, is_urgent: true },
+            RemoveDamagedStores { age: Duration::ZERO, why: "the disk is nearly full" },
+            ReclaimSpace { spare_bytes: 3 * MIB, is_urgent: true },
         ];
         assert_eq!(plan_for(&[LOW]), without);
     }
 
     #[test]
     fn a_snapshot_goes_soon_if_it_holds_much_of_a_low_disk() {
-        const HELD: Given = |case| case.disk.held_bytes = 26 * MIB;
+        const HELD: Given = |case| case.disk.bytes_pinned_by_exports = 26 * MIB;
         let goes_soon = |given| matches!(plan_for(given)[0], DropSnapshots { age_max: SNAPSHOT_AGE_MIN, .. });
         assert!(goes_soon(&[LOW, HELD]));
         assert!(!goes_soon(&[HELD]));

@@ -60,7 +60,7 @@ pub enum RecoveryError {
          snapshot", dir.display()
     )]
     Lost { dir: PathBuf, why: String, first: LogIndex },
-    /// The log is lost, and with it the node's vote: it could vote twice.
+    /// The Raft log is lost, and with it the node's saved vote. If the node started, it could vote twice in one term.
     #[error("the log is empty, but {} holds a checkpoint", dir.display())]
     LogMissing { dir: PathBuf },
     /// The store can't be opened, but may be intact.
@@ -76,26 +76,26 @@ pub enum RecoveryError {
 }
 
 /// How many times each of the other nodes is asked for a snapshot.
-const REPAIR_ROUNDS: usize = 3;
+const SNAPSHOT_ATTEMPTS_PER_NODE: usize = 3;
 
 /// Timeout for a node to export its snapshot: it reads its whole store, perhaps after a checkpoint and another export.
-pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(super) const SNAPSHOT_OFFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How often a start that lacks disk space is tried again.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An open store, with the state machine and the Raft metadata that were loaded from it.
-type Loaded = (Store, Machine, StoreMetadata);
+type LoadedStore = (Store, Machine, StoreMetadata);
 
-/// Why a store is not used.
+/// Why the store on disk can't be used at startup.
 #[derive(Debug)]
-enum Unusable {
+enum UnusableStore {
     /// The store is missing, damaged or outdated, and must be replaced.
     Lost(String),
     Refused(RecoveryError),
 }
 
-impl From<StoreError> for Unusable {
+impl From<StoreError> for UnusableStore {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Damaged { .. } => Self::Lost(error.to_string()),
@@ -104,7 +104,7 @@ impl From<StoreError> for Unusable {
     }
 }
 
-impl Unusable {
+impl UnusableStore {
     fn of(error: SnapshotError, dir: &Path) -> Self {
         match error {
             SnapshotError::Store(error) => error.into(),
@@ -126,21 +126,23 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
     let remains = LogRemains::read(&dir.log_dir())?;
     let applied = match Store::remains_in(&dir.state_dir()) {
         Ok(Some(found)) => loading::metadata(&found.store).ok().and_then(|metadata| metadata.applied),
-        // The snapshot that replaces a missing store has at least the purged entries.
+        // The store is missing, and another node's snapshot will replace it. That snapshot will cover at least the
+        // purged entries.
         Ok(None) if !dir.peers().is_empty() => remains.purged().and_then(|(_, log_id)| codec::decode(log_id).ok()),
         Ok(None) | Err(_) => None,
     };
 
     let covers_damage = |applied: &LogId| remains.is_vote_certain() && remains.is_complete_from(applied.index + 1);
     let Some(applied) = applied.filter(covers_damage) else { return Err(damage) };
-    // The entries before the checkpoint may be the only good copy of what the store has lost.
+    // Rewriting the log drops the entries before the checkpoint. If the store is damaged too, they may be the only good
+    // copy of its data.
     if is_store_damaged(&dir.state_dir()) {
         return Err(damage);
     }
 
     let payloads = remains.payloads(remains.run_from(applied.index + 1)).collect::<Result<_, _>>()?;
     let aside = SetAside::logs(dir.path()).next_path();
-    remains.rewrite(Some(purge_record(applied)), payloads, &aside)?;
+    remains.rewrite(Some(encode_purge_point(applied)), payloads, &aside)?;
     warn!(
         error = &damage as &dyn std::error::Error,
         "the log is damaged only before the checkpoint, so nothing is lost; moved its old files to {}",
@@ -161,11 +163,12 @@ pub async fn recover(
     peers: &Peers,
     addresses: &[String],
 ) -> Result<Recovered, RecoveryError> {
-    recover_reporting(log, state_dir, incoming_dir, peers, addresses, &AtomicBool::default()).await
+    recover_reporting_disk_full(log, state_dir, incoming_dir, peers, addresses, &AtomicBool::default()).await
 }
 
-/// As [`recover`]. Sets `lacks_space` from when a step runs out of disk space until that step is done.
-pub(crate) async fn recover_reporting(
+/// Loads the state at startup, and replaces the store if it is lost. `lacks_space` is true while this waits for disk
+/// space, so that the node can report why it hasn't started.
+pub(crate) async fn recover_reporting_disk_full(
     log: Log,
     state_dir: &Path,
     incoming_dir: &Path,
@@ -187,8 +190,8 @@ pub(crate) async fn recover_reporting(
 
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
     let replacement =
-        Replacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
-    match Box::pin(wait_for_space(lacks_space, || replacement.ask_any(peers, addresses))).await? {
+        StoreReplacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
+    match Box::pin(wait_for_space(lacks_space, || replacement.restore_from_any_peer(peers, addresses))).await? {
         Some(store) => {
             let load = move || {
                 let (machine, metadata) = loading::load(&store, UnindexedTopics::default())?;
@@ -223,7 +226,7 @@ where
 }
 
 /// Replaces a lost store with a snapshot from another node.
-struct Replacement<'a> {
+struct StoreReplacement<'a> {
     recovery: &'a Recovery,
     incoming_dir: &'a Path,
     /// The new, empty store. It is created only once the snapshot is downloaded, or needs the old store's disk space.
@@ -231,13 +234,13 @@ struct Replacement<'a> {
     space: DiskSpace,
 }
 
-impl Replacement<'_> {
+impl StoreReplacement<'_> {
     /// Asks the nodes in turn for a snapshot, and returns the restored store. Returns `None` if no node provides a
     /// snapshot.
-    async fn ask_any(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Store>, RecoveryError> {
-        snapshot::wait_for_room(self.incoming_dir, &self.space).await;
-        for address in addresses.iter().cycle().take(REPAIR_ROUNDS * addresses.len()) {
-            match self.ask(&peers.connect(address, None, Channel::Snapshot)).await {
+    async fn restore_from_any_peer(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Store>, RecoveryError> {
+        snapshot::wait_for_disk_space(self.incoming_dir, &self.space).await;
+        for address in addresses.iter().cycle().take(SNAPSHOT_ATTEMPTS_PER_NODE * addresses.len()) {
+            match self.restore_from_peer(&peers.connect(address, None, Channel::Snapshot)).await {
                 Ok(store) => {
                     info!(peer = address, "restored the checkpoint from another node's snapshot");
                     return Ok(Some(store));
@@ -253,13 +256,13 @@ impl Replacement<'_> {
         Ok(None)
     }
 
-    async fn ask(&self, source: &Peer) -> Result<Store, SnapshotError> {
+    async fn restore_from_peer(&self, source: &Peer) -> Result<Store, SnapshotError> {
         let purged = self.recovery.purged;
-        let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.ok();
+        let offer = source.ask(&OpenSnapshot { purged }, SNAPSHOT_OFFER_TIMEOUT).await?.ok();
         let offer = offer.filter(|offer| offer.meta.last_log_id >= purged).ok_or(SnapshotError::NoOffer)?;
 
         let received = snapshot::receive(source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
-        Ok(received.put_in_place(self.store()?).await?)
+        Ok(received.replace_store_rows(self.store()?).await?)
     }
 
     /// Returns the new store. The first call sets the lost store aside and creates an empty one.
@@ -270,7 +273,7 @@ impl Replacement<'_> {
 
         let empty = self.recovery.empty_store();
         if empty.as_ref().is_err_and(StoreError::is_disk_full) {
-            SetAside::of(&self.recovery.dir).remove(Duration::ZERO, snapshot::SNAPSHOT_NEEDS_SPACE);
+            SetAside::of(&self.recovery.dir).remove(Duration::ZERO, snapshot::REASON_SNAPSHOT_NEEDS_SPACE);
         }
         empty.map(|empty| self.store.get_or_init(|| empty).clone())
     }
@@ -286,35 +289,35 @@ struct Recovery {
 
 impl Recovery {
     /// Loads the store. The inner error is the reason why the store must be replaced.
-    async fn load(&self) -> Result<Result<Loaded, String>, RecoveryError> {
+    async fn load(&self) -> Result<Result<LoadedStore, String>, RecoveryError> {
         let this = self.clone();
         match task::spawn_blocking(move || this.open()).await.expect("opening never panics") {
             Ok(loaded) => Ok(Ok(loaded)),
-            Err(Unusable::Lost(_)) if self.log.state().is_blank() => {
+            Err(UnusableStore::Lost(_)) if self.log.state().is_blank() => {
                 Err(RecoveryError::LogMissing { dir: self.dir.clone() })
             }
-            Err(Unusable::Lost(why)) => Ok(Err(why)),
-            Err(Unusable::Refused(error)) => Err(error),
+            Err(UnusableStore::Lost(why)) => Ok(Err(why)),
+            Err(UnusableStore::Refused(error)) => Err(error),
         }
     }
 
-    fn finish(&self, (store, machine, checkpoint_meta): Loaded) -> Recovered {
+    fn finish(&self, (store, machine, checkpoint_meta): LoadedStore) -> Recovered {
         Recovered { log: self.log.clone(), store, machine, checkpoint_meta }
     }
 
     /// Opens the store, checks it against the log, and loads the state. Does blocking I/O.
-    fn open(&self) -> Result<Loaded, Unusable> {
+    fn open(&self) -> Result<LoadedStore, UnusableStore> {
         let Self { log, purged, dir } = self;
         if purged.is_some() && Store::is_blank(dir) {
-            return Err(Unusable::Lost("it is missing".to_owned()));
+            return Err(UnusableStore::Lost("it is missing".to_owned()));
         }
 
-        let unusable = |error| Unusable::of(error, dir);
+        let unusable = |error| UnusableStore::of(error, dir);
         let (store, loaded) = loading::open(dir, |store| match loading::metadata(store).map_err(unusable)? {
             StoreMetadata { applied: Some(_), .. } if log.state().is_blank() => {
-                Err(Unusable::Refused(RecoveryError::LogMissing { dir: dir.clone() }))
+                Err(UnusableStore::Refused(RecoveryError::LogMissing { dir: dir.clone() }))
             }
-            metadata if metadata.applied < *purged => Err(Unusable::Lost("it is older than the log".to_owned())),
+            metadata if metadata.applied < *purged => Err(UnusableStore::Lost("it is older than the log".to_owned())),
             _ => match store.unreadable() {
                 Some(error) if !self.is_last_copy(store) => Err(error.into()),
                 Some(_) | None => Ok(()),
@@ -322,7 +325,7 @@ impl Recovery {
         })?;
 
         let (machine, metadata) = match loaded.map_err(unusable) {
-            Err(Unusable::Lost(why)) if self.is_last_copy(&store) => {
+            Err(UnusableStore::Lost(why)) if self.is_last_copy(&store) => {
                 warn!(error = why, "the checkpoint is damaged, and there is no other node; reading all that is intact");
                 let (mut machine, metadata) = loading::salvage(&store, Salvage::new()).map_err(unusable)?;
                 for LostTopic { id, names } in machine.lost_topics() {
@@ -383,7 +386,7 @@ pub(super) fn purged(log: &Log) -> Result<Option<LogId>, CodecError> {
 }
 
 /// Encodes the index and the log id with which the log records a purge up to `upto`.
-pub(super) fn purge_record(upto: LogId) -> (LogIndex, Bytes) {
+pub(super) fn encode_purge_point(upto: LogId) -> (LogIndex, Bytes) {
     (LogIndex::new(upto.index), codec::encode(&upto))
 }
 

@@ -11,8 +11,8 @@ use std::{fs, io};
 use futures_util::future::join_all;
 
 use super::disk_space::with_import_overhead;
-use super::recovery::{self, OFFER_TIMEOUT};
-use super::snapshot::SNAPSHOT_NEEDS_SPACE;
+use super::recovery::{self, SNAPSHOT_OFFER_TIMEOUT};
+use super::snapshot::REASON_SNAPSHOT_NEEDS_SPACE;
 use crate::consensus::transport::wire::{DescribeStore, OpenSnapshot, StoreDescription};
 use crate::consensus::types::LogId;
 use crate::consensus::{Consensus, Peers, codec};
@@ -20,31 +20,32 @@ use crate::domain::{NodeId, majority};
 use crate::rpc::{Channel, Peer};
 use crate::storage::{DataDir, LogRemains, SetAside};
 
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+const DESCRIBE_STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Proof that healthy nodes, which are a majority of the voters without this one, have stored the log up to an entry.
+/// Proof that this node's data can be discarded safely: other healthy nodes, which form a majority of the voters, have
+/// stored the Raft log up to the entry `upto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MajorityCopy {
     upto: LogId,
 }
 
 impl MajorityCopy {
-    /// Asks the nodes at these addresses. Returns `None` unless a majority has a copy that fits into `room` bytes.
-    pub(crate) async fn find(peers: &Peers, addresses: &[String], room: u64) -> Option<Self> {
+    /// Asks the nodes at these addresses. Returns `None` unless a majority has a copy that fits into `available_bytes`.
+    pub(crate) async fn find(peers: &Peers, addresses: &[String], available_bytes: u64) -> Option<Self> {
         let describe = async |address: &String| {
             let peer = peers.connect(address, None, Channel::Snapshot);
-            let store = peer.ask(&DescribeStore, DESCRIBE_TIMEOUT).await.ok()??;
+            let store = peer.ask(&DescribeStore, DESCRIBE_STORE_TIMEOUT).await.ok()??;
             let is_other_voter = Some(store.node) != peers.local().node
                 && store.voters.iter().any(|voters| voters.contains(&store.node));
-            (is_other_voter && with_import_overhead(store.bytes) <= room).then_some((peer, store))
+            (is_other_voter && with_import_overhead(store.bytes) <= available_bytes).then_some((peer, store))
         };
         let (peers, stores): (Vec<_>, Vec<_>) =
             join_all(addresses.iter().map(describe)).await.into_iter().flatten().unzip();
 
-        // Verifying is expensive, so it begins only if it can succeed.
-        Self::among(&stores)?;
-        let verified = join_all(peers.into_iter().zip(stores).map(verify)).await;
-        Self::among(&Vec::from_iter(verified.into_iter().flatten()))
+        // Verifying makes each node read its whole store, so check first that these nodes would form a majority.
+        Self::from_store_descriptions(&stores)?;
+        let verified = join_all(peers.into_iter().zip(stores).map(verify_peer_store)).await;
+        Self::from_store_descriptions(&Vec::from_iter(verified.into_iter().flatten()))
     }
 
     /// Deletes the log entries and the store of a stopped node, unless its log is newer than the majority's copy or its
@@ -60,14 +61,18 @@ impl MajorityCopy {
         if dir.state_dir().exists() {
             fs::remove_dir_all(dir.state_dir())?;
         }
-        log.rewrite(Some(recovery::purge_record(self.upto)), Vec::new(), &SetAside::logs(dir.path()).next_path())?;
-        SetAside::of(&dir.state_dir()).remove(Duration::ZERO, SNAPSHOT_NEEDS_SPACE);
+        log.rewrite(
+            Some(recovery::encode_purge_point(self.upto)),
+            Vec::new(),
+            &SetAside::logs(dir.path()).next_path(),
+        )?;
+        SetAside::of(&dir.state_dir()).remove(Duration::ZERO, REASON_SNAPSHOT_NEEDS_SPACE);
         Ok(true)
     }
 
     /// Finds the newest entry that a majority of the voters has applied, according to the newest membership in
     /// `stores`.
-    fn among(stores: &[StoreDescription]) -> Option<Self> {
+    fn from_store_descriptions(stores: &[StoreDescription]) -> Option<Self> {
         let newest = stores.iter().max_by_key(|store| store.applied)?;
         let is_on_majority = |entry: &LogId| {
             let holders: BTreeSet<NodeId> =
@@ -79,7 +84,8 @@ impl MajorityCopy {
 }
 
 impl Consensus {
-    /// Answers [`DescribeStore`].
+    /// Reports the size and the last applied entry of this node's data to a node that wants to discard its own copy.
+    /// Returns `None` if this disk is full, stalled or damaged.
     pub(in crate::consensus) async fn describe_store(&self) -> Option<StoreDescription> {
         let replica = &self.inner.replica;
         let _no_snapshot_is_loading = replica.lock_store().await;
@@ -98,8 +104,8 @@ impl Consensus {
 
 /// Verifies another node's store by asking it to export a snapshot, for which it takes a checkpoint and reads all of
 /// its rows.
-async fn verify((peer, store): (Peer, StoreDescription)) -> Option<StoreDescription> {
-    let offer = peer.ask(&OpenSnapshot { purged: Some(store.applied) }, OFFER_TIMEOUT).await.ok()?.ok()?;
+async fn verify_peer_store((peer, store): (Peer, StoreDescription)) -> Option<StoreDescription> {
+    let offer = peer.ask(&OpenSnapshot { purged: Some(store.applied) }, SNAPSHOT_OFFER_TIMEOUT).await.ok()?.ok()?;
     (offer.meta.last_log_id >= Some(store.applied)).then_some(store)
 }
 
@@ -130,7 +136,7 @@ mod tests {
             voters: voters.iter().map(|voters| voters.iter().copied().map(NodeId::new).collect()).collect(),
             bytes: 0,
         };
-        MajorityCopy::among(&Vec::from_iter(stores.iter().map(describe))).map(|copy| copy.upto.index)
+        MajorityCopy::from_store_descriptions(&Vec::from_iter(stores.iter().map(describe))).map(|copy| copy.upto.index)
     }
 
     #[test]

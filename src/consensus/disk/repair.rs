@@ -15,31 +15,31 @@ use crate::storage::{Change, DamagedRow, Store, StoreError};
 use crate::task;
 
 /// The most rows that one repair holds in memory. It equals the capacity of a segment.
-const ROWS_MAX: usize = 16 * 1024;
-const BYTES_MAX: u64 = 16 * 1024 * 1024;
+const ROWS_PER_REPAIR_MAX: usize = 16 * 1024;
+const BYTES_PER_REPAIR_MAX: u64 = 16 * 1024 * 1024;
 
 /// The number of rows that are fetched concurrently, to hide the network's latency.
-const FETCHES_MAX: usize = 32;
+const CONCURRENT_FETCHES_MAX: usize = 32;
 
 /// The number of failed fetches after which the remaining rows are left to the next repair.
-const FAILURES_MAX: usize = 2 * FETCHES_MAX;
+const FAILED_FETCHES_MAX: usize = 2 * CONCURRENT_FETCHES_MAX;
 
 /// How many bytes of metadata rows are scrubbed at shutdown. This covers a million topics, and takes about a second.
-const SCRUBBED_AT_STOP_BYTES: u64 = 256 * 1024 * 1024;
+const SHUTDOWN_SCRUB_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Looks for damage in the metadata rows while memory still has them, and repairs it.
-pub(super) async fn before_stop(replica: &Replica) -> Result<(), CheckpointError> {
-    run_and_log(replica, |store| store.scrub_metadata(SCRUBBED_AT_STOP_BYTES)).await;
+/// Finds damaged metadata rows on disk at shutdown, which is the last chance to rewrite them from memory.
+pub(super) async fn scrub_metadata_before_stop(replica: &Replica) -> Result<(), CheckpointError> {
+    run_and_log_failure(replica, |store| store.scrub_metadata(SHUTDOWN_SCRUB_BYTES_MAX)).await;
     rewrite_from_memory(replica).await
 }
 
 /// If any metadata row is known to be damaged, scrubs all metadata rows and repairs the damaged ones. Returns whether
 /// such a repair ran without an error.
-pub(super) async fn all_metadata_rows(replica: &Replica) -> bool {
+pub(super) async fn restore_damaged_metadata(replica: &Replica) -> bool {
     if replica.store().damaged_metadata_rows(1).is_empty() {
         return false;
     }
-    run_and_log(replica, |store| store.scrub_metadata(u64::MAX)).await;
+    run_and_log_failure(replica, |store| store.scrub_metadata(u64::MAX)).await;
     rewrite_from_memory(replica).await.is_ok()
 }
 
@@ -53,7 +53,7 @@ async fn rewrite_from_memory(replica: &Replica) -> Result<(), CheckpointError> {
 }
 
 /// Runs `work` on a blocking thread, and logs a failure instead of returning it.
-async fn run_and_log(replica: &Replica, work: fn(&Store) -> Result<(), StoreError>) {
+async fn run_and_log_failure(replica: &Replica, work: fn(&Store) -> Result<(), StoreError>) {
     let store = replica.store();
     match task::spawn_blocking(move || work(&store)).await.expect("a scrub never panics") {
         Ok(()) | Err(StoreError::Replaced) => {}
@@ -64,7 +64,7 @@ async fn run_and_log(replica: &Replica, work: fn(&Store) -> Result<(), StoreErro
 impl Consensus {
     /// Replaces the store's database, and so removes any damage in it. A scrub can't read sled's file while it is in use.
     pub(crate) async fn renew_database(&self) {
-        run_and_log(&self.inner.replica, Store::renew_database).await;
+        run_and_log_failure(&self.inner.replica, Store::renew_database).await;
     }
 
     /// Repairs some of the rows that are known to be damaged, using `fetch` to get missing messages. Returns the number
@@ -74,17 +74,17 @@ impl Consensus {
         Fetch: Future<Output = Option<PackedRows>>,
     {
         let replica = &self.inner.replica;
-        // The next checkpoint reports a failure, and stops the node.
+        // An error can be ignored here: the next checkpoint reports it again, and stops the node.
         let _ = rewrite_from_memory(replica).await;
 
         // Pick a bounded set of damaged rows, and ask the state machine what each should contain.
         let lock = replica.lock_store().await;
         let store = replica.store();
-        let mut damaged = store.damaged_rows(ROWS_MAX);
+        let mut damaged = store.damaged_rows(ROWS_PER_REPAIR_MAX);
         let mut bytes = 0;
         damaged.retain(|row| {
             bytes += row.bytes;
-            bytes - row.bytes < BYTES_MAX
+            bytes - row.bytes < BYTES_PER_REPAIR_MAX
         });
         let (contents, applied): (Vec<_>, _) = replica.read_state(|state| {
             let content =
@@ -105,9 +105,9 @@ impl Consensus {
 
         let fetch = &fetch;
         let fetches = stream::iter(wanted).map(|(key, messages)| async move { Some((key, fetch(messages).await?)) });
-        let mut fetches = fetches.buffer_unordered(FETCHES_MAX);
+        let mut fetches = fetches.buffer_unordered(CONCURRENT_FETCHES_MAX);
         let mut failures = 0;
-        while failures < FAILURES_MAX
+        while failures < FAILED_FETCHES_MAX
             && let Some(fetched) = fetches.next().await
         {
             failures += usize::from(fetched.is_none());
@@ -115,8 +115,8 @@ impl Consensus {
         }
         drop(fetches);
 
-        // The new rows omit records that were evicted since the last checkpoint, so a checkpoint must save those
-        // evictions first.
+        // The repaired rows omit the messages and keys that were evicted since the last checkpoint. A checkpoint must
+        // save those evictions first, to keep the store consistent.
         if repaired.is_empty() || !self.checkpoint(applied).await || !checkpoint::has_room(replica).await {
             return Ok(0);
         }
@@ -147,9 +147,9 @@ impl Consensus {
         Ok(())
     }
 
-    /// Lists the topics that have lost data. It examines at most [`ROWS_MAX`] of the damaged rows.
+    /// Lists the topics that have lost data. It examines at most [`ROWS_PER_REPAIR_MAX`] of the damaged rows.
     pub(crate) fn damaged_topics(&self) -> BTreeMap<TopicName, TopicLoss> {
-        let damaged = self.inner.replica.store().damaged_rows(ROWS_MAX);
+        let damaged = self.inner.replica.store().damaged_rows(ROWS_PER_REPAIR_MAX);
         self.inner.replica.read(|machine| machine.damaged_topics(damaged.into_iter().map(|row| (row.key, row.next))))
     }
 }

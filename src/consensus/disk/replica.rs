@@ -21,8 +21,9 @@ use crate::state::log::{Command, Entry, Outcome};
 use crate::state::{Event, Machine, UnindexedTopics};
 use crate::storage::{Store, StoreError};
 
-/// For how many terms a node remembers the first entry. Each adds a few bytes to the offer of a snapshot.
-const TERM_STARTS_MAX: usize = 256;
+/// The number of recent Raft terms whose first entry a node remembers. These ids are sent with a snapshot, so that its
+/// receiver can detect a conflicting history.
+const REMEMBERED_TERMS_MAX: usize = 256;
 
 /// How far this node has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,9 +50,9 @@ struct Inner {
     /// This is a `parking_lot` lock for fairness. With the standard lock, a search that runs in short steps reacquires
     /// the lock before the woken writer runs, and can delay the apply loop for many steps.
     state: parking_lot::RwLock<State>,
-    /// Locked while a snapshot is loaded.
-    loading: parking_lot::RwLock<()>,
-    /// Replaced when a snapshot is installed.
+    /// Write-locked while a snapshot is being loaded, so that readers of the state can wait for the load to finish.
+    snapshot_load_lock: parking_lot::RwLock<()>,
+    /// The current on-disk store. Installing a snapshot replaces it.
     store: RwLock<Store>,
     last_checkpoint: RwLock<StoreMetadata>,
     failure: OnceLock<CheckpointError>,
@@ -59,7 +60,8 @@ struct Inner {
     /// Serializes checkpoints, repairs, snapshot installations, and freezing the store for an export.
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
-    /// Changes when tokens are revoked: [`Machine::revocations`].
+    /// A counter that changes whenever a token is revoked, copied from [`Machine::revocations`] so that tasks can watch
+    /// it.
     revocation_version: watch::Sender<u64>,
     last_revocation: RwLock<Instant>,
     revocation_watchers: Arc<RevocationWatchers>,
@@ -100,7 +102,7 @@ impl Replica {
 
         let inner = Inner {
             state: parking_lot::RwLock::new(state),
-            loading: parking_lot::RwLock::default(),
+            snapshot_load_lock: parking_lot::RwLock::default(),
             store: RwLock::new(store),
             last_checkpoint: RwLock::new(checkpoint_meta),
             failure: OnceLock::new(),
@@ -119,7 +121,7 @@ impl Replica {
         let mut state = self.inner.state.read();
         if !state.has_topics {
             drop(state);
-            let _loaded = block(|| self.inner.loading.read());
+            let _loaded = run_blocking(|| self.inner.snapshot_load_lock.read());
             state = self.inner.state.read();
         }
 
@@ -130,7 +132,7 @@ impl Replica {
 
     /// Whether [`Self::read`] would wait for a snapshot.
     pub(crate) fn is_loading(&self) -> bool {
-        self.inner.loading.is_locked_exclusive()
+        self.inner.snapshot_load_lock.is_locked_exclusive()
     }
 
     /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
@@ -168,7 +170,8 @@ impl Replica {
         self.inner.revocation_watchers.watch(identity)
     }
 
-    /// Makes every watcher check its credential.
+    /// Tells everything that watches for revocations, such as open streams, to check whether its credential is still
+    /// valid.
     pub(crate) fn signal_all_credentials(&self) {
         self.inner.revocation_watchers.signal_all();
     }
@@ -229,12 +232,12 @@ impl Replica {
     /// # Errors
     /// An entry can't be decoded. This node must stop.
     pub(in crate::consensus) fn apply(&self, entries: Vec<RaftEntry>) -> io::Result<(Vec<Vec<Outcome>>, Vec<Event>)> {
-        // The entries are decoded before the write lock is taken.
+        // The entries are decoded before the state is locked, so that decoding doesn't block readers.
         let mut decoded = Vec::with_capacity(entries.len());
         let mut revoked = Vec::new();
         for entry in entries {
             let change = match entry.payload {
-                openraft::EntryPayload::Blank => Change::Nothing,
+                openraft::EntryPayload::Blank => DecodedPayload::Nothing,
                 openraft::EntryPayload::Normal(proposal) => {
                     let entry = Entry::decode(&proposal.0).map_err(io::Error::other)?;
                     for command in &entry.commands {
@@ -242,10 +245,10 @@ impl Replica {
                             revoked.push(whom.clone());
                         }
                     }
-                    Change::Commands(entry)
+                    DecodedPayload::Commands(entry)
                 }
                 openraft::EntryPayload::Membership(membership) => {
-                    Change::Membership(StoredMembership::new(Some(entry.log_id), membership))
+                    DecodedPayload::Membership(StoredMembership::new(Some(entry.log_id), membership))
                 }
             };
             decoded.push((entry.log_id, change));
@@ -284,7 +287,7 @@ impl Replica {
         store: Store,
         load: impl FnOnce(UnindexedTopics) -> Result<(Machine, StoreMetadata), E>,
     ) -> Result<(), E> {
-        let loading = self.inner.loading.write();
+        let snapshot_load_lock = self.inner.snapshot_load_lock.write();
         let (topics, old_store) = self.write_state(|state| {
             state.has_topics = false;
             (state.machine.take_topics(), std::mem::replace(&mut *self.inner.store.write().expect(NOT_POISONED), store))
@@ -295,10 +298,10 @@ impl Replica {
         drop(self.write_state(|state| std::mem::replace(state, State::new(machine, &checkpoint_meta))));
         self.set_last_checkpoint(checkpoint_meta);
 
-        // The snapshot replaces all revocations; they are not diffed.
+        // It is unknown which revocations the snapshot has added, so every credential in use must be checked again.
         self.announce_revocations(self.read(Machine::revocations));
         self.signal_all_credentials();
-        drop(loading);
+        drop(snapshot_load_lock);
         Ok(())
     }
 
@@ -312,12 +315,12 @@ const NOT_POISONED: &str = "applying an entry never panics";
 
 /// Runs the blocking function `wait`. On a multi-threaded runtime, this thread's other tasks move to another thread
 /// meanwhile.
-fn block<T>(wait: impl FnOnce() -> T) -> T {
+fn run_blocking<T>(wait: impl FnOnce() -> T) -> T {
     let has_threads = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
     if has_threads { tokio::task::block_in_place(wait) } else { wait() }
 }
 
-enum Change {
+enum DecodedPayload {
     Nothing,
     Commands(Entry),
     Membership(StoredMembership),
@@ -334,26 +337,27 @@ impl State {
         StoreMetadata { applied: self.applied, membership: self.membership.clone(), departed: self.departed.clone() }
     }
 
-    fn apply(&mut self, log_id: LogId, change: Change, events: &mut Vec<Event>) -> Vec<Outcome> {
+    fn apply(&mut self, log_id: LogId, change: DecodedPayload, events: &mut Vec<Event>) -> Vec<Outcome> {
         let index = LogIndex::new(log_id.index);
         let begins_term = self.applied.is_none_or(|applied| applied.leader_id != log_id.leader_id);
         self.applied = Some(log_id);
 
         if begins_term {
-            if self.term_starts.len() == TERM_STARTS_MAX {
+            if self.term_starts.len() == REMEMBERED_TERMS_MAX {
                 self.term_starts.remove(0);
             }
             self.term_starts.push(log_id);
         }
 
         match change {
-            Change::Nothing => self.machine.skip(index),
-            Change::Membership(membership) => {
+            DecodedPayload::Nothing => self.machine.skip(index),
+            DecodedPayload::Membership(membership) => {
                 self.machine.skip(index);
                 let is_member = |node: &NodeId| membership.membership().get_node(node).is_some();
                 if begins_term {
-                    // A leader begins its term with a blank entry, so this entry has founded a cluster, as a restore does.
-                    // The nodes of the earlier cluster were never its members, and the new cluster id keeps them out.
+                    // An elected leader begins its term with a blank entry. A term that begins with a membership entry
+                    // therefore starts a new cluster, as after a restore. The old cluster's removed nodes can be
+                    // forgotten, since the new cluster id keeps them out.
                     self.departed.clear();
                 } else {
                     let before = self.membership.membership().nodes().map(|(node, _)| *node);
@@ -365,7 +369,7 @@ impl State {
                 }
                 self.membership = membership;
             }
-            Change::Commands(entry) => return self.machine.apply_entry(index, entry, events),
+            DecodedPayload::Commands(entry) => return self.machine.apply_entry(index, entry, events),
         }
         Vec::new()
     }

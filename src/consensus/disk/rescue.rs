@@ -21,7 +21,7 @@ use crate::domain::{LogIndex, NodeId, Timestamp};
 use crate::state::{self, Machine, RowCounts, Salvage, UnindexedTopics};
 use crate::storage::{self, DataDir, Log, LogOptions, LogRemains, Store, StoreError, StoreRemains};
 
-/// Data that a directory once had, or may have had, and that a rescue can't keep.
+/// Data that a damaged data directory once had, or may have had, and that `repl recover` can't keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// The state before the entry `before` is lost. The kept entries are applied to an empty state.
@@ -51,7 +51,7 @@ pub(crate) struct Rescue {
     membership: Membership,
 }
 
-/// A store that can be used.
+/// A store that is readable enough for `repl recover` to use it as the checkpoint.
 #[derive(Debug)]
 struct Checkpoint {
     store: Store,
@@ -60,7 +60,7 @@ struct Checkpoint {
     row_counts: RowCounts,
     lacks_segments: bool,
     /// The intact part of the state, if the store is damaged.
-    salvaged: Option<Machine>,
+    salvaged_state: Option<Machine>,
 }
 
 impl Rescue {
@@ -71,7 +71,7 @@ impl Rescue {
     pub(crate) fn plan(dir: &DataDir) -> Result<Self, NewClusterError> {
         let log = LogRemains::read(&dir.log_dir())?;
         let (checkpoint, has_unusable_store) = match Checkpoint::read(&dir.state_dir()) {
-            Ok(Some(checkpoint)) if checkpoint.is_worse_than(&log) => (None, true),
+            Ok(Some(checkpoint)) if checkpoint.keeps_less_than_replaying(&log) => (None, true),
             Ok(Some(checkpoint)) => (Some(checkpoint), false),
             Ok(None) => (None, !Store::is_blank(&dir.state_dir()) && !log.is_complete_from(0)),
             Err(SnapshotError::Store(StoreError::Damaged { .. }) | SnapshotError::Rows(_)) => (None, true),
@@ -98,8 +98,8 @@ impl Rescue {
         Ok(rescue)
     }
 
-    /// The last entry that is kept. `None` if nothing is.
-    pub(crate) fn point(&self) -> Option<RecoveryPoint> {
+    /// The last entry that `repl recover` keeps, or `None` if it can keep nothing.
+    pub(crate) fn recovery_point(&self) -> Option<RecoveryPoint> {
         self.last.map(|last| RecoveryPoint { entry: LogIndex::new(last.index), time: self.time })
     }
 
@@ -125,24 +125,31 @@ impl Rescue {
     }
 
     /// Executes the plan, which leaves a log and a store with which `node` starts as the only member. The directory
-    /// `aside` is created only if files have to be set aside.
-    pub(crate) fn carry_out(mut self, dir: &DataDir, node: NodeId, aside: &Path) -> Result<(), NewClusterError> {
-        self.prepare_store(&dir.state_dir(), aside)?;
+    /// `set_aside_dir` is created only if files have to be set aside.
+    pub(crate) fn carry_out(
+        mut self,
+        dir: &DataDir,
+        node: NodeId,
+        set_aside_dir: &Path,
+    ) -> Result<(), NewClusterError> {
+        self.prepare_store(&dir.state_dir(), set_aside_dir)?;
         let log = match self.open_intact_log(&dir.log_dir())? {
             Some(log) => log,
-            None => self.rewrite_log(&dir.log_dir(), &aside.join("log"))?,
+            None => self.rewrite_log(&dir.log_dir(), &set_aside_dir.join("log"))?,
         };
         log.fail_on_full_disk();
 
         let last = LogId { index: log.state().next.get() - 1, ..self.last.unwrap_or_else(first_log_id) };
-        // The old address is dropped. The directory may be a copy, and a call to the original node would stop its writes.
+        // The new membership omits the node's old address. This directory may be a copy, and if the original node were
+        // called there, it would detect a second cluster and reject writes.
         append_sole_member(&log, last, node, RaftNode::default())
     }
 
     fn read_kept_entries(&mut self) -> Result<(), NewClusterError> {
         for (index, payload) in self.kept.clone().zip(self.log.payloads(self.kept.clone())) {
             let entry = codec::decode_entry(index, &payload?)?;
-            // An entry of an earlier term was never committed, and the record of its truncation is lost.
+            // Terms never decrease within a log. An entry with an earlier term is an uncommitted leftover whose
+            // truncation was lost, so the usable log ends here.
             if Some(entry.log_id) < self.last {
                 self.kept.end = index;
                 break;
@@ -160,19 +167,21 @@ impl Rescue {
         Ok(())
     }
 
-    fn prepare_store(&mut self, dir: &Path, aside: &Path) -> Result<(), NewClusterError> {
+    fn prepare_store(&mut self, dir: &Path, set_aside_dir: &Path) -> Result<(), NewClusterError> {
         if self.has_unusable_store {
-            storage::move_into(dir, aside)?;
+            storage::move_into(dir, set_aside_dir)?;
         }
 
-        let Some(Checkpoint { store, applied, metadata, salvaged, .. }) = &mut self.checkpoint else { return Ok(()) };
+        let Some(Checkpoint { store, applied, metadata, salvaged_state, .. }) = &mut self.checkpoint else {
+            return Ok(());
+        };
         // Preserve the original files, since the store will delete the messages of lost topics, and any segments that
         // an outdated manifest doesn't list.
-        if salvaged.is_some() || self.log.purged().is_some_and(|(upto, _)| upto.get() > applied.index) {
-            storage::link_into(dir, aside)?;
+        if salvaged_state.is_some() || self.log.purged().is_some_and(|(upto, _)| upto.get() > applied.index) {
+            storage::link_into(dir, set_aside_dir)?;
         }
 
-        if let Some(machine) = salvaged {
+        if let Some(machine) = salvaged_state {
             store.commit(checkpoint::changes(&machine.begin_checkpoint().expect("it is the first"), metadata))?;
         }
         Ok(())
@@ -196,21 +205,22 @@ impl Rescue {
 
     /// Writes a new log with the kept entries. Without a checkpoint, the entries are renumbered so that the log begins
     /// at index zero.
-    fn rewrite_log(&self, dir: &Path, aside: &Path) -> Result<Log, NewClusterError> {
+    fn rewrite_log(&self, dir: &Path, set_aside_dir: &Path) -> Result<Log, NewClusterError> {
         let mut payloads: Vec<Bytes> = self.log.payloads(self.kept.clone()).collect::<Result<_, _>>()?;
-        let purged = self.checkpoint.as_ref().map(|checkpoint| recovery::purge_record(checkpoint.applied));
+        let purged = self.checkpoint.as_ref().map(|checkpoint| recovery::encode_purge_point(checkpoint.applied));
         if purged.is_none() && !self.kept.contains(&0) {
             let blank = RaftEntry { log_id: first_log_id(), payload: EntryPayload::Blank };
             payloads.insert(0, codec::encode_entry(&blank));
         }
 
-        self.log.rewrite(purged, payloads, aside)?;
+        self.log.rewrite(purged, payloads, set_aside_dir)?;
         Ok(Log::open(dir, LogOptions::default())?)
     }
 }
 
 impl Checkpoint {
-    /// Returns `None` if the store is missing or empty.
+    /// Reads a whole store, and salvages its intact rows if it is damaged. Returns `None` if the store is missing or
+    /// empty.
     fn read(dir: &Path) -> Result<Option<Self>, SnapshotError> {
         let Some(StoreRemains { store, lost_segments, needs_conversion }) = Store::remains_in(dir)? else {
             return Ok(None);
@@ -229,21 +239,29 @@ impl Checkpoint {
 
         // A store of an earlier version isn't salvaged here. The node converts it at startup, and then deals with
         // damaged messages.
-        let salvaged =
+        let salvaged_state =
             if needs_conversion || is_intact() { None } else { Some(loading::salvage(&store, Salvage::forced())?.0) };
-        Ok(Some(Self { row_counts: loading::row_counts(&store)?, store, applied, metadata, lacks_segments, salvaged }))
+        Ok(Some(Self {
+            row_counts: loading::row_counts(&store)?,
+            store,
+            applied,
+            metadata,
+            lacks_segments,
+            salvaged_state,
+        }))
     }
 
     /// Whether replaying the log from its beginning keeps more data than this checkpoint. In a copy of a running node's
     /// directory, the manifest may be newer than the log, and list segments that were not copied.
-    fn is_worse_than(&self, log: &LogRemains) -> bool {
+    fn keeps_less_than_replaying(&self, log: &LogRemains) -> bool {
         let replayable = log.run_from(0);
         let is_whole_log = !replayable.is_empty() && replayable.end == log.next_index();
-        self.salvaged.is_some() && (replayable.contains(&self.applied.index) || self.lacks_segments && is_whole_log)
+        self.salvaged_state.is_some()
+            && (replayable.contains(&self.applied.index) || self.lacks_segments && is_whole_log)
     }
 
     fn losses(&self) -> Vec<Loss> {
-        let Some(machine) = &self.salvaged else { return Vec::new() };
+        let Some(machine) = &self.salvaged_state else { return Vec::new() };
         let kept = machine.row_counts();
         let topics = self.row_counts.topics.saturating_sub(kept.topics);
         let revocations = self.row_counts.revocations.saturating_sub(kept.revocations);
@@ -262,7 +280,7 @@ impl Checkpoint {
 
 /// Whether a store has damage. Reads all of it.
 pub(super) fn is_store_damaged(dir: &Path) -> bool {
-    !matches!(Checkpoint::read(dir), Ok(None | Some(Checkpoint { salvaged: None, .. })))
+    !matches!(Checkpoint::read(dir), Ok(None | Some(Checkpoint { salvaged_state: None, .. })))
 }
 
 /// The id of the first entry of every log.

@@ -37,9 +37,10 @@ pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often a node that had no room for a snapshot checks its free space.
-const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long that node waits for space before it asks for a snapshot again, in case the snapshot has shrunk.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(2 * 60);
+const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node that had no room for a snapshot waits for space before it asks again, in case the snapshot has
+/// shrunk.
+const DISK_SPACE_WAIT_MAX: Duration = Duration::from_secs(2 * 60);
 
 const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,7 +49,7 @@ const LOAD_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(in crate::consensus) const FILE_ERROR_TEXT: &str = "the snapshot's file can't be read or written";
 
 /// The reason that is logged when a set-aside store is deleted to make room for a snapshot.
-pub(super) const SNAPSHOT_NEEDS_SPACE: &str = "a snapshot of another node needs the room";
+pub(super) const REASON_SNAPSHOT_NEEDS_SPACE: &str = "a snapshot of another node needs the room";
 
 /// A snapshot could not be fetched or installed. Retrying is safe.
 #[derive(Debug, Error)]
@@ -117,13 +118,16 @@ impl Received {
         received
     }
 
-    /// Replaces the store's rows.
-    pub(super) async fn put_in_place(self, store: Store) -> Result<Store, StoreError> {
+    /// Replaces the store's rows with the rows of this snapshot.
+    pub(super) async fn replace_store_rows(self, store: Store) -> Result<Store, StoreError> {
         task::spawn_blocking(move || store.finish_import(self.import)).await.expect("an import never panics")
     }
 }
 
-/// Fetches an offered snapshot into `dir`, and reads it into new files of the store. `store` is called as late as possible.
+/// Downloads an offered snapshot into `dir`, and stages it in new files of the store.
+///
+/// At startup, calling `store` moves the damaged store aside. It is therefore called only once the download has
+/// succeeded, or needs the old store's disk space.
 pub(in crate::consensus) async fn receive(
     source: &Peer,
     offer: &SnapshotOffer,
@@ -131,16 +135,16 @@ pub(in crate::consensus) async fn receive(
     store: impl Fn() -> Result<Store, StoreError>,
     space: &DiskSpace,
 ) -> Result<Received, SnapshotError> {
-    let path = file_for(offer, dir).await?;
+    let path = prepare_download_path(offer, dir).await?;
     let attempt = async {
         make_room(space.needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
 
         // The exact space requirement is known only once the rows are downloaded. Only a failure of that check updates
         // the estimate: a failed write may just mean that another program took the space briefly.
-        let needed = fetch(source, offer, &path).await?;
-        make_room(needed, dir, &path, &store)
+        let needed_bytes = fetch(source, offer, &path).await?;
+        make_room(needed_bytes, dir, &path, &store)
             .await
-            .inspect_err(|_| space.record_oversized_snapshot(offer.bytes, needed))?;
+            .inspect_err(|_| space.record_oversized_snapshot(offer.bytes, needed_bytes))?;
 
         let store = store()?;
         let file = path.clone();
@@ -153,7 +157,7 @@ pub(in crate::consensus) async fn receive(
         }
         Err(error) if error.is_disk_full() => {
             space.record_refused_snapshot(offer.bytes);
-            // The file may have been deleted already.
+            // Delete the download to free its space. Errors are ignored, since the file may have been deleted already.
             let _ = fs::remove_file(&path).await;
             Err(error)
         }
@@ -161,10 +165,10 @@ pub(in crate::consensus) async fn receive(
     }
 }
 
-/// Fails unless `needed` bytes are available in `dir`, counting the partial download at `path` as available. Deletes
+/// Fails unless `needed_bytes` are available in `dir`, counting the partial download at `path` as available. Deletes
 /// the damaged stores that were set aside, if that frees enough space.
 async fn make_room(
-    needed: u64,
+    needed_bytes: u64,
     dir: &Path,
     path: &Path,
     store: impl Fn() -> Result<Store, StoreError>,
@@ -173,18 +177,18 @@ async fn make_room(
     let measure = || Space::of(dir).map(|space| space.free + fetched);
 
     let room = measure()?;
-    if room < needed {
+    if room < needed_bytes {
         let set_aside = store()?.predecessors();
         let delete_set_aside = move || {
-            if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed) {
-                set_aside.remove(Duration::ZERO, SNAPSHOT_NEEDS_SPACE);
+            if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed_bytes) {
+                set_aside.remove(Duration::ZERO, REASON_SNAPSHOT_NEEDS_SPACE);
             }
         };
         task::spawn_blocking(delete_set_aside).await.expect("removing never panics");
     }
 
-    if measure()? < needed {
-        let why = format!("it needs at least {needed} bytes of free space");
+    if measure()? < needed_bytes {
+        let why = format!("it needs at least {needed_bytes} bytes of free space");
         return Err(SnapshotError::from(io::Error::new(io::ErrorKind::StorageFull, why)));
     }
     Ok(())
@@ -192,16 +196,16 @@ async fn make_room(
 
 /// Waits for a limited time until `dir` has room for the snapshot that was last rejected, if any. Asking earlier would
 /// make the source export a snapshot for nothing.
-pub(super) async fn wait_for_room(dir: &Path, space: &DiskSpace) {
-    let needed = space.refused_snapshot().map_or(0, |bytes| space.needed_for_snapshot(bytes));
+pub(super) async fn wait_for_disk_space(dir: &Path, space: &DiskSpace) {
+    let needed_bytes = space.refused_snapshot().map_or(0, |bytes| space.needed_for_snapshot(bytes));
     let begun = Instant::now();
-    while Space::of(dir).is_ok_and(|now| now.free < needed) && begun.elapsed() < ROOM_WAIT_MAX {
-        sleep(ROOM_CHECK_INTERVAL).await;
+    while Space::of(dir).is_ok_and(|now| now.free < needed_bytes) && begun.elapsed() < DISK_SPACE_WAIT_MAX {
+        sleep(DISK_SPACE_CHECK_INTERVAL).await;
     }
 }
 
 /// Returns the download path in `dir` for this snapshot, and deletes the partial downloads of other snapshots.
-async fn file_for(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
+async fn prepare_download_path(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(name);
@@ -209,7 +213,7 @@ async fn file_for(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Removes what transfers have left in `dir`.
+/// Deletes the downloaded snapshot files in `dir`, except for `kept`.
 pub(super) async fn remove_files(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
     let mut files = fs::read_dir(dir).await?;
     while let Some(file) = files.next_entry().await? {
@@ -245,7 +249,7 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
     let fetched = path.to_owned();
     let verified = task::spawn_blocking(move || storage::import_bytes(&fetched)).await.expect("verifying never panics");
     if verified.is_err() {
-        // The next attempt starts from scratch.
+        // Delete the file that failed verification, so that the next download doesn't resume it.
         fs::remove_file(path).await?;
     }
     verified.map_err(|error| match error {
@@ -259,7 +263,7 @@ pub(super) async fn install(replica: &Replica, received: Received) -> Result<(),
     let _lock = replica.lock_store().await;
     let entry = received.metadata.applied.map(|last| last.index);
 
-    let store = received.put_in_place(replica.store()).await?;
+    let store = received.replace_store_rows(replica.store()).await?;
     let replica = replica.clone();
     let replace = move || replica.replace(store.clone(), |topics| load_with_retries(&store, topics));
     task::spawn_blocking(replace).await.expect("loading never panics")?;

@@ -21,10 +21,10 @@ use crate::task;
 
 /// Entries applied under one lock and delivered to the broker as one batch. The bound keeps readers from waiting for long
 /// while a node catches up.
-const GROUP_ENTRIES_MAX: usize = 256;
+const APPLY_BATCH_ENTRIES_MAX: usize = 256;
 
-/// A group also ends when its entries reach this size, which bounds the memory for decoding them.
-const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The size limit of a group of entries that are applied together. It bounds the memory for decoding them.
+const APPLY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 pub(in crate::consensus) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -39,8 +39,8 @@ pub(in crate::consensus) enum SnapshotData {
 #[derive(Debug)]
 pub(in crate::consensus) struct StateMachine {
     replica: Replica,
-    /// The log from which large proposals are read again before they are applied. It is `None` if the entries come from
-    /// a log that doesn't strip them.
+    /// The Raft log, from which the payloads of large entries are read again, since they are dropped to save memory
+    /// while they wait to be applied. It is `None` if entries always arrive whole.
     log: Option<LogStorage>,
     exports: SnapshotExports,
     checkpoints: CheckpointOptions,
@@ -68,7 +68,7 @@ impl StateMachine {
 
     /// Begins a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
     /// else runs. This must not wait for other tasks, which may themselves wait for applying.
-    async fn bound_memory(&self) -> io::Result<()> {
+    async fn checkpoint_if_backlogged(&self) -> io::Result<()> {
         if self.replica.read(|machine| self.checkpoints.has_backlog(machine)) {
             checkpoint::begin(&self.replica).await.map_err(io::Error::other)?;
         }
@@ -90,7 +90,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut stream = stream.fuse();
         while let Some(first) = stream.next().await {
-            self.bound_memory().await?;
+            self.checkpoint_if_backlogged().await?;
 
             // Group the entries that are available without waiting.
             let mut entries = Vec::new();
@@ -107,7 +107,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
                 responders.push((LogIndex::new(entry.log_id.index), responder));
                 entries.push(entry);
-                if entries.len() == GROUP_ENTRIES_MAX || bytes >= GROUP_BYTES_MAX {
+                if entries.len() == APPLY_BATCH_ENTRIES_MAX || bytes >= APPLY_BATCH_BYTES_MAX {
                     break;
                 }
             }
@@ -148,15 +148,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
 
         snapshot::install(&self.replica, received).await.map_err(io::Error::other)?;
-        // There is now a gap between any older exported snapshot and the log.
-        self.exports.withdraw_before(meta.last_log_id.map_or(0, |last| last.index));
+        // The log now continues after the installed snapshot, so a follower couldn't catch up from an older one. Stop
+        // offering those.
+        self.exports.stop_offering_before(meta.last_log_id.map_or(0, |last| last.index));
         self.producer.reset(self.replica.read(Machine::position));
         self.replica.publish_progress();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        // openraft asks for it when a follower needs one, and then counts the entries up to this metadata as replicated.
+        // openraft calls this when a follower needs a snapshot. After the transfer, it assumes that the follower has
+        // all entries up to the one in this metadata.
         let meta = self.exports.current().unwrap_or_else(|| self.replica.last_checkpoint().into());
         Ok(Some(snapshot(meta, &self.replica)).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
@@ -168,7 +170,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Self(replica) = self;
         checkpoint::take(replica).await.map_err(io::Error::other)?;
-        // The last checkpoint *is* the snapshot.
+        // No separate snapshot is built: the checkpoint is exported later, if a follower needs it.
         Ok(snapshot(replica.last_checkpoint().into(), replica))
     }
 }
@@ -318,9 +320,9 @@ mod tests {
 
         fixture.apply().await;
         fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
-        exports.withdraw_before(second.index);
+        exports.stop_offering_before(second.index);
         assert_eq!(exports.current(), Some(newer.meta));
-        exports.withdraw_before(second.index + 1);
+        exports.stop_offering_before(second.index + 1);
         let snapshot = fixture.machine.get_current_snapshot().await.expect("read").expect("there is one");
         assert!(snapshot.meta.last_log_id > Some(second));
     }

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::checkpoint::{self, CheckpointOptions};
-use super::plan::{Ages, Followers, Headroom, PendingChanges, Upkeep, Usage, plan};
+use super::plan::{FollowerProgress, Headroom, MaintenanceAges, MaintenanceStep, PendingChanges, StorageUsage, plan};
 use super::replica::CheckpointError;
 use super::{repair, snapshot};
 use crate::consensus::{Consensus, Inner};
@@ -25,71 +25,72 @@ pub enum CompactionError {
     Stopped,
 }
 
-/// How often a plan is made. At 100 MB/s a checkpoint is late by 20 MB.
-const ROUND: Duration = Duration::from_millis(200);
+/// How often the loop checks which maintenance is due. At a write rate of 100 MB/s, a checkpoint starts up to 20 MB
+/// late.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long the loop waits for a checkpoint. A slower checkpoint continues in the background, since it may be waiting
 /// for space that the next steps free.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
 
 /// The silence after which a follower counts as not responding.
-const RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
+const FOLLOWER_RESPONSE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A follower may take this long to restart, or to catch up after a snapshot.
-const ABSENCE_MAX: Duration = Duration::from_secs(60);
+/// How long the leader keeps log entries for a follower that may be restarting, or catching up after a snapshot.
+const FOLLOWER_ABSENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The pause after segments could not be rewritten.
-const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// How long compaction waits before it retries after failing to rewrite segments.
+const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The pause after a rewrite has found damage. It is short, because the damaged segment is then repaired or skipped,
 /// and other segments may free space.
-const RETRY_AFTER_DAMAGE: Duration = Duration::from_secs(2);
+const COMPACTION_RETRY_DELAY_AFTER_DAMAGE: Duration = Duration::from_secs(2);
 
 /// The normal read rate of a sweep. A store that is too large to finish in time at this rate is swept faster.
 const SWEEP_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 
 /// The free space that is required to rotate the log early. A rotation that hit a full disk would block the purges that
 /// free space.
-const ROLL_BYTES: u64 = 1024 * 1024;
+const LOG_ROTATION_FREE_BYTES_MIN: u64 = 1024 * 1024;
 
 /// The maintenance loop, and the state that it keeps between rounds.
 pub(in crate::consensus) struct MaintenanceLoop {
     consensus: Consensus,
     limits: CheckpointOptions,
     /// The time within which deleted data must be erased (`--erase-within`).
-    bound: Duration,
+    erase_within: Duration,
     checkpointed_at: Instant,
     /// The log's counter of written bytes when the last checkpoint began.
     logged_bytes: u64,
     /// The highest index up to which a purge was requested.
-    purged: Option<u64>,
+    purge_requested_upto: Option<u64>,
     had_headroom_at: Instant,
-    incoming_cleaned_at: Instant,
-    reclaim_at: Instant,
-    sweep_at: Instant,
+    downloads_cleaned_at: Instant,
+    next_reclaim_at: Instant,
+    next_sweep_at: Instant,
 }
 
 impl MaintenanceLoop {
-    pub(in crate::consensus) fn new(consensus: Consensus, limits: CheckpointOptions, bound: Duration) -> Self {
+    pub(in crate::consensus) fn new(consensus: Consensus, limits: CheckpointOptions, erase_within: Duration) -> Self {
         let now = Instant::now();
         Self {
             logged_bytes: consensus.written_bytes(),
             consensus,
             limits,
-            bound,
+            erase_within,
             checkpointed_at: now,
-            purged: None,
+            purge_requested_upto: None,
             had_headroom_at: now,
-            incoming_cleaned_at: now,
-            reclaim_at: now,
-            sweep_at: now,
+            downloads_cleaned_at: now,
+            next_reclaim_at: now,
+            next_sweep_at: now,
         }
     }
 
     /// Runs maintenance until `stop` is cancelled. It then takes a final checkpoint, so that the next start is fast.
     pub(in crate::consensus) async fn run(mut self, stop: CancellationToken) -> Result<(), CompactionError> {
         let replica = &self.consensus.replica().clone();
-        let mut rounds = interval(ROUND.min(self.bound / 32));
+        let mut rounds = interval(MAINTENANCE_INTERVAL.min(self.erase_within / 32));
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         while stop.run_until_cancelled(rounds.tick()).await.is_some() {
@@ -100,18 +101,18 @@ impl MaintenanceLoop {
             }
 
             for step in plan(&disk, &self.ages(), &self.followers()) {
-                self.run_step(step, started.elapsed().clamp(ROUND, CHECKPOINT_WAIT)).await?;
+                self.run_step(step, started.elapsed().clamp(MAINTENANCE_INTERVAL, CHECKPOINT_WAIT)).await?;
             }
         }
 
         if checkpoint::has_room(replica).await {
             checkpoint::take(replica).await?;
-            repair::before_stop(replica).await?;
+            repair::scrub_metadata_before_stop(replica).await?;
         }
         Ok(())
     }
 
-    fn usage(&self) -> Usage {
+    fn usage(&self) -> StorageUsage {
         let Inner { raft, log, replica, .. } = &*self.consensus.inner;
         let stored = raft.metrics().borrow_watched().snapshot;
         let (rows, freed_bytes) = replica.read(|machine| (machine.changed_rows(), machine.freed_bytes()));
@@ -119,32 +120,34 @@ impl MaintenanceLoop {
         let logged_bytes = log.written_bytes() - self.logged_bytes;
         let pending = PendingChanges { rows, bytes, freed_bytes, logged_bytes };
 
-        Usage {
+        StorageUsage {
             limits: self.limits,
             room: replica.disk_space().room(),
             pending: (replica.read_state(|state| state.applied) > stored).then_some(pending),
             store_bytes: replica.store().segments_bytes(),
-            held_bytes: replica.store().dead_bytes().held,
+            bytes_pinned_by_exports: replica.store().dead_bytes().held,
             log_bytes: log.metrics().disk_bytes,
-            before_kept: log.last_before(self.limits.log_keep_segments).map(LogIndex::get),
-            before_newest: log.last_before(1).map(LogIndex::get),
+            last_entry_before_kept_segments: log.last_before(self.limits.log_keep_segments).map(LogIndex::get),
+            last_entry_before_newest_segment: log.last_before(1).map(LogIndex::get),
         }
     }
 
-    fn ages(&self) -> Ages {
+    fn ages(&self) -> MaintenanceAges {
         let Inner { log, replica, .. } = &*self.consensus.inner;
-        Ages {
-            bound: self.bound,
+        MaintenanceAges {
+            erase_within: self.erase_within,
             checkpoint: self.checkpointed_at.elapsed(),
             newest_log_segment: log.newest_segment_age().unwrap_or_default(),
-            last_old_entry: ago(self.bound / 2).and_then(|time| log.last_closed_before(time)).map(LogIndex::get),
-            unswept: replica.store().unswept_since().map(|since| since.elapsed()).unwrap_or_default(),
-            incoming: self.incoming_cleaned_at.elapsed(),
-            shortage: self.had_headroom_at.elapsed(),
+            last_entry_due_for_erasure: instant_ago(self.erase_within / 2)
+                .and_then(|time| log.last_closed_before(time))
+                .map(LogIndex::get),
+            oldest_unswept_deletion: replica.store().unswept_since().map(|since| since.elapsed()).unwrap_or_default(),
+            since_download_cleanup: self.downloads_cleaned_at.elapsed(),
+            without_headroom: self.had_headroom_at.elapsed(),
         }
     }
 
-    fn followers(&self) -> Followers {
+    fn followers(&self) -> FollowerProgress {
         let Inner { raft, exports, node, .. } = &*self.consensus.inner;
         let metrics = raft.metrics().borrow_watched().clone();
         let replicated = |silence_max| {
@@ -154,61 +157,62 @@ impl MaintenanceLoop {
             alive.map(|(_, matched)| matched.map(|id| id.index)).fold(Some(u64::MAX), Option::min)
         };
 
-        Followers {
-            responding: replicated(RESPONSE_TIME_MAX),
-            expected: replicated(ABSENCE_MAX),
+        FollowerProgress {
+            replicated_to_responding: replicated(FOLLOWER_RESPONSE_TIME_MAX),
+            replicated_to_recently_seen: replicated(FOLLOWER_ABSENCE_MAX),
             is_catching_up: exports.is_follower_catching_up(),
-            had_snapshot: exports.is_in_use(ABSENCE_MAX.max(self.bound / 8)),
+            had_recent_snapshot: exports.is_in_use(FOLLOWER_ABSENCE_MAX.max(self.erase_within / 8)),
         }
     }
 
     /// Executes one step. A step that rewrites segments may run for `time_slice`, which grows with the time that the
     /// round's earlier steps took, so that slow checkpoints don't starve it.
-    async fn run_step(&mut self, step: Upkeep, time_slice: Duration) -> Result<(), CompactionError> {
-        let Inner { log, replica, exports, installing, incoming_dir, .. } = &*self.consensus.inner;
+    async fn run_step(&mut self, step: MaintenanceStep, time_slice: Duration) -> Result<(), CompactionError> {
+        let Inner { log, replica, exports, snapshot_install_lock, incoming_dir, .. } = &*self.consensus.inner;
         match step {
-            Upkeep::Checkpoint => self.checkpoint().await?,
-            Upkeep::RollLog => {
+            MaintenanceStep::Checkpoint => self.checkpoint().await?,
+            MaintenanceStep::RollLog => {
                 let store = replica.store();
                 let space = task::spawn_blocking(move || store.space()).await.expect("measuring never panics");
-                if space.is_ok_and(|space| space.free >= ROLL_BYTES) {
+                if space.is_ok_and(|space| space.free >= LOG_ROTATION_FREE_BYTES_MIN) {
                     log.roll();
                 }
             }
-            Upkeep::PurgeLog { upto } => self.purge(upto).await?,
-            Upkeep::RemoveIncoming => {
-                if let Ok(_no_transfer) = installing.try_lock() {
-                    // Errors are ignored here. The next transfer removes the same files, and reports a failure.
+            MaintenanceStep::PurgeLog { upto } => self.purge(upto).await?,
+            MaintenanceStep::RemoveSnapshotDownloads => {
+                if let Ok(_no_transfer) = snapshot_install_lock.try_lock() {
+                    // A failure to delete leftover downloads is ignored here. The next snapshot transfer deletes them
+                    // too, and reports any error.
                     let _ = snapshot::remove_files(incoming_dir, None).await;
-                    self.incoming_cleaned_at = Instant::now();
+                    self.downloads_cleaned_at = Instant::now();
                 }
             }
-            Upkeep::DropSnapshots { age_max, bytes_max } => {
+            MaintenanceStep::DropSnapshots { age_max, bytes_max } => {
                 exports.remove_unwanted(bytes_max);
                 exports.remove_older_than(age_max);
             }
-            Upkeep::RemoveSetAside { age, why } => {
+            MaintenanceStep::RemoveDamagedStores { age, why } => {
                 let set_aside = replica.store().predecessors();
                 task::spawn_blocking(move || set_aside.remove(age, why)).await.expect("removing never panics");
             }
-            Upkeep::Reclaim { spare_bytes, is_urgent } => {
+            MaintenanceStep::ReclaimSpace { spare_bytes, is_urgent } => {
                 let reclaim = move |store: &Store, free| {
                     // Unless space is urgently needed, compaction pauses to leave the disk to the log for half of the
                     // time.
                     let started = Instant::now();
-                    let pause_max = if is_urgent { Duration::ZERO } else { ROUND };
+                    let pause_max = if is_urgent { Duration::ZERO } else { MAINTENANCE_INTERVAL };
                     let has_worked = store.reclaim(free, spare_bytes)?;
                     Ok(if has_worked { Some(pause_max.min(started.elapsed() * 2)) } else { None })
                 };
-                self.reclaim_at = self.rewrite(self.reclaim_at, time_slice, reclaim).await?;
+                self.next_reclaim_at = self.rewrite_segments(self.next_reclaim_at, time_slice, reclaim).await?;
             }
-            Upkeep::Sweep { age } => {
-                let time = self.bound / 8;
+            MaintenanceStep::Sweep { age } => {
+                let time = self.erase_within / 8;
                 let sweep = move |store: &Store, free| {
-                    let Some(before) = ago(age) else { return Ok(None) };
-                    Ok(store.sweep(before, free)?.map(|bytes| pace(bytes, store.segments_bytes(), time)))
+                    let Some(before) = instant_ago(age) else { return Ok(None) };
+                    Ok(store.sweep(before, free)?.map(|bytes| sweep_pause(bytes, store.segments_bytes(), time)))
                 };
-                self.sweep_at = self.rewrite(self.sweep_at, time_slice, sweep).await?;
+                self.next_sweep_at = self.rewrite_segments(self.next_sweep_at, time_slice, sweep).await?;
             }
         }
         Ok(())
@@ -236,19 +240,19 @@ impl MaintenanceLoop {
         let Inner { raft, exports, .. } = &*self.consensus.inner;
         let stored = raft.metrics().borrow_watched().snapshot.map(|id| id.index);
         let Some(upto) = stored.min(Some(upto)) else { return Ok(()) };
-        if Some(upto) <= self.purged {
+        if Some(upto) <= self.purge_requested_upto {
             return Ok(());
         }
 
-        self.purged = Some(upto);
-        exports.withdraw_before(upto);
+        self.purge_requested_upto = Some(upto);
+        exports.stop_offering_before(upto);
         info!(entry = upto, "purging the log");
         raft.trigger().purge_log(upto).await.map_err(|_| CompactionError::Stopped)
     }
 
     /// Repeats `step` while it is due, for at most `time_slice`, and returns when the next step is due. `step` gets the
     /// disk's free bytes, and returns the pause before the next step, or `None` if there was nothing to do.
-    async fn rewrite(
+    async fn rewrite_segments(
         &self,
         due: Instant,
         time_slice: Duration,
@@ -257,7 +261,8 @@ impl MaintenanceLoop {
         let replica = self.consensus.replica();
         let started = Instant::now();
 
-        // The time since the last round counts towards the pauses, up to one time slice.
+        // Rewrites are rate-limited by pauses. Idle time since the last call counts towards these pauses, but at most
+        // one time slice of it.
         let mut due = due.max(started.checked_sub(time_slice).unwrap_or(started));
         while due <= Instant::now() && started.elapsed() < time_slice {
             let store = replica.store();
@@ -268,8 +273,8 @@ impl MaintenanceLoop {
                 (Err(error), false) => {
                     warn!(error = &error as &dyn std::error::Error, "can't compact the store");
                     let is_damage = matches!(error, StoreError::Damaged { .. });
-                    let pause = if is_damage { RETRY_AFTER_DAMAGE } else { RETRY_AFTER };
-                    due = Instant::now() + pause.min(self.bound / 8);
+                    let pause = if is_damage { COMPACTION_RETRY_DELAY_AFTER_DAMAGE } else { COMPACTION_RETRY_DELAY };
+                    due = Instant::now() + pause.min(self.erase_within / 8);
                 }
                 (Err(error), true) => return Err(replica.fail(error)),
             }
@@ -278,12 +283,13 @@ impl MaintenanceLoop {
     }
 }
 
-fn ago(time: Duration) -> Option<std::time::Instant> {
+fn instant_ago(time: Duration) -> Option<std::time::Instant> {
     std::time::Instant::now().checked_sub(time)
 }
 
-/// The pause after reading `bytes`, so that all `store_bytes` take no longer than `time`.
-fn pace(bytes: u64, store_bytes: u64, time: Duration) -> Duration {
+/// The pause that limits a sweep's rate after it has read `bytes`. It is shortened if sweeping all `store_bytes` would
+/// otherwise take longer than `time`.
+fn sweep_pause(bytes: u64, store_bytes: u64, time: Duration) -> Duration {
     let usual = Duration::from_micros(bytes.saturating_mul(1_000_000) / SWEEP_BYTES_PER_SECOND);
     usual.min(time / u32::try_from(store_bytes / bytes.max(1)).unwrap_or(u32::MAX).max(1))
 }

@@ -9,7 +9,7 @@ use openraft::{ChangeMembers, Instant as _};
 use tokio::time::sleep;
 
 use super::super::disk::replica::Replica;
-use super::super::ephemeral::Absences;
+use super::super::ephemeral::SilentNodeTracker;
 use super::super::membership::next_change;
 use super::super::types::{Membership, Metrics, NodeKind, Raft, RaftNode, StoredMembership};
 use super::ephemerals::{self, Request};
@@ -31,7 +31,7 @@ pub(super) fn member(node: NodeId) -> RaftNode {
 /// Changes the membership to the desired one, while the node is the leader. The real code handles learners and the
 /// unfinished changes of a previous leader.
 pub(super) async fn manage_membership(node: NodeId, raft: Raft, replica: Replica, net: SimNetwork) {
-    let mut absences = Absences::new(ephemerals::TIMEOUT);
+    let mut absences = SilentNodeTracker::new(ephemerals::TIMEOUT);
     loop {
         sleep(POLL_INTERVAL).await;
         let next = {

@@ -19,23 +19,23 @@ use tokio::time::{Instant, sleep, timeout};
 use super::runtime;
 use crate::consensus::Consensus;
 
-/// How much longer a busy leader waits for replies. With the default timing, a reply may take 360 ms, which is just below the
-/// time after which a follower starts an election.
-const BUSY_SCALE: u32 = 6;
+/// The factor by which a leader extends its timeouts while heartbeat replies are late. With the default timing, a reply
+/// may then take 360 ms, which is just below the time after which a follower starts an election.
+const BUSY_TIMEOUT_FACTOR: u32 = 6;
 
-/// How long after the majority was last late the leader returns to the usual timing.
-const CALM_AFTER: Duration = Duration::from_secs(10);
+/// How long the majority's heartbeat replies must be on time before the leader returns to its normal timeouts.
+const NORMAL_TIMEOUTS_AFTER: Duration = Duration::from_secs(10);
 
 /// Detects late replies to heartbeats. Clones share the detection.
 #[derive(Clone, Debug)]
 pub(in crate::consensus) struct LateReplies {
-    configured_interval: Duration,
-    detected: Arc<Notify>,
+    configured_heartbeat_interval: Duration,
+    late_reply_seen: Arc<Notify>,
 }
 
 impl LateReplies {
     pub(in crate::consensus) fn new(heartbeat_interval: Duration) -> Self {
-        Self { configured_interval: heartbeat_interval, detected: Arc::default() }
+        Self { configured_heartbeat_interval: heartbeat_interval, late_reply_seen: Arc::default() }
     }
 
     /// Waits for the reply to a heartbeat that was just sent. The wait has a task of its own, since openraft drops this future
@@ -45,11 +45,11 @@ impl LateReplies {
         reply: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Option<Result<T, E>> {
         let due = Instant::now() + self.heartbeat_interval();
-        let detected = Arc::clone(&self.detected);
+        let late_reply_seen = Arc::clone(&self.late_reply_seen);
         let task = tokio::spawn(async move {
             let reply = reply.await;
             if reply.is_ok() && Instant::now() > due {
-                detected.notify_one();
+                late_reply_seen.notify_one();
             }
             reply
         });
@@ -58,22 +58,25 @@ impl LateReplies {
 
     /// The real time between two heartbeats on this cluster's network.
     fn heartbeat_interval(&self) -> Duration {
-        self.configured_interval * runtime::network_scale()
+        self.configured_heartbeat_interval * runtime::network_scale()
     }
 }
 
 impl Consensus {
-    /// Slows this node's clock for as long as it leads a majority that replies late. Never completes.
+    /// Extends Raft's timeouts, by slowing its clock, while this node leads a majority that answers heartbeats late.
+    /// Never completes.
     pub(in crate::consensus) async fn tolerate_late_replies(self, replies: LateReplies) {
         loop {
-            self.majority_replies_late(&replies).await;
+            self.wait_until_majority_is_late(&replies).await;
             let leadership = self.leadership();
             if leadership.leader != Some(self.node()) {
                 continue;
             }
 
-            let _slowed = runtime::slow_down_for_load(BUSY_SCALE);
-            let calm = async { while timeout(CALM_AFTER, self.majority_replies_late(&replies)).await.is_ok() {} };
+            let _slowed = runtime::slow_down_for_load(BUSY_TIMEOUT_FACTOR);
+            let calm = async {
+                while timeout(NORMAL_TIMEOUTS_AFTER, self.wait_until_majority_is_late(&replies)).await.is_ok() {}
+            };
             let send_heartbeats = async {
                 while self.inner.raft.trigger().heartbeat().await.is_ok() {
                     sleep(replies.heartbeat_interval()).await;
@@ -88,9 +91,9 @@ impl Consensus {
     }
 
     /// Waits for a late reply at a time when no majority has replied in time. One slow follower among fast ones doesn't count.
-    async fn majority_replies_late(&self, replies: &LateReplies) {
+    async fn wait_until_majority_is_late(&self, replies: &LateReplies) {
         loop {
-            replies.detected.notified().await;
+            replies.late_reply_seen.notified().await;
 
             // If replies are prompt, the last acknowledged heartbeat is at most about one interval old.
             let acknowledged = self.inner.raft.metrics().borrow_watched().last_quorum_acked;

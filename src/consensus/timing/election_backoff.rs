@@ -14,16 +14,17 @@ use crate::consensus::Consensus;
 
 /// The number of flushes that an election timeout must allow for: one that is in progress, this node's vote, and the
 /// other node's vote.
-const FLUSHES: u32 = 3;
+const DISK_FLUSHES_PER_ELECTION: u32 = 3;
 
-/// How often timeouts are doubled at most. With the default timing, a vote may then take 1.4 s.
-const DOUBLINGS_MAX: u32 = 4;
+/// The maximum number of times that failed elections double the timeouts. With the default timing, a vote may then take
+/// 1.4 s.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 4;
 
 /// The cap on the scaled minimum election timeout, so that one hung flush doesn't delay the next election by just as
 /// long.
 const TIMEOUT_MAX: Duration = Duration::from_secs(6);
 
-/// The election that this node takes part in, if any. Clones share it.
+/// Extends Raft's timeouts during an election, to allow for slow disks. Clones share their state.
 #[derive(Clone, Debug)]
 pub(in crate::consensus) struct ElectionBackoff {
     /// The shortest election timeout on fast disks.
@@ -44,12 +45,13 @@ impl ElectionBackoff {
         Self { timeout, election: Arc::default() }
     }
 
-    /// Records a vote of this node, and how long a flush takes now.
-    pub(in crate::consensus) fn record_vote(&self, term: u64, flush: Duration) {
+    /// Records that this node votes in `term`, and extends the election timeouts to allow for disk flushes that take
+    /// `flush_time`.
+    pub(in crate::consensus) fn record_vote(&self, term: u64, flush_time: Duration) {
         self.election.send_modify(|election| {
             let failed_terms = election.map_or(0, |last| last.failed_terms.saturating_add((term > last.term).into()));
             *election = Some(Election { term, failed_terms });
-            runtime::set_election_scale(scale_for(self.timeout, flush, failed_terms));
+            runtime::set_election_scale(election_timeout_factor(self.timeout, flush_time, failed_terms));
         });
     }
 
@@ -66,8 +68,10 @@ impl ElectionBackoff {
 }
 
 /// The factor by which timeouts must be scaled, if the shortest election timeout is otherwise `timeout`.
-fn scale_for(timeout: Duration, flush: Duration, failed_terms: u32) -> u32 {
-    let wanted = flush.saturating_mul(FLUSHES).max(timeout.saturating_mul(1 << failed_terms.min(DOUBLINGS_MAX)));
+fn election_timeout_factor(timeout: Duration, flush_time: Duration, failed_terms: u32) -> u32 {
+    let wanted = flush_time
+        .saturating_mul(DISK_FLUSHES_PER_ELECTION)
+        .max(timeout.saturating_mul(1 << failed_terms.min(TIMEOUT_DOUBLINGS_MAX)));
     u32::try_from(wanted.min(TIMEOUT_MAX).as_micros().div_ceil(timeout.as_micros().max(1))).unwrap_or(u32::MAX)
 }
 
@@ -95,13 +99,19 @@ mod tests {
 
     #[test]
     fn an_election_has_time_for_three_flushes() {
-        assert_eq!([0, 40, 41, 150, 1_000, 60_000].map(|flush| scale_for(ms(120), ms(flush), 0)), [1, 1, 2, 4, 25, 50]);
-        assert_eq!(scale_for(ms(10_000), ms(60_000), 9), 1, "long enough as it is");
+        assert_eq!(
+            [0, 40, 41, 150, 1_000, 60_000].map(|flush_time| election_timeout_factor(ms(120), ms(flush_time), 0)),
+            [1, 1, 2, 4, 25, 50]
+        );
+        assert_eq!(election_timeout_factor(ms(10_000), ms(60_000), 9), 1, "long enough as it is");
     }
 
     #[test]
     fn timeouts_double_with_each_term_that_fails() {
-        assert_eq!([0, 1, 2, 4, u32::MAX].map(|failed| scale_for(ms(120), ms(1), failed)), [1, 2, 4, 16, 16]);
+        assert_eq!(
+            [0, 1, 2, 4, u32::MAX].map(|failed| election_timeout_factor(ms(120), ms(1), failed)),
+            [1, 2, 4, 16, 16]
+        );
     }
 
     #[test]

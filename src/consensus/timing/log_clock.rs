@@ -3,10 +3,10 @@
 //! Log time (the timestamp of the last entry) never runs backwards. If the leader used its wall clock as is, a brief
 //! jump forward would freeze all later timestamps, and nothing would expire any more. So:
 //!
-//! - A jump of the clock is accepted once it has lasted for [a hundredth](JUMP_DELAY_DIVISOR) of its length. Until then
+//! - A jump of the clock is accepted once it has lasted for [a hundredth](CLOCK_JUMP_TO_TRUST_DELAY_RATIO) of its length. Until then
 //!   the monotonic clock is used, which can't be set, and continues while the machine sleeps.
 //! - A leader whose clock is [far](ClockOffset::TOLERANCE) from the median of all nodes' clocks uses the median.
-//! - If the log is ahead anyway, its time advances [a tenth slower](slowed) until the clocks have caught up.
+//! - If the log is ahead anyway, its time advances [a tenth slower](at_slewed_rate) until the clocks have caught up.
 //!
 //! Followers have the same clock, since they may be the next leader.
 
@@ -21,11 +21,11 @@ use crate::consensus::disk::replica::Replica;
 use crate::domain::{ClockOffset, NodeId, Timestamp};
 use crate::platform;
 
-/// A jump is accepted after this fraction of its length: a VM that was paused for a night keeps the old time for
-/// five more minutes, and a clock that is a year ahead for an hour has no effect.
-const JUMP_DELAY_DIVISOR: u32 = 100;
+/// A jump of the wall clock is trusted once it has lasted for its size divided by this number. A VM that was paused for
+/// a night keeps the old time for five more minutes, and a clock that is a year ahead for an hour has no effect.
+const CLOCK_JUMP_TO_TRUST_DELAY_RATIO: u32 = 100;
 
-/// The clock of a node. Cheap to clone.
+/// The source of cluster time on this node, which guards against wrong wall clocks. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct LogClock {
     replica: Replica,
@@ -36,25 +36,27 @@ pub(crate) struct LogClock {
 /// clock is set.
 #[derive(Debug)]
 struct Clocks {
-    /// This machine's clock, without a jump that is not accepted yet.
-    own: Timestamp,
-    /// The monotonic time at which a jump of this machine's clock was first seen, until the jump is accepted.
-    jumped: Option<Duration>,
-    others: BTreeMap<NodeId, Timestamp>,
-    /// While the log is ahead: a log time, and the monotonic time at which it was read.
-    ahead: Option<(Timestamp, Duration)>,
-    /// Whether a warning was logged that this machine's clock and the log disagree.
-    has_warned: bool,
+    /// This machine's wall time minus its uptime. After the wall clock jumps, this keeps its old value until the jump
+    /// has lasted long enough to be trusted.
+    own_boot_time: Timestamp,
+    /// The monotonic time at which this machine's wall clock was seen to jump, while the new time is not yet trusted.
+    jump_seen_at: Option<Duration>,
+    peer_boot_times: BTreeMap<NodeId, Timestamp>,
+    /// The point from which cluster time advances more slowly while it is ahead of the wall clocks: an entry's
+    /// timestamp, and the monotonic time at which it was read.
+    slew_start: Option<(Timestamp, Duration)>,
+    /// Whether a warning was logged that this machine's clock is far from cluster time.
+    has_warned_of_offset: bool,
 }
 
 /// The current time, by different clocks.
 #[derive(Clone, Copy, Debug)]
-struct Readings {
+struct ClockReadings {
     /// This machine's clock.
     wall: Timestamp,
-    /// The time according to the clocks of all nodes.
+    /// This machine's time, or the median of all nodes' clocks if this machine is far from it.
     cluster: Timestamp,
-    /// The time for the next log entry. It equals `cluster` unless the log is ahead of the clocks.
+    /// The timestamp for the next entry. It equals `cluster` unless the last entry's timestamp is later than that.
     log: Timestamp,
 }
 
@@ -74,10 +76,11 @@ impl LogClock {
     pub(crate) fn leader_time(&self, leader: Option<NodeId>) -> Timestamp {
         let log = self.replica.read_state(|state| state.machine.time());
         let mut clocks = self.clocks.lock().expect(NOT_POISONED);
-        if let Some(clock) = leader.and_then(|leader| clocks.others.get(&leader).copied()) {
+        if let Some(clock) = leader.and_then(|leader| clocks.peer_boot_times.get(&leader).copied()) {
             let now = monotonic();
-            // Rounding two readings of the monotonic clock can add a millisecond.
-            let cluster = clocks.trusted(clock).plus(now).minus(Duration::from_millis(1));
+            // Subtract a millisecond to keep the result a lower bound: rounding two readings of the monotonic clock can
+            // add that much.
+            let cluster = clocks.median_if_outlier(clock).plus(now).minus(Duration::from_millis(1));
             return clocks.log_time(cluster, log, now);
         }
 
@@ -85,53 +88,58 @@ impl LogClock {
         self.now()
     }
 
-    /// The time that the log will have when this machine's clock shows `time`: the same, unless one of the two is wrong.
+    /// Converts a future time on this machine's clock to cluster time. The two are equal unless one of the clocks is
+    /// wrong.
     pub(crate) fn to_log_time(&self, time: Timestamp) -> Timestamp {
         self.readings().to_log_time(time)
     }
 
-    /// The opposite of [`Self::to_log_time`].
+    /// Converts a future cluster time to the time that this machine's clock will show then.
     pub(crate) fn to_wall_time(&self, time: Timestamp) -> Timestamp {
         self.readings().to_wall_time(time)
     }
 
-    /// Whether log time is far ahead of the clocks.
+    /// Whether cluster time is far ahead of the nodes' wall clocks.
     pub(crate) fn is_ahead(&self) -> bool {
-        let Readings { cluster, log, .. } = self.readings();
+        let ClockReadings { cluster, log, .. } = self.readings();
         ClockOffset::between(cluster, log).is_large()
     }
 
-    /// How far this machine's clock is from log time.
+    /// How far this machine's clock is from cluster time.
     pub(crate) fn offset(&self) -> ClockOffset {
         self.readings().offset()
     }
 
-    /// How far each other node's clock is from log time, for the nodes whose clocks are known.
+    /// How far each other node's clock is from cluster time, for the nodes whose clocks are known.
     pub(crate) fn other_offsets(&self) -> BTreeMap<NodeId, ClockOffset> {
         let log = self.now();
         let now = monotonic();
         let clocks = self.clocks.lock().expect(NOT_POISONED);
-        clocks.others.iter().map(|(node, started)| (*node, ClockOffset::between(started.plus(now), log))).collect()
+        clocks
+            .peer_boot_times
+            .iter()
+            .map(|(node, started)| (*node, ClockOffset::between(started.plus(now), log)))
+            .collect()
     }
 
     /// Notes the time that another node has just sent, unless its version sends none.
     pub(crate) fn record_time(&self, node: NodeId, time: Option<Timestamp>) {
         if let Some(time) = time {
-            self.clocks.lock().expect(NOT_POISONED).others.insert(node, time.minus(monotonic()));
+            self.clocks.lock().expect(NOT_POISONED).peer_boot_times.insert(node, time.minus(monotonic()));
         }
     }
 
     /// Forgets the clocks of nodes that have left.
     pub(crate) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
-        self.clocks.lock().expect(NOT_POISONED).others.retain(|node, _| is_member(*node));
+        self.clocks.lock().expect(NOT_POISONED).peer_boot_times.retain(|node, _| is_member(*node));
     }
 
-    fn readings(&self) -> Readings {
+    fn readings(&self) -> ClockReadings {
         let log = self.replica.read_state(|state| state.machine.time());
         let mut clocks = self.clocks.lock().expect(NOT_POISONED);
         let readings = clocks.read(Timestamp::now(), monotonic(), log);
         let offset = readings.offset();
-        let had_warned = std::mem::replace(&mut clocks.has_warned, offset.is_large());
+        let had_warned = std::mem::replace(&mut clocks.has_warned_of_offset, offset.is_large());
         drop(clocks);
 
         match (had_warned, offset.is_large()) {
@@ -151,23 +159,30 @@ fn monotonic() -> Duration {
 }
 
 impl Clocks {
-    fn new(own: Timestamp) -> Self {
-        Self { own, jumped: None, others: BTreeMap::new(), ahead: None, has_warned: false }
+    fn new(own_boot_time: Timestamp) -> Self {
+        Self {
+            own_boot_time,
+            jump_seen_at: None,
+            peer_boot_times: BTreeMap::new(),
+            slew_start: None,
+            has_warned_of_offset: false,
+        }
     }
 
     /// Updates the jump detection and reads the clocks. `now` is the monotonic time, and `log` is the timestamp of the
     /// last entry.
-    fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> Readings {
+    fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> ClockReadings {
         let boot_time = wall.minus(now);
-        let jump = distance(boot_time, self.own);
-        let jumped = *self.jumped.get_or_insert(now);
-        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jumped) >= jump / JUMP_DELAY_DIVISOR {
-            self.own = boot_time;
-            self.jumped = None;
+        let jump = distance(boot_time, self.own_boot_time);
+        let jump_seen_at = *self.jump_seen_at.get_or_insert(now);
+        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jump_seen_at) >= jump / CLOCK_JUMP_TO_TRUST_DELAY_RATIO
+        {
+            self.own_boot_time = boot_time;
+            self.jump_seen_at = None;
         }
 
-        let cluster = self.trusted(self.own).plus(now);
-        Readings { wall, cluster, log: self.log_time(cluster, log, now) }
+        let cluster = self.median_if_outlier(self.own_boot_time).plus(now);
+        ClockReadings { wall, cluster, log: self.log_time(cluster, log, now) }
     }
 
     fn log_time(&mut self, cluster: Timestamp, log: Timestamp, now: Duration) -> Timestamp {
@@ -175,36 +190,37 @@ impl Clocks {
     }
 
     /// Returns `clock`, or the median of all nodes' clocks if `clock` is far from that median.
-    fn trusted(&self, clock: Timestamp) -> Timestamp {
-        let mut all: Vec<Timestamp> = self.others.values().copied().chain([self.own]).collect();
+    fn median_if_outlier(&self, clock: Timestamp) -> Timestamp {
+        let mut all: Vec<Timestamp> = self.peer_boot_times.values().copied().chain([self.own_boot_time]).collect();
         all.sort_unstable();
-        // With an even number of clocks, the earlier median is safer, since log time can't go back.
-        let median = all.get((all.len() - 1) / 2).copied().unwrap_or(self.own);
+        // With an even number of clocks, the earlier median is safer, since cluster time can't go back.
+        let median = all.get((all.len() - 1) / 2).copied().unwrap_or(self.own_boot_time);
         if distance(clock, median) > ClockOffset::TOLERANCE { median } else { clock }
     }
 
-    /// Log time while it is ahead of the clocks, and so advances more slowly.
+    /// Computes cluster time while it is ahead of the wall clocks. It then advances more slowly, so that they can catch
+    /// up.
     fn slewed_time(&mut self, log: Timestamp, now: Duration) -> Timestamp {
-        let time = self.ahead.map(|(time, then)| time.plus(slowed(now.saturating_sub(then))));
+        let time = self.slew_start.map(|(time, then)| time.plus(at_slewed_rate(now.saturating_sub(then))));
         if let Some(time) = time
             && time >= log
         {
             return time;
         }
 
-        self.ahead = Some((log, now));
+        self.slew_start = Some((log, now));
         log
     }
 }
 
-impl Readings {
+impl ClockReadings {
     fn offset(self) -> ClockOffset {
         ClockOffset::between(self.wall, self.log)
     }
 
     fn to_log_time(self, time: Timestamp) -> Timestamp {
         let left = time.since(self.wall);
-        self.log.plus(slowed(left)).max(self.cluster.plus(left))
+        self.log.plus(at_slewed_rate(left)).max(self.cluster.plus(left))
     }
 
     fn to_wall_time(self, time: Timestamp) -> Timestamp {
@@ -213,8 +229,8 @@ impl Readings {
     }
 }
 
-/// Scales elapsed time to the slewed rate, 90%.
-fn slowed(time: Duration) -> Duration {
+/// Scales elapsed time to 90%, the rate at which cluster time advances while it is ahead of the wall clocks.
+fn at_slewed_rate(time: Duration) -> Duration {
     time * 9 / 10
 }
 
@@ -248,7 +264,7 @@ mod tests {
             Self { clocks: Clocks::new(true_boot_time()), now: HOUR, log }
         }
 
-        fn read(&mut self, skew: impl Fn(Timestamp) -> Timestamp) -> Readings {
+        fn read(&mut self, skew: impl Fn(Timestamp) -> Timestamp) -> ClockReadings {
             self.clocks.read(skew(true_boot_time().plus(self.now)), self.now, self.log)
         }
 
@@ -317,10 +333,10 @@ mod tests {
 
     #[test]
     fn the_median_is_used_if_the_leaders_clock_is_far_from_it() {
-        let check = |others: &[Timestamp], expected: Timestamp| {
+        let check = |peer_boot_times: &[Timestamp], expected: Timestamp| {
             let mut clocks = Clocks::new(true_boot_time());
-            clocks.others = (2..).map(NodeId::new).zip(others.iter().copied()).collect();
-            assert_eq!(clocks.trusted(clocks.own), expected, "{others:?}");
+            clocks.peer_boot_times = (2..).map(NodeId::new).zip(peer_boot_times.iter().copied()).collect();
+            assert_eq!(clocks.median_if_outlier(clocks.own_boot_time), expected, "{peer_boot_times:?}");
         };
         let [behind, ahead] = [true_boot_time().minus(HOUR), true_boot_time().plus(HOUR)];
         check(&[], true_boot_time());

@@ -23,24 +23,25 @@ static CLOCK: RwLock<Clock> = RwLock::new(Clock::REAL);
 
 const NOT_POISONED: &str = "nothing panics under this lock";
 
-/// How often a sleep looks at a slowed clock. It must end in time if the clock speeds up, or a leader's next heartbeat would
-/// come after its followers' timeouts.
+/// How often a sleeping timer rechecks its deadline while Raft's clock is slowed. If the clock returns to normal speed,
+/// the timer must notice, or a leader's next heartbeat would come after its followers' timeouts.
 const SLEEP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug)]
 struct Clock {
-    /// The factor that [the round trips](crate::consensus::transport::round_trips) ask for.
+    /// The factor by which Raft's timeouts are extended for [network
+    /// latency](crate::consensus::transport::round_trips).
     network_scale: u32,
-    /// The factor that [the current election](super::election_backoff) asks for.
+    /// The factor by which Raft's timeouts are extended during [an election on slow disks](super::election_backoff).
     election_scale: u32,
-    /// The factor that [a busy leader](super::busy_leader) asks for.
+    /// The factor by which Raft's timeouts are extended while [heartbeat replies are late](super::busy_leader).
     load_scale: u32,
-    /// When the largest factor last changed, and what this clock showed then.
-    changed: Option<(Instant, Instant)>,
+    /// The real time at which this clock last changed its rate, and its own reading at that moment.
+    last_rate_change: Option<(Instant, Instant)>,
 }
 
 impl Clock {
-    const REAL: Self = Self { network_scale: 1, election_scale: 1, load_scale: 1, changed: None };
+    const REAL: Self = Self { network_scale: 1, election_scale: 1, load_scale: 1, last_rate_change: None };
 
     /// The factor by which this clock runs slower than real time.
     fn timeout_scale(&self) -> u32 {
@@ -49,7 +50,8 @@ impl Clock {
 
     /// This clock's reading at a given real time.
     fn at(&self, time: Instant) -> Instant {
-        self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale())
+        self.last_rate_change
+            .map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale())
     }
 
     /// Applies `change` to the scale factors. The clock continues from its current reading at the new rate.
@@ -57,7 +59,7 @@ impl Clock {
         let before = *self;
         change(self);
         if self.timeout_scale() != before.timeout_scale() {
-            self.changed = Some((now, before.at(now)));
+            self.last_rate_change = Some((now, before.at(now)));
         }
     }
 }
@@ -71,40 +73,42 @@ pub(in crate::consensus) fn set_network_scale(scale: u32) {
 }
 
 pub(super) fn set_election_scale(scale: u32) {
-    // Unit tests share this clock between many nodes, some of them on paused time.
+    // Unit tests don't scale the clock, because it is global, and they run many nodes in one process, some on paused
+    // time.
     if !cfg!(test) {
         CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.election_scale = scale);
     }
 }
 
-/// Slows the clock by at least this factor until the result is dropped.
-pub(super) fn slow_down_for_load(scale: u32) -> SlowedClock {
+/// Slows Raft's clock, and so extends its timeouts, by at least this factor until the returned guard is dropped.
+pub(super) fn slow_down_for_load(scale: u32) -> ClockSlowdownGuard {
     set_load_scale(scale);
-    SlowedClock
+    ClockSlowdownGuard
 }
 
-/// Undoes [`slow_down_for_load`] when it is dropped.
-pub(super) struct SlowedClock;
+/// A guard that keeps Raft's clock slowed on a busy leader until it is dropped.
+pub(super) struct ClockSlowdownGuard;
 
-impl Drop for SlowedClock {
+impl Drop for ClockSlowdownGuard {
     fn drop(&mut self) {
         set_load_scale(1);
     }
 }
 
 fn set_load_scale(scale: u32) {
-    // Unit tests share this clock between many nodes, some of them on paused time.
+    // Unit tests don't scale the clock, because it is global, and they run many nodes in one process, some on paused
+    // time.
     if !cfg!(test) {
         CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.load_scale = scale);
     }
 }
 
-/// Converts a duration on this clock to real time.
+/// Converts a duration on Raft's clock, which may be slowed, to real time.
 pub(in crate::consensus) fn scale_timeout(duration: Duration) -> Duration {
     duration.saturating_mul(CLOCK.read().expect(NOT_POISONED).timeout_scale())
 }
 
-/// An instant on this clock.
+/// An instant on Raft's clock, which may run slower than real time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RaftInstant(Instant);
 
@@ -214,9 +218,9 @@ impl AsyncRuntime for RaftRuntime {
     fn sleep_until(deadline: RaftInstant) -> Self::Sleep {
         Box::pin(async move {
             loop {
-                let left = until(deadline);
+                let left = time_until(deadline);
                 time::sleep(scale_timeout(left).min(left.max(SLEEP_CHECK_INTERVAL))).await;
-                if until(deadline).is_zero() {
+                if time_until(deadline).is_zero() {
                     return;
                 }
             }
@@ -251,7 +255,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 }
 
-fn until(deadline: RaftInstant) -> Duration {
+fn time_until(deadline: RaftInstant) -> Duration {
     openraft::Instant::saturating_duration_since(&deadline, openraft::Instant::now())
 }
 

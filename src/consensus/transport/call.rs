@@ -45,8 +45,8 @@ pub(crate) trait Call: Body {
     }
 }
 
-/// Implements [`Call`] for each `code => Request -> Response`, and declares an enum of them for their receiver.
-/// A variant has the decoded request and its [`Call::respond`], which takes no other call's response.
+/// Implements [`Call`] for each `code => Request -> Response`, and declares an enum on which the receiver matches. Each
+/// variant holds the decoded request, and a function that encodes a response of the right type.
 macro_rules! calls {
     ($(#[$doc:meta])* $visibility:vis enum $name:ident { $($kind:path => $request:ident -> $response:ty,)+ }) => {
         $(impl Call for $request {
@@ -75,10 +75,11 @@ pub(crate) use calls;
 /// Why a call has no response that this node can read.
 #[derive(Debug, Error)]
 pub(crate) enum AskError {
-    /// [Unanswered](CallError::Unanswered) if the other node doesn't know the request, or can't decode it.
+    /// The call got no response. The error is [`CallError::Unanswered`] also if the other node doesn't know the
+    /// request, or can't decode it.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The other node has responded, so it may have executed the call.
+    /// The response can't be decoded. The other node may have executed the call.
     #[error(transparent)]
     Undecodable(#[from] CodecError),
 }
@@ -95,16 +96,16 @@ impl Peer {
     }
 
     /// Queues a typed request with [`Peer::send`], without waiting for the response.
-    pub(crate) async fn queue<C: Call>(&self, request: &C, timeout: Duration) -> Result<Queued<C>, AskError> {
-        Ok(Queued(self.send(C::KIND, request.encode(), timeout).await?, PhantomData))
+    pub(crate) async fn queue<C: Call>(&self, request: &C, timeout: Duration) -> Result<QueuedCall<C>, AskError> {
+        Ok(QueuedCall(self.send(C::KIND, request.encode(), timeout).await?, PhantomData))
     }
 }
 
-/// A [`Pending`] call of type `C`.
+/// A request of type `C` that is queued for another node, and whose response can be awaited.
 #[must_use = "a call may never be sent if its response isn't awaited"]
-pub(crate) struct Queued<C>(Pending, PhantomData<C>);
+pub(crate) struct QueuedCall<C>(Pending, PhantomData<C>);
 
-impl<C: Call> Queued<C> {
+impl<C: Call> QueuedCall<C> {
     /// Waits for the response and decodes it. Also returns the round-trip time.
     pub(crate) async fn response_with_rtt(self) -> Result<(C::Response, Duration), AskError> {
         let (response, round_trip) = self.0.response_with_rtt().await?;

@@ -20,9 +20,9 @@ use tracing::debug;
 
 use super::call::{AskError, Call};
 use super::peers::Peers;
-use super::piggyback::Piggyback;
-use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Timed, TransferLeader};
-use crate::consensus::disk::disk_space::scale;
+use super::piggyback::CommitPiggyback;
+use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Timestamped, TransferLeader};
+use crate::consensus::disk::disk_space::scale_by_ratio;
 use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
 use crate::consensus::disk::snapshot::FILE_ERROR_TEXT;
@@ -34,8 +34,8 @@ use crate::consensus::types::{LogId, RaftEntry, RaftNode, TypeConfig, Vote};
 use crate::domain::NodeId;
 use crate::rpc::{CallError, Channel, Peer, Unanswered};
 
-/// Append requests to one follower that wait for a response. The follower's disk is the bottleneck; a few hide the
-/// latency of the network.
+/// The maximum number of unanswered append requests to one follower. A few are enough to hide the network's latency,
+/// since the follower's disk is the bottleneck.
 const APPENDS_IN_FLIGHT: usize = 16;
 
 /// Timeout of one append, which the follower flushes. Any healthy disk is much faster: a slower follower counts as
@@ -47,16 +47,17 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The minimum pause after a follower has rejected a snapshot. A multiple of the export's duration is added to it.
-const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(2);
-const SNAPSHOT_PAUSE_FACTOR: u32 = 4;
-const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(2 * 60);
+const SNAPSHOT_RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
+const SNAPSHOT_RETRY_DELAY_FACTOR: u32 = 4;
+const SNAPSHOT_RETRY_DELAY_MAX: Duration = Duration::from_secs(2 * 60);
 
 /// How long the leader waits for a follower to have room. It then exports a new snapshot anyway, in case it has
 /// overestimated the size.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+const DISK_SPACE_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// An append whose proposals have this size takes longer to send than it takes to ask whether the follower needs it.
-const PROBE_BYTES_MIN: usize = 1024 * 1024;
+/// Before resending entries of at least this size, a new leader asks whether the follower already has them, since
+/// asking is faster than sending.
+const APPEND_BYTES_WORTH_PROBING: usize = 1024 * 1024;
 
 type RpcError = RPCError<TypeConfig>;
 
@@ -68,8 +69,8 @@ pub(in crate::consensus) struct Network {
     pub(in crate::consensus) replica: Replica,
     /// Timestamps log entries. It learns the other nodes' time from their responses.
     pub(in crate::consensus) clock: LogClock,
-    /// Lets the commit index travel with the next entry.
-    pub(in crate::consensus) piggyback: Piggyback,
+    /// Saves requests to followers by sending the commit index with the next entry instead of separately.
+    pub(in crate::consensus) piggyback: CommitPiggyback,
     pub(in crate::consensus) late_replies: LateReplies,
     pub(in crate::consensus) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
@@ -118,7 +119,7 @@ impl Connection {
 
     /// The connection for votes and transfers of leadership. openraft would use the append connection, where they would
     /// wait behind megabytes until it is too late.
-    fn control(&self) -> Self {
+    fn control_connection(&self) -> Self {
         Self { channel: Channel::Control, ..self.clone() }
     }
 
@@ -128,13 +129,14 @@ impl Connection {
 
     /// Makes a vote or leadership transfer call on the control connection, and records the other node's clock from the
     /// response.
-    async fn call_timed<T>(
+    async fn call_and_record_peer_time<T>(
         &self,
-        request: &impl Call<Response = Timed<T>>,
+        request: &impl Call<Response = Timestamped<T>>,
         option: &RPCOption,
         action: RPCTypes,
     ) -> Result<T, RpcError> {
-        let Timed { response, time } = self.control().call(request, scale_timeout(option.soft_ttl()), action).await?;
+        let Timestamped { response, time } =
+            self.control_connection().call(request, scale_timeout(option.soft_ttl()), action).await?;
         self.network.clock.record_time(self.target, time);
         Ok(response)
     }
@@ -146,7 +148,7 @@ impl Connection {
         };
 
         match error {
-            // After this error openraft waits before it retries.
+            // These errors are reported as `Unreachable`, which makes openraft back off before it retries.
             CallError::NotSent(_) | CallError::Refused(_) => Unreachable::new(error).into(),
             CallError::Unanswered(Unanswered::Expired { .. }) => {
                 let id = self.network.peers.local().node.unwrap_or_default();
@@ -160,19 +162,20 @@ impl Connection {
     ///
     /// A new leader finds the end of a follower's log by resending entries (up to about twenty appends), and nothing
     /// commits until then. An empty append works as well, by the Log Matching Property (Raft, section 5.3).
-    async fn omit_known_entries(&self, whole: Append) -> Append {
-        let Append { session, ref request } = whole;
+    async fn omit_known_entries(&self, full_append: Append) -> Append {
+        let Append { session, ref request } = full_append;
         let last = request.entries.last().map(|entry| entry.log_id);
         let is_from_earlier_term = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
-        if !is_from_earlier_term || proposal_bytes(request) < PROBE_BYTES_MIN {
-            return whole;
+        if !is_from_earlier_term || proposal_bytes(request) < APPEND_BYTES_WORTH_PROBING {
+            return full_append;
         }
 
         let request = AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..*request };
         let empty = Append { session, request };
-        // Sent outside the session (the current run of pipelined appends), which a conflict would end.
-        let probed = self.control().call(&empty, APPEND_TIMEOUT, RPCTypes::AppendEntries).await;
-        if matches!(probed, Ok(Ok(matching)) if matching == last) { empty } else { whole }
+        // The probe uses the control connection. On the append connection, a rejection would also discard the appends
+        // that are queued behind it.
+        let probed = self.control_connection().call(&empty, APPEND_TIMEOUT, RPCTypes::AppendEntries).await;
+        if matches!(probed, Ok(Ok(matching)) if matching == last) { empty } else { full_append }
     }
 
     /// Makes the follower install a snapshot with at least the entries up to `min_id`, which openraft then counts as
@@ -193,7 +196,7 @@ impl Connection {
         // The export fails while a damaged store is being repaired. openraft then retries.
         let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
         let export_time = begun.elapsed();
-        let kept_bytes = self.kept_bytes();
+        let live_store_bytes = self.live_store_bytes();
 
         let term_starts = network.replica.read_state(|state| state.term_starts.clone());
         let request = InstallSnapshot { vote, offer, source: network.own_address.clone(), term_starts };
@@ -212,8 +215,11 @@ impl Connection {
             }
             Err(reason) => {
                 transfer.abandon();
-                sleep(SNAPSHOT_PAUSE_MAX.min(SNAPSHOT_PAUSE_MIN + export_time * SNAPSHOT_PAUSE_FACTOR)).await;
-                self.wait_for_room(request, kept_bytes).await;
+                sleep(
+                    SNAPSHOT_RETRY_DELAY_MAX.min(SNAPSHOT_RETRY_DELAY_MIN + export_time * SNAPSHOT_RETRY_DELAY_FACTOR),
+                )
+                .await;
+                self.wait_for_disk_space(request, live_store_bytes).await;
                 Err(Unreachable::from_string(reason).into())
             }
         }
@@ -222,26 +228,26 @@ impl Connection {
     /// Waits until a follower has room for a snapshot, to avoid exporting another one in vain. The leader probes by
     /// offering a snapshot that doesn't exist, which works because a follower checks its free space first. The offered
     /// size is that of the rejected snapshot, scaled by how much the store has grown or shrunk since.
-    async fn wait_for_room(&self, mut refused: InstallSnapshot, kept_before: u64) {
+    async fn wait_for_disk_space(&self, mut refused: InstallSnapshot, store_bytes_at_export: u64) {
         let bytes = refused.offer.bytes;
         let begun = Instant::now();
         refused.offer.digest = [0; 32];
 
         // There is no need to wait while a snapshot is still exported: offering it costs nothing, and its transfer can
         // resume.
-        while self.network.exports.current().is_none() && begun.elapsed() < ROOM_WAIT_MAX {
-            refused.offer.bytes = scale(bytes, self.kept_bytes().max(1), kept_before).max(1);
+        while self.network.exports.current().is_none() && begun.elapsed() < DISK_SPACE_WAIT_MAX {
+            refused.offer.bytes = scale_by_ratio(bytes, self.live_store_bytes().max(1), store_bytes_at_export).max(1);
             if !matches!(self.peer().ask(&refused, APPEND_TIMEOUT).await, Ok(Err(reason)) if reason == FILE_ERROR_TEXT)
             {
                 return;
             }
             debug!(peer = self.target.get(), "a follower has no room for a snapshot");
-            sleep(SNAPSHOT_PAUSE_MIN).await;
+            sleep(SNAPSHOT_RETRY_DELAY_MIN).await;
         }
     }
 
     /// The approximate size of the store's live rows.
-    fn kept_bytes(&self) -> u64 {
+    fn live_store_bytes(&self) -> u64 {
         let store = self.network.replica.store();
         store.segments_bytes().saturating_sub(store.dead_bytes().mixed)
     }
@@ -284,7 +290,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             this.network
                 .piggyback
                 .filter(input, |request| request.entries.is_empty())
-                // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
+                // The appends are queued one after another, so that they arrive in order. Their responses are awaited
+                // concurrently.
                 .then(move |request| {
                     let peer = peer.clone();
                     async move {
@@ -313,7 +320,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.call_timed(&RequestVote(request.into()), &option, RPCTypes::Vote).await
+        self.call_and_record_peer_time(&RequestVote(request.into()), &option, RPCTypes::Vote).await
     }
 
     async fn pre_vote(
@@ -321,7 +328,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.call_timed(&RequestPreVote(request.into()), &option, RPCTypes::PreVote).await
+        self.call_and_record_peer_time(&RequestPreVote(request.into()), &option, RPCTypes::PreVote).await
     }
 
     async fn full_snapshot(
@@ -342,7 +349,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        self.call_timed(&TransferLeader(request), &option, RPCTypes::TransferLeader).await
+        self.call_and_record_peer_time(&TransferLeader(request), &option, RPCTypes::TransferLeader).await
     }
 }
 
@@ -371,7 +378,7 @@ mod tests {
             clock: LogClock::new(replica.clone()),
             replica,
             exports: SnapshotExports::default(),
-            piggyback: Piggyback::default(),
+            piggyback: CommitPiggyback::default(),
             own_address: String::new(),
         };
         // openraft sends votes through the client that it uses for entries.

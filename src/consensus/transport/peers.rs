@@ -14,16 +14,16 @@ use crate::rpc::{CallError, Channel, Endpoint, Peer, Target, Unanswered};
 /// more than a cluster needs.
 const CONNECTIONS_MAX: usize = 256;
 
-/// The address, the node expected there, and the channel.
-type Key = (String, Option<NodeId>, Channel);
+/// Identifies a cached connection by its address, the node that is expected there, and its traffic class.
+type ConnectionKey = (String, Option<NodeId>, Channel);
 
 /// The connections to the other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Peers {
     local: Endpoint,
-    connections: Arc<Mutex<HashMap<Key, Peer>>>,
+    connections: Arc<Mutex<HashMap<ConnectionKey, Peer>>>,
     addresses: Arc<Mutex<Addresses>>,
-    sessions: Arc<AtomicU64>,
+    next_append_session: Arc<AtomicU64>,
 }
 
 /// The peer addresses of the members.
@@ -31,14 +31,15 @@ pub struct Peers {
 struct Addresses {
     /// The addresses in the Raft membership.
     members: BTreeMap<NodeId, String>,
-    /// The new addresses that members have announced. Their votes may be needed to update the membership.
-    moved: BTreeMap<NodeId, String>,
+    /// New addresses that members have announced, but that the Raft membership doesn't have yet. They are used at once,
+    /// since updating the membership may need these members' votes.
+    announced: BTreeMap<NodeId, String>,
 }
 
 impl Peers {
     #[must_use]
     pub fn new(local: Endpoint) -> Self {
-        Self { local, connections: Arc::default(), addresses: Arc::default(), sessions: Arc::default() }
+        Self { local, connections: Arc::default(), addresses: Arc::default(), next_append_session: Arc::default() }
     }
 
     /// This node's identity and credentials.
@@ -51,8 +52,8 @@ impl Peers {
     /// a new address, the new address is used instead. The connection is opened on first use.
     #[must_use]
     pub fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
-        let moved = node.and_then(|node| self.lock().moved.get(&node).cloned());
-        let address = moved.as_deref().unwrap_or(address);
+        let announced = node.and_then(|node| self.lock().announced.get(&node).cloned());
+        let address = announced.as_deref().unwrap_or(address);
 
         let mut connections = self.connections.lock().expect("nothing panics under this lock");
         if connections.len() > CONNECTIONS_MAX {
@@ -64,7 +65,8 @@ impl Peers {
         peer.clone()
     }
 
-    /// Makes one call on a connection of its own, and closes that again. The shared connections are not affected.
+    /// Checks that a new connection to a node can be opened, by making one call on it. The shared connections are not
+    /// affected.
     pub(crate) async fn check_new_connection(
         &self,
         address: &str,
@@ -74,7 +76,7 @@ impl Peers {
         let target = self.connect(address, Some(node), Channel::Control).target().clone();
         let peer = Peer::new(self.local.clone(), target);
         match peer.ask(&Identify, timeout).await {
-            // A node that declines the call has received it.
+            // A node that declines the call has still received it, which proves that the connection works.
             Ok(_) | Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => Ok(()),
             Err(error) => Err(error),
         }
@@ -83,24 +85,24 @@ impl Peers {
     /// Sets the peer addresses from the Raft membership.
     pub(in crate::consensus) fn set_addresses(&self, members: BTreeMap<NodeId, String>) {
         let addresses = &mut *self.lock();
-        addresses.moved.retain(|node, _| members.get(node) == addresses.members.get(node));
+        addresses.announced.retain(|node, _| members.get(node) == addresses.members.get(node));
         addresses.members = members;
     }
 
     /// Records the address that a member has announced. It is used until the membership gives the member another one.
-    pub(in crate::consensus) fn moved(&self, node: NodeId, address: &str) {
-        self.lock().moved.insert(node, address.to_owned());
+    pub(in crate::consensus) fn record_announced_address(&self, node: NodeId, address: &str) {
+        self.lock().announced.insert(node, address.to_owned());
     }
 
     /// Forgets the announced addresses. They aren't needed while a leader keeps the membership up to date.
-    pub(in crate::consensus) fn forget_moved(&self) {
-        self.lock().moved.clear();
+    pub(in crate::consensus) fn forget_announced_addresses(&self) {
+        self.lock().announced.clear();
     }
 
     /// The current peer address of a member, if known.
     pub(in crate::consensus) fn address(&self, node: NodeId) -> Option<String> {
         let addresses = self.lock();
-        addresses.moved.get(&node).or_else(|| addresses.members.get(&node)).cloned()
+        addresses.announced.get(&node).or_else(|| addresses.members.get(&node)).cloned()
     }
 
     fn lock(&self) -> MutexGuard<'_, Addresses> {
@@ -109,7 +111,7 @@ impl Peers {
 
     /// An id for a run of pipelined appends, unique since this node started.
     pub(super) fn next_session(&self) -> u64 {
-        self.sessions.fetch_add(1, Ordering::Relaxed)
+        self.next_append_session.fetch_add(1, Ordering::Relaxed)
     }
 }
 
@@ -124,14 +126,14 @@ mod tests {
         let listed = |address: &str| peers.set_addresses([(node, address.to_owned())].into());
         listed("a:1");
         assert_eq!(called(), "a:1");
-        peers.moved(node, "b:1");
+        peers.record_announced_address(node, "b:1");
         listed("a:1");
         assert_eq!((called(), peers.address(node).as_deref()), ("b:1".to_owned(), Some("b:1")));
         assert_eq!(peers.connect("a:1", None, Channel::Control).target().address, "a:1", "no id: as asked");
         listed("c:1");
         assert_eq!(peers.address(node).as_deref(), Some("c:1"));
-        peers.moved(node, "d:1");
-        peers.forget_moved();
+        peers.record_announced_address(node, "d:1");
+        peers.forget_announced_addresses();
         assert_eq!(peers.address(node).as_deref(), Some("c:1"));
     }
 }

@@ -11,25 +11,28 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::time::{Instant, timeout};
 
-/// How long an empty append waits for an entry. The timer may add another millisecond.
-const HOLD_MAX: Duration = Duration::from_millis(1);
+/// How long an append that carries only the commit index is delayed, in case a new entry can carry it instead. The
+/// timer may add another millisecond.
+const EMPTY_APPEND_DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// Nothing is held back for this long after a forwarded write. If a commit takes longer, the delay is negligible.
-const PAUSE: Duration = Duration::from_millis(100);
+/// For this long after a follower has forwarded a write, commits are announced without delay, since the follower's
+/// client is waiting. If a commit takes longer, the delay is negligible.
+const PAUSE_AFTER_FORWARDED_WRITE: Duration = Duration::from_millis(100);
 
 const NOT_POISONED: &str = "nothing panics under this lock";
 
-/// Shared by the connections to all followers.
+/// Briefly delays commit notifications, so that the next entry can carry them. The connections to all followers share
+/// it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::consensus) struct Piggyback {
+pub(in crate::consensus) struct CommitPiggyback {
     paused_until: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Piggyback {
+impl CommitPiggyback {
     /// Stops holding back commit notifications for a while. Call this when a follower forwards a write, because the
     /// follower answers its client only once it has learnt of the commit.
     pub(in crate::consensus) fn pause(&self) {
-        *self.paused_until.lock().expect(NOT_POISONED) = Some(Instant::now() + PAUSE);
+        *self.paused_until.lock().expect(NOT_POISONED) = Some(Instant::now() + PAUSE_AFTER_FORWARDED_WRITE);
     }
 
     fn is_paused(&self) -> bool {
@@ -37,29 +40,30 @@ impl Piggyback {
     }
 
     /// Filters the stream of appends to one follower. Under load, it drops an empty append if the next append follows
-    /// within [`HOLD_MAX`].
+    /// within [`EMPTY_APPEND_DELAY_MAX`].
     pub(in crate::consensus) fn filter<T>(
         &self,
         appends: impl Stream<Item = T> + Unpin,
         is_empty: fn(&T) -> bool,
     ) -> impl Stream<Item = T> {
-        stream::unfold((appends.fuse(), Load::Light), move |(mut appends, load)| async move {
+        stream::unfold((appends.fuse(), WriteLoad::Light), move |(mut appends, load)| async move {
             let began = Instant::now();
             let mut append = appends.next().await?;
-            let is_busy = load == Load::Busy || load == Load::JustCommitted && began.elapsed() < HOLD_MAX;
+            let is_busy =
+                load == WriteLoad::Busy || load == WriteLoad::JustCommitted && began.elapsed() < EMPTY_APPEND_DELAY_MAX;
 
             if is_empty(&append)
-                && load == Load::Busy
+                && load == WriteLoad::Busy
                 && !self.is_paused()
-                && let Ok(Some(next)) = timeout(HOLD_MAX, appends.next()).await
+                && let Ok(Some(next)) = timeout(EMPTY_APPEND_DELAY_MAX, appends.next()).await
             {
                 append = next;
             }
 
             let load = match (is_empty(&append), is_busy) {
-                (true, _) => Load::JustCommitted,
-                (false, true) => Load::Busy,
-                (false, false) => Load::Light,
+                (true, _) => WriteLoad::JustCommitted,
+                (false, true) => WriteLoad::Busy,
+                (false, false) => WriteLoad::Light,
             };
             Some((append, (appends, load)))
         })
@@ -68,11 +72,12 @@ impl Piggyback {
 
 /// The load as estimated from the last appends, which predicts whether another entry will follow soon.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Load {
+enum WriteLoad {
     Light,
-    /// The last append was empty. The time until the next entry decides whether the load is `Light` or `Busy`.
+    /// The last append only announced a commit. The time until the next entry decides whether the load is `Light` or
+    /// `Busy`.
     JustCommitted,
-    /// An entry followed the last commit within [`HOLD_MAX`].
+    /// An entry followed the last commit within [`EMPTY_APPEND_DELAY_MAX`].
     Busy,
 }
 
@@ -86,7 +91,7 @@ mod tests {
     const COMMIT: &str = "commit";
 
     /// Feeds in appends at the given times, in milliseconds. Returns those that are sent, and when.
-    async fn sent(piggyback: &Piggyback, appends: &[(u64, &'static str)]) -> Vec<(u64, &'static str)> {
+    async fn sent(piggyback: &CommitPiggyback, appends: &[(u64, &'static str)]) -> Vec<(u64, &'static str)> {
         let start = Instant::now();
         let appends = stream::iter(appends).then(|(ms, append)| async move {
             sleep_until(start + Duration::from_millis(*ms)).await;
@@ -102,21 +107,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn commits_in_a_burst_travel_with_entries_and_the_last_one_follows_soon() {
         let expected = [(0, ENTRY), (2, COMMIT), (2, ENTRY), (4, ENTRY), (7, COMMIT), (50, ENTRY), (52, COMMIT)];
-        assert_eq!(sent(&Piggyback::default(), &BURST).await, expected);
+        assert_eq!(sent(&CommitPiggyback::default(), &BURST).await, expected);
     }
 
     #[tokio::test(start_paused = true)]
     async fn commits_of_occasional_entries_are_not_delayed() {
         let appends = [(0, COMMIT), (5, ENTRY), (6, COMMIT), (10, ENTRY), (11, COMMIT), (20, ENTRY)];
-        assert_eq!(sent(&Piggyback::default(), &appends).await, appends);
+        assert_eq!(sent(&CommitPiggyback::default(), &appends).await, appends);
     }
 
     #[tokio::test(start_paused = true)]
     async fn commits_are_not_delayed_while_followers_forward_writes() {
-        let piggyback = Piggyback::default();
+        let piggyback = CommitPiggyback::default();
         piggyback.pause();
         assert_eq!(sent(&piggyback, &BURST).await, BURST);
-        tokio::time::advance(PAUSE).await;
+        tokio::time::advance(PAUSE_AFTER_FORWARDED_WRITE).await;
         assert_ne!(sent(&piggyback, &BURST).await, BURST);
     }
 }

@@ -15,7 +15,8 @@ use tracing::warn;
 
 use super::call::{Body, Call};
 use super::wire::{
-    Append, AppendReply, InstallSnapshot, OpenSnapshot, RaftCall, RequestPreVote, RequestVote, Timed, TransferLeader,
+    Append, AppendReply, InstallSnapshot, OpenSnapshot, RaftCall, RequestPreVote, RequestVote, Timestamped,
+    TransferLeader,
 };
 use crate::consensus::Consensus;
 use crate::consensus::disk::snapshot::{self, SnapshotError};
@@ -25,7 +26,7 @@ use crate::consensus::types::{Raft, TypeConfig, Vote};
 use crate::rpc::{Channel, Replier, Request};
 
 /// Queue capacity of one session (a run of pipelined appends).
-const SESSION_QUEUE: usize = 64;
+const QUEUED_APPENDS_MAX: usize = 64;
 
 impl Consensus {
     /// Handles one of Raft's requests. Returns `None` if the type code isn't Raft's, the body can't be decoded, or this
@@ -47,7 +48,7 @@ impl Consensus {
                 let reply = tokio::select! {
                     biased;
                     reply = append(raft, request) => reply?,
-                    Some(reply) = self.answer_while_busy(heartbeat) => reply,
+                    Some(reply) = self.answer_heartbeat_while_busy(heartbeat) => reply,
                 };
 
                 // A node that can't flush doesn't acknowledge even heartbeats, so that the leader doesn't count on it.
@@ -58,14 +59,14 @@ impl Consensus {
                 respond(&reply)
             }
             RaftCall::RequestVote(RequestVote(candidacy), respond) => {
-                respond(&Timed::now(raft.vote(candidacy.addressed_to(own_vote())).await.ok()?))
+                respond(&Timestamped::now(raft.vote(candidacy.to_vote_request(own_vote())).await.ok()?))
             }
             RaftCall::RequestPreVote(RequestPreVote(candidacy), respond) => {
-                respond(&Timed::now(raft.pre_vote(candidacy.addressed_to(own_vote())).await.ok()?))
+                respond(&Timestamped::now(raft.pre_vote(candidacy.to_vote_request(own_vote())).await.ok()?))
             }
             RaftCall::TransferLeader(TransferLeader(request), respond) => {
-                self.record_transfer(request.from_leader().leader_id.term);
-                respond(&Timed::now(raft.handle_transfer_leader(request).await.ok()?))
+                self.record_leadership_transfer(request.from_leader().leader_id.term);
+                respond(&Timestamped::now(raft.handle_transfer_leader(request).await.ok()?))
             }
             RaftCall::InstallSnapshot(request, _) if !self.admits_snapshot(&request) => return None,
             RaftCall::InstallSnapshot(request, respond) => respond(&self.install_snapshot(request).await),
@@ -78,7 +79,7 @@ impl Consensus {
         })
     }
 
-    /// Receives the appends of one connection.
+    /// Creates the pipeline that passes one connection's append requests to openraft in order.
     pub(crate) fn appends(&self) -> AppendPipeline {
         AppendPipeline { consensus: self.clone(), session: None }
     }
@@ -86,12 +87,14 @@ impl Consensus {
     /// Answers a heartbeat from `leader` if openraft doesn't. openraft answers none while it installs a snapshot, so
     /// the leader would consider this node down. The reply confirms the leader but acknowledges no entry. Returns
     /// `None` if this node's vote is not for that leader, or its disk is full or stalled.
-    async fn answer_while_busy(&self, leader: Option<Vote>) -> Option<AppendReply> {
+    async fn answer_heartbeat_while_busy(&self, leader: Option<Vote>) -> Option<AppendReply> {
         let leader = leader?;
-        // Give openraft time for its own reply, which may be a rejection.
+        // Wait before answering the heartbeat in openraft's place, so that its own reply, which may be a rejection,
+        // normally comes first.
         sleep(self.inner.timing.heartbeat / 6).await;
 
-        // `with_raft_state` is avoided, because it logs an error if it is cancelled.
+        // The vote is read with `external_request`, because openraft's `with_raft_state` logs an error if it is
+        // cancelled.
         let (sender, vote) = oneshot::channel();
         self.inner.raft.external_request(|state| sender.send(*state.vote_ref()).unwrap_or_default()).await.ok()?;
         let is_current_leader = vote.await.ok()? == leader;
@@ -107,12 +110,14 @@ impl Consensus {
 
     async fn install_snapshot(&self, request: InstallSnapshot) -> Result<Vote, String> {
         let InstallSnapshot { vote, offer, source, .. } = request;
-        // The leader may time out and ask again while the first attempt is still running.
-        let _guard = self.inner.installing.lock().await;
+        // Only one installation may run at a time. The leader may time out and ask again while the first one is still
+        // running.
+        let _guard = self.inner.snapshot_install_lock.lock().await;
 
         let replica = &self.inner.replica;
         let snapshot = if replica.read_state(|state| state.applied) >= offer.meta.last_log_id {
-            // The response to a successful attempt was lost. openraft won't read this snapshot.
+            // This node already has the snapshot's entries, for example because its response to an earlier attempt was
+            // lost. openraft ignores such a snapshot, so nothing is downloaded.
             SnapshotData::Store(replica.store())
         } else {
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
@@ -121,7 +126,8 @@ impl Consensus {
             let space = replica.disk_space();
             let received = Box::pin(snapshot::receive(&source, &offer, dir, || Ok(replica.store()), space)).await;
             SnapshotData::Received(Box::new(received.map_err(|error| {
-                // After a refusal, the leader offers a snapshot that doesn't exist, to learn whether there is room.
+                // After this node has rejected a snapshot for lack of space, the leader probes for space by offering
+                // one that doesn't exist. Those failures are expected, and aren't logged.
                 if !(has_refused && (error.is_disk_full() || matches!(error, SnapshotError::Gone))) {
                     warn!(error = &error as &dyn std::error::Error, "can't fetch the snapshot");
                 }
@@ -150,14 +156,14 @@ async fn append(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Optio
 #[derive(Debug)]
 pub(crate) struct AppendPipeline {
     consensus: Consensus,
-    session: Option<Session>,
+    session: Option<AppendSession>,
 }
 
 #[derive(Debug)]
-struct Session {
+struct AppendSession {
     number: u64,
     requests: mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
-    /// Reply handles, in request order.
+    /// The handles for answering the pending append requests, oldest first.
     repliers: Arc<Mutex<VecDeque<Replier>>>,
 }
 
@@ -170,13 +176,13 @@ impl AppendPipeline {
         }
 
         if self.session.as_ref().is_none_or(|session| session.number != number) {
-            self.session = Some(Session::start(&self.consensus, number));
+            self.session = Some(AppendSession::start(&self.consensus, number));
         }
         let session = self.session.as_ref()?;
 
         session.repliers.lock().expect(NOT_POISONED).push_back(request.replier);
         if session.requests.send(append).await.is_err() {
-            // The session has ended: its pending appends get no response.
+            // openraft has stopped reading this run of appends, so the pending ones get no response.
             session.repliers.lock().expect(NOT_POISONED).clear();
         }
         Some(())
@@ -185,9 +191,9 @@ impl AppendPipeline {
 
 const NOT_POISONED: &str = "nothing panics under these locks";
 
-impl Session {
+impl AppendSession {
     fn start(consensus: &Consensus, number: u64) -> Self {
-        let (requests, receiver) = mpsc::channel(SESSION_QUEUE);
+        let (requests, receiver) = mpsc::channel(QUEUED_APPENDS_MAX);
         let repliers = Arc::new(Mutex::new(VecDeque::<Replier>::new()));
 
         let waiting = repliers.clone();

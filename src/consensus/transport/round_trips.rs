@@ -12,7 +12,7 @@ use crate::consensus::types::NodeKind;
 use crate::domain::NodeId;
 
 /// Round-trip samples kept per node. The shortest is the network latency; the others waited for a busy node.
-const SAMPLES: usize = 5;
+const SAMPLES_PER_NODE: usize = 5;
 
 /// The cap on a round-trip sample. A node that always takes longer is overloaded rather than far away, and must not
 /// slow the other nodes down further.
@@ -25,7 +25,7 @@ pub(in crate::consensus) struct RoundTrips(BTreeMap<NodeId, VecDeque<Duration>>)
 impl RoundTrips {
     fn record(&mut self, node: NodeId, round_trip: Duration) {
         let recent = self.0.entry(node).or_default();
-        recent.truncate(SAMPLES - 1);
+        recent.truncate(SAMPLES_PER_NODE - 1);
         recent.push_front(round_trip.min(ROUND_TRIP_MAX));
     }
 
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(farthest(&trips), Some((ms(2), near)), "it was busy once, and learners don't vote");
         trips.record(far, ms(100));
         assert_eq!(farthest(&trips), Some((ms(100), far)));
-        for _ in 0..SAMPLES {
+        for _ in 0..SAMPLES_PER_NODE {
             trips.record(near, ms(900));
         }
         assert_eq!(farthest(&trips), Some((ROUND_TRIP_MAX, near)));

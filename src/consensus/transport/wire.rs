@@ -55,9 +55,9 @@ calls! {
     /// The calls that consensus handles.
     pub(in crate::consensus) enum RaftCall {
         kind::APPEND => Append -> AppendReply,
-        kind::VOTE => RequestVote -> Timed<VoteResponse<TypeConfig>>,
-        kind::PRE_VOTE => RequestPreVote -> Timed<VoteResponse<TypeConfig>>,
-        kind::TRANSFER_LEADER => TransferLeader -> Timed<TransferLeaderResponse<TypeConfig>>,
+        kind::VOTE => RequestVote -> Timestamped<VoteResponse<TypeConfig>>,
+        kind::PRE_VOTE => RequestPreVote -> Timestamped<VoteResponse<TypeConfig>>,
+        kind::TRANSFER_LEADER => TransferLeader -> Timestamped<TransferLeaderResponse<TypeConfig>>,
         kind::INSTALL_SNAPSHOT => InstallSnapshot -> Result<Vote, String>,
         kind::OPEN_SNAPSHOT => OpenSnapshot -> Result<SnapshotOffer, String>,
         kind::READ_SNAPSHOT => ReadSnapshot -> SnapshotChunk,
@@ -74,7 +74,7 @@ pub(in crate::consensus) struct DescribeStore;
 pub(in crate::consensus) struct StoreDescription {
     pub(in crate::consensus) node: NodeId,
     pub(in crate::consensus) applied: LogId,
-    /// The voters as of that entry. There are two sets while they change.
+    /// The voters as of the node's last applied entry. There are two sets during a membership change.
     pub(in crate::consensus) voters: Vec<BTreeSet<NodeId>>,
     /// The disk space of the node's live rows, including the rows that the next checkpoint adds.
     pub(in crate::consensus) bytes: u64,
@@ -143,7 +143,7 @@ fn get_framed(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
     Ok(bytes.split_to(len))
 }
 
-/// The last flushed log id, or why the session has ended.
+/// A follower's reply to an append: the id of the last entry that it has flushed, or why it has rejected the append.
 pub(in crate::consensus) type AppendReply = StreamAppendResult<TypeConfig>;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -168,10 +168,11 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
 }
 
 impl Candidacy {
-    /// Rebuilds the request for a voter whose current vote is `own`. A successor campaigns in the term after its
-    /// leader's, and a term has only one leader. A transfer therefore overrides the lease of that leader, and of no
-    /// other.
-    pub(super) fn addressed_to(self, own: Vote) -> VoteRequest<TypeConfig> {
+    /// Rebuilds openraft's vote request for a voter whose current vote is `own`.
+    ///
+    /// A voter normally rejects candidates while its leader is alive, unless that leader is transferring its
+    /// leadership. The wire format doesn't name the leader, but it must be the one of the term before the candidate's.
+    pub(super) fn to_vote_request(self, own: Vote) -> VoteRequest<TypeConfig> {
         let Self { vote, last_log_id, is_transfer } = self;
         let follows_own = own.committed && vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
         VoteRequest { vote, last_log_id, leadership_transfer_from: (is_transfer && follows_own).then_some(own) }
@@ -183,19 +184,19 @@ pub(in crate::consensus) struct TransferLeader(pub(in crate::consensus) Transfer
 
 /// A response, and the time of its sender's clock: a new leader needs it to timestamp entries.
 #[derive(Debug)]
-pub(in crate::consensus) struct Timed<T> {
+pub(in crate::consensus) struct Timestamped<T> {
     pub(super) response: T,
     /// The sender's wall-clock time. Older versions neither send nor read this field.
     pub(super) time: Option<Timestamp>,
 }
 
-impl<T> Timed<T> {
+impl<T> Timestamped<T> {
     pub(in crate::consensus) fn now(response: T) -> Self {
         Self { response, time: Some(Timestamp::now()) }
     }
 }
 
-impl<T: Serialize + DeserializeOwned> Body for Timed<T> {
+impl<T: Serialize + DeserializeOwned> Body for Timestamped<T> {
     fn encode(&self) -> Bytes {
         self.time.map_or_else(|| encode(&self.response), |time| encode(&(&self.response, time)))
     }
@@ -363,17 +364,22 @@ mod tests {
         );
         check_encoding(
             &RequestVote(candidacy),
-            &Timed { response: granted.clone(), time },
+            &Timestamped { response: granted.clone(), time },
             2,
             ["0301010001020400", "0301010001010204e807"],
         );
         check_encoding(
             &RequestPreVote(candidacy),
-            &Timed { response: granted, time },
+            &Timestamped { response: granted, time },
             3,
             ["0301010001020400", "0301010001010204e807"],
         );
-        check_encoding(&TransferLeader(transfer), &Timed { response: Ok(()), time }, 4, ["0301010102010204", "00e807"]);
+        check_encoding(
+            &TransferLeader(transfer),
+            &Timestamped { response: Ok(()), time },
+            4,
+            ["0301010102010204", "00e807"],
+        );
         check_encoding(
             &install,
             &Ok(vote),
@@ -407,18 +413,21 @@ mod tests {
         let sent = RequestVote(transfer.clone().into()).encode();
         assert_eq!(*sent, [3, 1, 1, 0, 1, 2, 4, 1]);
         let RequestVote(received) = RequestVote::decode(&sent).expect("a request");
-        assert_eq!(received.addressed_to(leader(2)), transfer);
+        assert_eq!(received.to_vote_request(leader(2)), transfer);
         for own in [leader(1), leader(3), Vote::new(2, NodeId::new(2))] {
-            assert_eq!(received.addressed_to(own), ordinary, "{own}");
+            assert_eq!(received.to_vote_request(own), ordinary, "{own}");
         }
-        assert_eq!(Candidacy::from(ordinary.clone()).addressed_to(leader(2)), ordinary);
+        assert_eq!(Candidacy::from(ordinary.clone()).to_vote_request(leader(2)), ordinary);
     }
 
     #[test]
     fn older_versions_neither_read_nor_send_the_time_after_a_response() {
         let response = (7_u64, "a response".to_owned());
-        assert_eq!(decode::<(u64, String)>(&Timed::now(response.clone()).encode()).expect("a response"), response);
-        let read = Timed::<(u64, String)>::decode(&encode(&response)).expect("a response");
+        assert_eq!(
+            decode::<(u64, String)>(&Timestamped::now(response.clone()).encode()).expect("a response"),
+            response
+        );
+        let read = Timestamped::<(u64, String)>::decode(&encode(&response)).expect("a response");
         assert_eq!((read.response, read.time), (response, None));
     }
 
