@@ -77,7 +77,7 @@ impl StartupGate {
 
     pub(super) async fn api(&self) -> Option<&Api> {
         let api = self.api.get()?;
-        api.app().node.takes_requests().await.then_some(api)
+        api.app().node.wait_briefly_for_snapshot_load().await.then_some(api)
     }
 
     pub(super) async fn handle(&self, mut request: Request) -> ServiceResponse<Events> {

@@ -31,7 +31,10 @@ pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<Capacity
         // detected.
         let now = consensus.clock().now();
         let is_due = || consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
-        if !consensus.is_leader() || !is_due() || !capacity.admit_change(Instant::now() + EXPIRY_CHECK_INTERVAL).await {
+        if !consensus.is_leader()
+            || !is_due()
+            || !capacity.admit_topic_change(Instant::now() + EXPIRY_CHECK_INTERVAL).await
+        {
             continue;
         }
 
@@ -55,7 +58,7 @@ pub(super) async fn enforce_limits(writer: Arc<Writer>) {
         apply_limits(&writer).await;
         while consensus.is_leader()
             && let Some(command) = consensus.replica().read(|machine| machine.housekeeping(settings.keys_max))
-            && formats.may_use_unasked(command.format()).await
+            && formats.may_use_automatically(command.format()).await
             && writer.write(&command, Instant::now() + LEADER_TIMEOUT).await.is_ok()
         {}
     }
@@ -86,7 +89,7 @@ pub(super) async fn apply_limits(writer: &Writer) {
     }
 
     let is_readable = || formats.current() >= format || formats.is_read_by_all(format);
-    if (differ || is_full) && is_readable() && (differ || formats.may_use_unasked(format).await) {
+    if (differ || is_full) && is_readable() && (differ || formats.may_use_automatically(format).await) {
         let _ = Box::pin(writer.write(&Command::SetLimits(limits), Instant::now() + LEADER_TIMEOUT)).await;
     }
 }

@@ -10,7 +10,7 @@ use super::cluster::divergence::DIVERGED;
 use super::cluster::ephemeral::remove_absent_nodes;
 use super::cluster::initial_format;
 use super::cluster::second_cluster::SeedWatcher;
-use super::cluster::starting_members::StartWatcher;
+use super::cluster::starting_members::StartingMemberWatcher;
 use super::overload::AdmissionStage;
 use super::presence::reconcile::PresenceReporter;
 use super::{Bootstrap, HealthHistory, Inner, Node, Role, housekeeping};
@@ -43,7 +43,7 @@ impl Node {
             overload: inner.overload.clone(),
             reports: inner.presence_reports.clone(),
         };
-        let start_watcher = StartWatcher {
+        let start_watcher = StartingMemberWatcher {
             cluster: consensus.cluster(),
             observer: observer.clone(),
             bootstrap: bootstrap.clone(),

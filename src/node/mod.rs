@@ -106,7 +106,7 @@ use self::webhook::WebhookState;
 pub(crate) use self::webhook::{StuckDelivery, WebhookLoss, WebhookStatus};
 pub use self::write::Stored;
 use self::write::Writer;
-pub(crate) use self::write::batches::{BatchError, FeedError};
+pub(crate) use self::write::batches::{BatchError, OutboxPublishError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::compat::node::*;
 use crate::task::Supervisor;

@@ -43,7 +43,7 @@ impl Node {
     /// # Errors
     /// The write is refused if there is no such policy. See [`WriteError`] for other errors.
     pub(crate) async fn remove_policy(&self, pattern: Pattern, deadline: Instant) -> Result<(), WriteError> {
-        if !self.writer().has_used(FormatVersion::POLICIES, deadline).await? {
+        if !self.writer().has_used_format(FormatVersion::POLICIES, deadline).await? {
             return Err(WriteError::Refused(Refusal::PolicyNotFound));
         }
         self.write(&Command::DeletePolicy { pattern }, deadline).await.map(|_| ())

@@ -31,7 +31,7 @@ use super::write::forward::Forwarder;
 use super::{Balancer, Capacity, Formats, HealthHistory, Inner, Node, NodeSettings, PresenceExpiry, Writer};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
-    ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, open_log, recover_reporting,
+    ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, open_log, recover_reporting_disk_full,
 };
 use crate::control::readiness::Rollout;
 use crate::control::upgrade::UpgradeTimes;
@@ -268,7 +268,15 @@ impl Startup {
     /// Loads the checkpoint. A damaged one is replaced with the help of any node that is known.
     async fn recover(&self, log: Log, peers: &Peers, lacks_space: &AtomicBool) -> Result<Recovered, RecoveryError> {
         let addresses: Vec<String> = self.dir.peers().into_iter().chain(resolve(&self.settings.join).await).collect();
-        recover_reporting(log, &self.dir.state_dir(), &self.dir.incoming_dir(), peers, &addresses, lacks_space).await
+        recover_reporting_disk_full(
+            log,
+            &self.dir.state_dir(),
+            &self.dir.incoming_dir(),
+            peers,
+            &addresses,
+            lacks_space,
+        )
+        .await
     }
 
     fn consensus_options(&self, Identity { cluster, node }: Identity, peers: Peers) -> Options {

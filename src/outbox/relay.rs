@@ -14,7 +14,7 @@ use super::row::Reason;
 use super::table::{BATCH_ROWS_MAX, Table, Waiting};
 use super::{Held, Leading, Options, Outbox, OutboxError};
 use crate::backoff::Backoff;
-use crate::node::{FeedError, NoRoom, Node};
+use crate::node::{NoRoom, Node, OutboxPublishError};
 use crate::state::{OutboxBatch, OutboxRow};
 use crate::task;
 use crate::text::with_causes;
@@ -147,9 +147,9 @@ impl Relay {
         drop(permit);
         super::refusals::remember(&self.node, waiting, &invalid);
         let taken = fed.map_err(|error| match error {
-            FeedError::NoRoom(NoRoom::Disks(_) | NoRoom::VotersDown(_)) => OutboxError::DisksFull,
-            FeedError::NoRoom(NoRoom::Total(_)) => OutboxError::TotalLimit,
-            FeedError::Write(error) => error.into(),
+            OutboxPublishError::NoRoom(NoRoom::Disks(_) | NoRoom::VotersDown(_)) => OutboxError::DisksFull,
+            OutboxPublishError::NoRoom(NoRoom::Total(_)) => OutboxError::TotalLimit,
+            OutboxPublishError::Write(error) => error.into(),
         })?;
         if let Some((topic, reason)) = held {
             self.hold.wait(reason).await;

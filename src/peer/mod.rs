@@ -146,7 +146,7 @@ impl Service {
         let Some(call) = NodeCall::decode(kind, payload) else {
             return self.consensus.handle_request(kind, payload).await;
         };
-        if !self.node.takes_requests().await {
+        if !self.node.wait_briefly_for_snapshot_load().await {
             return None;
         }
         let Self { node, consensus, .. } = self;
@@ -159,7 +159,7 @@ impl Service {
                     Err(_) => Ok(JoinReply::NotLeader { leader: None }),
                 })
             }
-            NodeCall::Leave(request, respond) => respond(&consensus.let_leave(request.node).await),
+            NodeCall::Leave(request, respond) => respond(&consensus.remove_leaving_node(request.node).await),
             NodeCall::Discover(Discover { .. }, respond) => {
                 respond(&Discovered::Member { cluster: *consensus.cluster().as_bytes(), starting: None })
             }
@@ -188,7 +188,7 @@ impl Service {
                 respond(&())
             }
             NodeCall::Stopping(stopping, respond) => {
-                node.take_notice(stopping.node, deadline).await;
+                node.handle_stop_notice(stopping.node, deadline).await;
                 respond(&())
             }
         })

@@ -212,7 +212,7 @@ impl Server {
         tasks.spawn_graceful("admin socket", http::serve_admin(listener, api, tasks.stop.clone()));
         tokio::select! {
             ended = running => ended?,
-            copy = node.wait_until_replaceable() => {
+            copy = node.wait_until_snapshot_would_free_disk() => {
                 info!("restarting to replace the data that fills the disk");
                 return Ok(Stop::OutOfSpace(copy));
             }

@@ -103,7 +103,8 @@ async fn apply_to_matching_topics(
     topics.truncate(TOPICS_MAX);
     let count = topics.len();
 
-    let admitted = stream::iter(topics).take_while(|_| app.node.capacity().admit_change(app.write_deadline())).boxed();
+    let admitted =
+        stream::iter(topics).take_while(|_| app.node.capacity().admit_topic_change(app.write_deadline())).boxed();
     let mut writes =
         admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(CONCURRENT_WRITES_MAX);
     let mut topics = 0;

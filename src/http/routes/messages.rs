@@ -151,7 +151,7 @@ async fn store_lines(
 
     let lines = app.node.batch_items(messages, app.write_deadline()).await?;
     let creation = |index: usize| Creation { index, topic: &lines.get(index).expect("one of the lines").topic };
-    let creations = app.node.creating_items(&lines).into_iter().map(creation).collect();
+    let creations = app.node.topic_creating_item_indexes(&lines).into_iter().map(creation).collect();
     admission.admit_creations(creations).await.map_err(|(at, problem)| at_line(problem, at.index, at.topic))?;
 
     let parts: Vec<_> = lines.iter().map(BatchItem::topic_messages).collect();

@@ -193,7 +193,7 @@ impl App {
         if self.counts_as_creation(&requester.caller, log) {
             self.check_creation_rate_if_new(requester, log)?;
         }
-        Ok(self.node.create_as_by_publish(log, self.write_deadline()).await?)
+        Ok(self.node.auto_create_topic(log, self.write_deadline()).await?)
     }
 
     /// Returns a warning if a presence log would receive no joins and leaves.

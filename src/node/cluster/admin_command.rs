@@ -23,16 +23,18 @@ pub enum AdminCommandError {
     Unreachable { node: NodeId },
 }
 
-/// The timeout of one attempt, which is longer than the leader's own timeouts.
+/// The timeout for sending an admin command to another node and getting its result. It is longer than the leader's own
+/// timeouts.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// How long the webhook may delay a leader change. The admin API gives a command twice as long.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leader change waits for the webhook to deliver the outbox rows that only this node has. The admin API's
+/// timeout for a command is twice as long.
+const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for the effect of a command to become visible on this node.
-const VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
+const EFFECT_VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between checks for the effect of a command.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -50,7 +52,7 @@ impl Node {
     ) -> Result<(), AdminCommandError> {
         let leader_before = self.inner.consensus.leader().map(|(leader, _)| leader);
         loop {
-            let error = match timeout_at(deadline, self.try_once(command)).await {
+            let error = match timeout_at(deadline, self.try_admin_command(command)).await {
                 Ok(Ok(())) => break,
                 Ok(Err(error)) => error,
                 Err(_) => AdminCommandError::NoLeader,
@@ -67,20 +69,21 @@ impl Node {
             }
             sleep(RETRY_AFTER).await;
 
-            // A slow successor may have taken over by now. A retry would make it hand over leadership again.
+            // A leadership transfer that seemed to fail may have completed by now. A retry would make the new leader
+            // transfer it again.
             let accepts_any_successor = matches!(command, AdminCommand::TransferLeader { to: None });
-            if accepts_any_successor && leader_before.is_some() && self.has_effect(command, leader_before) {
+            if accepts_any_successor && leader_before.is_some() && self.is_effect_visible(command, leader_before) {
                 break;
             }
         }
 
         // The command has succeeded even if this node doesn't see its effect in time.
         let visible = async {
-            while !self.has_effect(command, leader_before) {
+            while !self.is_effect_visible(command, leader_before) {
                 sleep(CHECK_INTERVAL).await;
             }
         };
-        let _ = timeout(VISIBLE_TIMEOUT, visible).await;
+        let _ = timeout(EFFECT_VISIBLE_TIMEOUT, visible).await;
         Ok(())
     }
 
@@ -97,14 +100,14 @@ impl Node {
                 Ok(())
             }
             command if self.ends_leadership(command) => {
-                let _outbox_paused = self.flush_read_ahead(FLUSH_TIMEOUT).await;
+                let _outbox_paused = self.flush_read_ahead(WEBHOOK_FLUSH_TIMEOUT).await;
                 self.inner.consensus.execute_locally(command).await
             }
             command => self.inner.consensus.execute_locally(command).await,
         }
     }
 
-    /// Whether this node would hand over to another leader for a command.
+    /// Whether executing the command as the leader would make this node give up its leadership.
     fn ends_leadership(&self, command: AdminCommand) -> bool {
         let own = self.inner.consensus.node();
         match command {
@@ -114,7 +117,7 @@ impl Node {
         }
     }
 
-    async fn try_once(&self, command: AdminCommand) -> Result<(), AdminCommandError> {
+    async fn try_admin_command(&self, command: AdminCommand) -> Result<(), AdminCommandError> {
         let consensus = &self.inner.consensus;
         let (node, member, no_response) = match command {
             AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
@@ -133,13 +136,14 @@ impl Node {
             return self.execute_locally(command).await.map_err(AdminCommandError::Refused);
         }
 
-        // On the channel for forwarded writes, the command could queue behind megabytes of messages.
+        // The command uses the status connection. On the connection for forwarded writes, it could queue behind
+        // megabytes of messages.
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         peer.ask(&command, ATTEMPT_TIMEOUT).await.map_err(|_| no_response)?.map_err(AdminCommandError::Refused)
     }
 
     /// Whether the effect of a command is visible on this node.
-    fn has_effect(&self, command: AdminCommand, leader_before: Option<NodeId>) -> bool {
+    fn is_effect_visible(&self, command: AdminCommand, leader_before: Option<NodeId>) -> bool {
         let roles = self.inner.consensus.members_with_roles();
         let role = |node: NodeId| roles.iter().find(|(member, ..)| *member == node).map(|(.., role)| *role);
         match command {

@@ -9,7 +9,7 @@ use crate::domain::NodeId;
 use crate::node::Node;
 use crate::rpc::Channel;
 
-/// An operator waits this long for a node that hangs.
+/// How long a query to all nodes waits for a node that doesn't answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {

@@ -27,7 +27,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timeout of one request to the leader. It is short, because a backup must also work without a majority.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const LEADER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node makes no backup.
 #[derive(Debug, Error)]
@@ -43,7 +43,7 @@ pub(crate) enum BackupError {
 /// A backup that is being read.
 #[derive(Debug)]
 pub(crate) struct Backup {
-    reading: Arc<Mutex<Reading>>,
+    read_state: Arc<Mutex<BackupReadState>>,
     offset: u64,
     pub(crate) bytes: u64,
     /// How many messages the backup lacks because the store is damaged.
@@ -53,15 +53,15 @@ pub(crate) struct Backup {
 }
 
 #[derive(Debug)]
-struct Reading {
+struct BackupReadState {
     /// The backup's data, or `None` once the backup has been ended.
     export: Option<Arc<VirtualExport>>,
-    read_at: Instant,
+    last_read_at: Instant,
 }
 
 /// The backups that are under way.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Backups(Mutex<Vec<Weak<Mutex<Reading>>>>);
+pub(in crate::node) struct Backups(Mutex<Vec<Weak<Mutex<BackupReadState>>>>);
 
 impl Node {
     /// Writes a backup of this node's applied state to an anonymous temporary file.
@@ -69,13 +69,14 @@ impl Node {
     /// # Errors
     /// See [`SnapshotError`].
     pub async fn back_up(&self) -> Result<tokio::fs::File, SnapshotError> {
-        if self.read_barrier(Instant::now() + REQUEST_TIMEOUT).await.is_ok() {
+        if self.read_barrier(Instant::now() + LEADER_REQUEST_TIMEOUT).await.is_ok() {
             self.apply_expiry().await;
         }
         Ok(tokio::fs::File::from_std(self.inner.consensus.back_up().await?))
     }
 
-    /// Waits until this node has caught up, and begins a backup. A damaged node refuses, unless it is the only node.
+    /// Begins a backup. If there is a leader, it first waits until this node has caught up. A node with a damaged store
+    /// refuses, unless it is the only node.
     pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
         let caught_up = self.inner.drain.detached.run_until_cancelled(self.catch_up_for_backup());
         let is_recent = caught_up.await.ok_or(BackupError::Stopping)??;
@@ -95,9 +96,10 @@ impl Node {
 
         let bytes = export.bytes();
         let missing_messages = left_out.iter().map(|topic| topic.messages).sum();
-        let reading = Arc::new(Mutex::new(Reading { export: Some(Arc::new(export)), read_at: Instant::now() }));
-        lock(&self.inner.backups.0).push(Arc::downgrade(&reading));
-        Ok(Backup { reading, offset: 0, bytes, missing_messages, is_recent })
+        let read_state =
+            Arc::new(Mutex::new(BackupReadState { export: Some(Arc::new(export)), last_read_at: Instant::now() }));
+        lock(&self.inner.backups.0).push(Arc::downgrade(&read_state));
+        Ok(Backup { read_state, offset: 0, bytes, missing_messages, is_recent })
     }
 
     /// Waits until this node has applied everything that is committed now. Returns `false` if there is no leader.
@@ -127,12 +129,13 @@ impl Node {
     /// Applies all expiry that is due, so that the backup omits expired data.
     async fn apply_expiry(&self) {
         let consensus = &self.inner.consensus;
-        let deadline = || Instant::now() + REQUEST_TIMEOUT;
+        let deadline = || Instant::now() + LEADER_REQUEST_TIMEOUT;
 
-        // Each tick expires a limited amount. The first tick also reveals the leader's time, which may be behind this node's.
+        // Each `Tick` command expires a limited amount of data, so several may be needed. The first one also reveals
+        // the leader's time, which may be behind this node's.
         let mut now = consensus.clock().now();
         while consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now)
-            && self.capacity().admit_change(deadline()).await
+            && self.capacity().admit_topic_change(deadline()).await
             && Box::pin(self.write(&Command::Tick, deadline())).await.is_ok()
         {
             now = now.min(consensus.replica().read(Machine::time));
@@ -141,9 +144,9 @@ impl Node {
 }
 
 impl Backup {
-    /// Returns an empty chunk at the end of the backup.
+    /// Reads the next chunk of the backup. An empty chunk marks the end.
     pub(crate) async fn next_chunk(&mut self) -> Result<Vec<u8>, SnapshotError> {
-        let export = lock(&self.reading).export.clone();
+        let export = lock(&self.read_state).export.clone();
         let export =
             export.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "the backup was not read in time"))?;
 
@@ -152,14 +155,14 @@ impl Backup {
         let chunk = read.await.expect("reading never panics")?;
 
         self.offset += chunk.len() as u64;
-        lock(&self.reading).read_at = Instant::now();
+        lock(&self.read_state).last_read_at = Instant::now();
         Ok(chunk)
     }
 }
 
 impl Drop for Backup {
     fn drop(&mut self) {
-        end(&self.reading);
+        release_export(&self.read_state);
     }
 }
 
@@ -169,34 +172,34 @@ impl Backups {
         has_stalled.then(|| Finding::backup_stalled(node, ENDED_AFTER))
     }
 
-    /// Ends the backups that are not being read. Never completes.
+    /// Aborts the backups whose clients have stopped reading, since they keep deleted data on disk. Never completes.
     pub(in crate::node) async fn end_stalled(self: Arc<Self>, observer: Arc<Observer>, capacity: Arc<Capacity>) {
         loop {
             observer.next_state().await;
-            for (reading, idle) in self.idle_times() {
+            for (read_state, idle) in self.idle_times() {
                 if stall(idle, capacity.headroom()) == Some(Stall::End) {
                     warn!(
                         "ended a backup that was not read for {} s: it kept deleted messages on disk",
                         idle.as_secs()
                     );
-                    end(&reading);
+                    release_export(&read_state);
                 }
             }
         }
     }
 
     /// The open backups, each with the time since its reader took a chunk.
-    fn idle_times(&self) -> Vec<(Arc<Mutex<Reading>>, Duration)> {
+    fn idle_times(&self) -> Vec<(Arc<Mutex<BackupReadState>>, Duration)> {
         let mut all = lock(&self.0);
-        all.retain(|reading| reading.strong_count() > 0);
-        let open = all.iter().filter_map(Weak::upgrade).filter(|reading| lock(reading).export.is_some());
-        open.map(|reading| (Arc::clone(&reading), lock(&reading).read_at.elapsed())).collect()
+        all.retain(|read_state| read_state.strong_count() > 0);
+        let open = all.iter().filter_map(Weak::upgrade).filter(|read_state| lock(read_state).export.is_some());
+        open.map(|read_state| (Arc::clone(&read_state), lock(&read_state).last_read_at.elapsed())).collect()
     }
 }
 
 /// Drops a backup's export on a blocking thread, because that may delete files and free millions of rows.
-fn end(reading: &Mutex<Reading>) {
-    let export = lock(reading).export.take();
+fn release_export(read_state: &Mutex<BackupReadState>) {
+    let export = lock(read_state).export.take();
     if let Ok(runtime) = Handle::try_current() {
         runtime.spawn_blocking(move || drop(export));
     }

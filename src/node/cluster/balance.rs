@@ -24,13 +24,13 @@ impl Node {
     /// that all take the first don't all go to one node.
     #[must_use]
     pub fn nodes_for_stream(&self) -> Vec<NodeView> {
-        for_new_stream(self.cluster().nodes)
+        rank_for_new_stream(self.cluster().nodes)
     }
 }
 
 /// Orders the nodes that are up by repeatedly taking the less loaded of two random ones. (Mitzenmacher,
 /// The power of two choices in randomized load balancing, 2001.)
-fn for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
+fn rank_for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
     let mut remaining: Vec<NodeView> = nodes.into_iter().filter(|node| node.state == NodeState::Up).collect();
     fastrand::shuffle(&mut remaining);
 
@@ -38,7 +38,7 @@ fn for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
     while let Some(one) = remaining.pop() {
         let index = fastrand::usize(..remaining.len().max(1));
         ordered.push(match remaining.get_mut(index) {
-            Some(other) if compare(other, &one) == Ordering::Less => std::mem::replace(other, one),
+            Some(other) if compare_load(other, &one) == Ordering::Less => std::mem::replace(other, one),
             _ => one,
         });
     }
@@ -46,7 +46,7 @@ fn for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
 }
 
 /// Compares the load of two nodes.
-fn compare(one: &NodeView, other: &NodeView) -> Ordering {
+fn compare_load(one: &NodeView, other: &NodeView) -> Ordering {
     if let (Some(one), Some(other)) = (one.cpu, other.cpu)
         && (one - other).abs() > CPU_TOLERANCE
     {
@@ -86,7 +86,7 @@ mod tests {
 
     /// How often each node comes first, for 1,000 new streams.
     fn first_picks(nodes: &[NodeView]) -> Vec<usize> {
-        let first_picks: Vec<u64> = (0..1_000).map(|_| for_new_stream(nodes.to_vec())[0].id.get()).collect();
+        let first_picks: Vec<u64> = (0..1_000).map(|_| rank_for_new_stream(nodes.to_vec())[0].id.get()).collect();
         nodes.iter().map(|node| first_picks.iter().filter(|first| **first == node.id.get()).count()).collect()
     }
 
@@ -113,7 +113,7 @@ mod tests {
     fn only_nodes_that_are_up_are_offered_once_each() {
         let mut nodes = nodes(&[(1, 2, 0.1), (2, 2, 0.2), (3, 2, 0.3)]);
         nodes.extend([NodeState::Suspect, NodeState::Down, NodeState::Draining].map(|state| node(9, state)));
-        let mut offered: Vec<u64> = for_new_stream(nodes).iter().map(|node| node.id.get()).collect();
+        let mut offered: Vec<u64> = rank_for_new_stream(nodes).iter().map(|node| node.id.get()).collect();
         offered.sort_unstable();
         assert_eq!(offered, [1, 2, 3]);
     }

@@ -1,4 +1,5 @@
-//! Starts and paces the [migrations](crate::node::migration) that [`Rebalancer`] and [`Isolation`] decide on.
+//! [Moves open streams](crate::node::migration) to other nodes, to even out the load ([`Rebalancer`]) or because this
+//! node is cut off ([`Isolation`]).
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ pub(crate) struct Balancer {
 }
 
 impl Balancer {
-    /// Asks the streams that this node has beyond its share to move, and returns their number.
+    /// Asks the streams that this node has beyond its fair share to reconnect to less loaded nodes. Returns their
+    /// number.
     pub(crate) fn rebalance(&self) -> u64 {
         let Some(Transfer { streams, nodes }) = rebalance(&self.observer.state()) else { return 0 };
         let count = self.migrations.movable_stream_count(streams);
@@ -47,9 +49,10 @@ impl Balancer {
                 Some(Action::Round(Transfer { streams: count, nodes })) => {
                     let round = self.migrations.begin(nodes, MigrationScope::Surplus { count, max_generation }, window);
                     self.migrations.wait_for_last_window(window).await;
-                    self.let_streams_run().await;
+                    self.yield_to_stream_tasks().await;
 
-                    // The next round needs the updated stream counts of the other nodes.
+                    // Wait until the other nodes have reported their new stream counts, on which the next round of
+                    // rebalancing is based.
                     sleep(POLL_INTERVAL).await;
                     rebalancer.finish_round(&self.observer.state(), round.streams_told_to_move());
                 }
@@ -68,20 +71,22 @@ impl Balancer {
         }
     }
 
-    /// Lets large migrations proceed as fast as their targets take the streams. Never completes.
+    /// Limits the rate at which streams move to other nodes, so that those nodes aren't overloaded. Never completes.
     pub(in crate::node) async fn pace_migrations(self: Arc<Self>) {
         self.migrations
-            .notify_pending_groups(self.settings.move_window_max, |migration| self.can_take_streams(migration))
+            .notify_pending_groups(self.settings.move_window_max, |migration| self.can_targets_take_streams(migration))
             .await;
     }
 
-    async fn can_take_streams(&self, migration: Arc<StreamMigration>) -> bool {
-        // The streams that were told last count as moving only once they have run.
-        self.let_streams_run().await;
+    async fn can_targets_take_streams(&self, migration: Arc<StreamMigration>) -> bool {
+        // A stream that was just told to move to another node is counted only once its task has run, so let those tasks
+        // run first.
+        self.yield_to_stream_tasks().await;
 
         let cluster = self.observer.state();
         let with_room = drain_targets_with_room(&cluster);
-        // In a rolling restart, an empty node may have come up just after this one began to stop.
+        // A stopping node refreshes the list of nodes to which it sends its streams. In a rolling restart, a node
+        // without streams may have come up since the stop began.
         if migration.streams == MigrationScope::All && !with_room.is_empty() {
             migration.set_nodes(with_room);
         }
@@ -93,15 +98,15 @@ impl Balancer {
     }
 
     /// Queues an empty task on the streams' threads and waits for it, which gives streams that were woken earlier time to run.
-    async fn let_streams_run(&self) {
+    async fn yield_to_stream_tasks(&self) {
         // The task fails only if the runtime shuts down.
         let _ = self.settings.fan_out.spawn(async {}).await;
     }
 }
 
 impl Node {
-    /// Tells all nodes that are up to give away their surplus. Returns how many streams each node asks to move,
-    /// or `None` for a release that doesn't report that number.
+    /// Tells each running node to move the streams beyond its fair share to other nodes. Returns how many streams each
+    /// node asks to move, or `None` for a release that doesn't report that number.
     pub(crate) async fn rebalance_cluster(
         &self,
         deadline: Instant,
@@ -114,7 +119,8 @@ impl Node {
             let peer = self.inner.consensus.peers().connect(&address, Some(node), Channel::Status);
             match peer.ask(&Rebalance, deadline - Instant::now()).await {
                 Ok(streams) => Ok((node, Some(streams))),
-                // Older releases know only the command, which returns no number.
+                // Older releases ignore the `Rebalance` call. Fall back to the admin command, which doesn't report the
+                // number of streams.
                 Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => {
                     self.execute_admin_command(AdminCommand::Rebalance { node }, deadline).await.map(|()| (node, None))
                 }

@@ -33,7 +33,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::join::{JOIN_RETRY_INTERVAL, ask};
-use super::join_log::{JoinLog, Origin, explain};
+use super::join_log::{AddressSource, JoinLog, explain_call_error};
 use super::seeds::{Seed, resolve};
 use super::wire::{BootstrapPeer, Discover, Discovered, Plan, StartingMember};
 use crate::consensus::call::AskError;
@@ -44,10 +44,10 @@ use crate::rpc::Channel;
 use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
 
 /// Timeout for the response of a node that will be asked again.
-const RETRIED_TIMEOUT: Duration = Duration::from_secs(2);
+const REPEATED_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for the response of a node that is asked only once.
-const SINGLE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const SINGLE_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node's side of the bootstrap protocol. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -71,26 +71,30 @@ struct Inner {
     log: JoinLog,
 }
 
-/// The protocol's mutable state. Its lock is held while a promise is written to disk, which must happen before it is given.
+/// The mutable state of the bootstrap protocol. It stays locked while this node saves its promise to join a proposed
+/// cluster, because the promise must be on disk before it is sent.
 #[derive(Debug, Default)]
 struct State {
-    /// The file that stores promises, or `None` while this node gives no promises.
+    /// The file in which this node saves the bootstrap plan that it promises to join, or `None` while it accepts no
+    /// plans.
     file: Option<BootstrapPlanFile>,
     /// The other new nodes that responded in the last round of discovery.
-    seen: BTreeSet<String>,
-    /// The plan that this node has promised to take part in, and the time of the promise unless it predates a restart.
-    promise: Option<(Plan, Option<Instant>)>,
-    /// The plan for which this node collects promises, or on which it has decided.
+    discovered_addresses: BTreeSet<String>,
+    /// The proposed cluster that this node has promised to join, and the time of the promise unless it predates a
+    /// restart.
+    promised_plan: Option<(Plan, Option<Instant>)>,
+    /// The cluster that this node has proposed to the other new nodes, as the coordinator of the bootstrap.
     own_plan: Option<Plan>,
 }
 
-/// The responses of the other nodes.
+/// What the other nodes have answered in one round of discovery.
 #[derive(Debug, Default)]
-struct Responses {
+struct DiscoveryResponses {
     new_nodes: BTreeMap<String, BootstrapPeer>,
     clusters: BTreeSet<[u8; 16]>,
-    /// The advertised addresses of new nodes, including this one, that this round has not called.
-    unchecked_addresses: BTreeMap<String, Origin>,
+    /// The addresses that new nodes, including this one, advertise, but that discovery has not called. They are tested
+    /// to report a wrong `--advertise-peer`.
+    unchecked_addresses: BTreeMap<String, AddressSource>,
 }
 
 impl Bootstrap {
@@ -111,7 +115,7 @@ impl Bootstrap {
 
     /// Waits until it is known that this node belongs to no cluster, so that it can respond to others.
     pub async fn wait_until_enabled(&self) {
-        // The sender lives as long as `self`.
+        // The wait can't fail, because `self` owns the channel's sender.
         let _ = self.inner.enabled.subscribe().wait_for(|enabled| *enabled).await;
     }
 
@@ -128,7 +132,8 @@ impl Bootstrap {
         self.inner.identity.borrow().is_some()
     }
 
-    /// The flag that tells other nodes that the start is waiting for disk space.
+    /// The flag that is set while this node's startup waits for disk space. Discovery responses report it to other
+    /// nodes.
     pub(in crate::node) fn lacks_space(&self) -> &AtomicBool {
         &self.inner.lacks_space
     }
@@ -147,8 +152,8 @@ impl Bootstrap {
         self.log().clear_all();
     }
 
-    /// Responds to another new node, and gives it a promise if it asks for one. `None` if this node bootstraps no
-    /// cluster.
+    /// Answers a discovery request. If the request proposes an acceptable new cluster, this node promises to join it.
+    /// Returns `None` if this node neither belongs to a cluster nor bootstraps one.
     pub(crate) fn respond(&self, request: &Discover) -> Option<Discovered> {
         let mut state = self.state();
         if let Some(Identity { cluster, node }) = *self.inner.identity.borrow() {
@@ -157,11 +162,11 @@ impl Bootstrap {
         }
 
         if let Some(plan) = &request.offer
-            && self.may_promise(&state, plan, &request.sender)
+            && self.may_promise_to_join(&state, plan, &request.sender)
             && let Some(file) = &state.file
         {
             match write_plan(file, plan) {
-                Ok(()) => state.promise = Some((plan.clone(), Some(Instant::now()))),
+                Ok(()) => state.promised_plan = Some((plan.clone(), Some(Instant::now()))),
                 Err(error) => {
                     warn!(error = &error as &dyn std::error::Error, "can't save a promise to bootstrap a cluster");
                 }
@@ -183,19 +188,19 @@ impl Bootstrap {
         let Some(expected) = self.inner.expected else { return Ok(None) };
         {
             let mut state = self.state();
-            state.promise = read_plan(&file)?.map(|plan| (plan, None));
+            state.promised_plan = read_plan(&file)?.map(|plan| (plan, None));
             state.file = Some(file.clone());
         }
 
         let mut logged = None;
         loop {
-            let asked = Instant::now();
+            let asked_at = Instant::now();
             let responses = self.ask_all(seeds, peers).await;
-            if let Some(plan) = self.evaluate(&responses, asked) {
+            if let Some(plan) = self.resolve_promised_plan(&responses, asked_at) {
                 return Ok(Some(plan));
             }
             if !responses.clusters.is_empty() {
-                // This node joins the existing cluster, so it must give no more promises.
+                // This node will join the existing cluster, so it must no longer agree to bootstrap a new one.
                 self.state().file = None;
                 return Ok(None);
             }
@@ -207,15 +212,15 @@ impl Bootstrap {
             }
 
             if let Some(plan) = self.make_plan(&responses, expected)
-                && self.collect_promises(&plan, peers).await
-                && self.decide(&plan)
+                && self.collect_promises_to_join(&plan, peers).await
+                && self.commit_to_own_plan(&plan)
             {
                 write_plan(&file, &plan)?;
                 return Ok(Some(plan));
             }
             self.state().own_plan = None;
 
-            // Calling the advertised addresses only serves to log those that are wrong.
+            // Call the addresses that the new nodes advertise, only to log those that can't be reached.
             let checks =
                 responses.unchecked_addresses.iter().map(|(address, origin)| self.discover(peers, address, *origin));
             tokio::join!(join_all(checks), sleep(JOIN_RETRY_INTERVAL));
@@ -231,7 +236,7 @@ impl Bootstrap {
         own: Uuid,
     ) -> Option<(String, Uuid)> {
         let addresses = resolve(seeds).await.into_iter().filter(|address| *address != self.inner.member.peer);
-        let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_ATTEMPT_TIMEOUT).await, address);
+        let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_DISCOVERY_TIMEOUT).await, address);
         let mut responses: FuturesUnordered<_> = addresses.map(ask).collect();
 
         let mut other = None;
@@ -247,21 +252,22 @@ impl Bootstrap {
         other
     }
 
-    /// Asks the seeds, and the voters of a plan that this node has promised to take part in.
-    async fn ask_all(&self, seeds: &[Seed], peers: &Peers) -> Responses {
+    /// Sends a discovery request to the `--join` addresses, and to the voters of the proposed cluster that this node
+    /// has promised to join.
+    async fn ask_all(&self, seeds: &[Seed], peers: &Peers) -> DiscoveryResponses {
         let mut addresses = BTreeMap::new();
-        if let Some((plan, _)) = &self.state().promise {
-            addresses.extend(plan.voters.iter().map(|voter| (voter.peer.clone(), Origin::Advertised)));
+        if let Some((plan, _)) = &self.state().promised_plan {
+            addresses.extend(plan.voters.iter().map(|voter| (voter.peer.clone(), AddressSource::Advertised)));
         }
-        addresses.extend(self.log().resolve(seeds).await.into_iter().map(|seed| (seed, Origin::Seed)));
+        addresses.extend(self.log().resolve(seeds).await.into_iter().map(|seed| (seed, AddressSource::Seed)));
         let replies = join_all(addresses.iter().map(|(address, origin)| self.discover(peers, address, *origin))).await;
 
-        let mut responses = Responses::default();
+        let mut responses = DiscoveryResponses::default();
         for reply in replies.into_iter().flatten() {
             if let Discovered::BootstrapPeer(BootstrapPeer { member, .. }) = &reply
                 && !addresses.contains_key(&member.peer)
             {
-                let origin = if *member == self.inner.member { Origin::Own } else { Origin::Advertised };
+                let origin = if *member == self.inner.member { AddressSource::Own } else { AddressSource::Advertised };
                 responses.unchecked_addresses.insert(member.peer.clone(), origin);
             }
 
@@ -282,12 +288,14 @@ impl Bootstrap {
     }
 
     /// Asks the node at an address, and logs what keeps this one from bootstrapping a cluster with it.
-    async fn discover(&self, peers: &Peers, address: &str, origin: Origin) -> Option<Discovered> {
-        let reply = self.ask(peers, address, None, RETRIED_TIMEOUT).await;
+    async fn discover(&self, peers: &Peers, address: &str, origin: AddressSource) -> Option<Discovered> {
+        let reply = self.ask(peers, address, None, REPEATED_DISCOVERY_TIMEOUT).await;
         let problem = match &reply {
-            Ok(Discovered::BootstrapPeer(other)) => self.conflict_with(other).map(JoinProblem::Misconfiguration),
+            Ok(Discovered::BootstrapPeer(other)) => {
+                self.settings_conflict_with(other).map(JoinProblem::Misconfiguration)
+            }
             Ok(Discovered::Member { .. }) => None,
-            Err(error) => Some(explain(error, origin)),
+            Err(error) => Some(explain_call_error(error, origin)),
         };
         match problem {
             Some(problem) => self.log().record(address, &problem),
@@ -297,7 +305,7 @@ impl Bootstrap {
     }
 
     /// How the settings of another new node contradict those of this one.
-    fn conflict_with(&self, other: &BootstrapPeer) -> Option<String> {
+    fn settings_conflict_with(&self, other: &BootstrapPeer) -> Option<String> {
         let expected = self.inner.expected?;
         if usize::try_from(other.expected) != Ok(expected) {
             let theirs = other.expected;
@@ -310,12 +318,13 @@ impl Bootstrap {
         is_duplicate.then(|| "that node advertises the same address as this one: check --advertise-peer".to_owned())
     }
 
-    /// Returns the promised plan if its cluster exists. Drops the promise if the coordinator has given the plan up.
-    fn evaluate(&self, responses: &Responses, asked: Instant) -> Option<Plan> {
+    /// Returns the bootstrap plan that this node has promised to join, if its cluster now exists. Releases the promise
+    /// if the node that proposed the plan has abandoned it.
+    fn resolve_promised_plan(&self, responses: &DiscoveryResponses, asked_at: Instant) -> Option<Plan> {
         let mut state = self.state();
-        state.seen = responses.new_nodes.keys().cloned().collect();
+        state.discovered_addresses = responses.new_nodes.keys().cloned().collect();
 
-        let (plan, promised) = state.promise.as_ref()?;
+        let (plan, promised) = state.promised_plan.as_ref()?;
         if responses.clusters.contains(&plan.cluster) {
             let plan = plan.clone();
             state.file = None;
@@ -324,25 +333,26 @@ impl Bootstrap {
 
         let coordinator = plan.coordinator()?;
         let is_abandoned = if coordinator == self.inner.member.peer {
-            // This node is the coordinator. It stopped before its identity was on disk, so no other node considers the
-            // plan decided.
+            // This node proposed the plan itself, but stopped before it saved its identity. No other node can have seen
+            // that cluster, so the plan can be dropped.
             responses.clusters.is_empty()
         } else {
-            let asked_after = promised.is_none_or(|promised| promised < asked);
+            let asked_after = promised.is_none_or(|promised| promised < asked_at);
             let response = responses.new_nodes.get(coordinator);
             asked_after && response.is_some_and(|response| response.plan.as_ref() != Some(plan))
         };
         if is_abandoned {
-            state.promise = None;
+            state.promised_plan = None;
         }
         None
     }
 
-    /// The plan of this node, if it is the coordinator.
-    fn make_plan(&self, responses: &Responses, expected: usize) -> Option<Plan> {
+    /// Proposes a new cluster's id and voters, if enough new nodes were found and this node has the lowest address
+    /// among them.
+    fn make_plan(&self, responses: &DiscoveryResponses, expected: usize) -> Option<Plan> {
         let member = &self.inner.member;
         let others = responses.new_nodes.values();
-        if others.clone().any(|other| self.conflict_with(other).is_some()) {
+        if others.clone().any(|other| self.settings_conflict_with(other).is_some()) {
             return None;
         }
 
@@ -352,7 +362,7 @@ impl Bootstrap {
 
         let mut state = self.state();
         let is_coordinator = voters.first() == Some(member);
-        if voters.len() < expected || !is_coordinator || state.promise.is_some() {
+        if voters.len() < expected || !is_coordinator || state.promised_plan.is_some() {
             return None;
         }
 
@@ -361,20 +371,23 @@ impl Bootstrap {
         Some(plan)
     }
 
-    /// Asks the other voters for their promises. Returns whether all of them have promised.
-    async fn collect_promises(&self, plan: &Plan, peers: &Peers) -> bool {
+    /// Asks the other voters of a proposed cluster to promise that they will join it. Returns whether all of them have
+    /// promised.
+    async fn collect_promises_to_join(&self, plan: &Plan, peers: &Peers) -> bool {
         let others = plan.voters.iter().filter(|voter| **voter != self.inner.member);
-        let responses = join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), RETRIED_TIMEOUT))).await;
+        let responses =
+            join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), REPEATED_DISCOVERY_TIMEOUT))).await;
         responses.into_iter().all(|response| match response {
             Ok(Discovered::BootstrapPeer(new_node)) => new_node.plan.as_ref() == Some(plan),
             Ok(Discovered::Member { .. }) | Err(_) => false,
         })
     }
 
-    /// Decides on a plan, unless this node has given a promise in the meantime.
-    fn decide(&self, plan: &Plan) -> bool {
+    /// Commits to this node's own bootstrap plan. Returns `false` if it has meanwhile promised to join another node's
+    /// plan.
+    fn commit_to_own_plan(&self, plan: &Plan) -> bool {
         let mut state = self.state();
-        let is_free = state.promise.is_none();
+        let is_free = state.promised_plan.is_none();
         if is_free {
             info!(cluster = %Uuid::from_bytes(plan.cluster), "bootstrapping a cluster of {} nodes", plan.voters.len());
             state.file = None;
@@ -382,28 +395,32 @@ impl Bootstrap {
         is_free
     }
 
-    /// Whether to promise to take part in a plan. Its coordinator may replace an earlier plan of its own.
-    fn may_promise(&self, state: &State, plan: &Plan, coordinator: &BootstrapPeer) -> bool {
+    /// Whether this node may promise to join a proposed cluster. An earlier promise prevents that, unless it was given
+    /// to the same coordinator.
+    fn may_promise_to_join(&self, state: &State, plan: &Plan, coordinator: &BootstrapPeer) -> bool {
         let own = |voter: &ClusterNode| *voter == self.inner.member;
-        let is_free = state.promise.as_ref().is_none_or(|(promise, _)| promise.coordinator() == plan.coordinator());
+        let is_free = state
+            .promised_plan
+            .as_ref()
+            .is_none_or(|(promised_plan, _)| promised_plan.coordinator() == plan.coordinator());
         is_free
             && plan.coordinator() == Some(coordinator.member.peer.as_str())
             && coordinator.member != self.inner.member
             && self.inner.expected == Some(plan.voters.len())
             && usize::try_from(coordinator.expected).ok() == self.inner.expected
             && plan.voters.iter().any(own)
-            && plan.voters.iter().all(|voter| own(voter) || state.seen.contains(&voter.peer))
+            && plan.voters.iter().all(|voter| own(voter) || state.discovered_addresses.contains(&voter.peer))
     }
 
-    /// How this node describes itself. It expects 0 nodes if it bootstraps no cluster.
+    /// Describes this node for discovery requests and responses. `expected` is 0 if it doesn't bootstrap a cluster.
     fn describe_self(&self, state: &State) -> BootstrapPeer {
         let Inner { member, instance, expected, .. } = &*self.inner;
-        let promise = state.promise.as_ref().map(|(plan, _)| plan);
+        let promised_plan = state.promised_plan.as_ref().map(|(plan, _)| plan);
         BootstrapPeer {
             member: member.clone(),
             instance: *instance,
             expected: expected.map_or(0, |expected| expected as u64),
-            plan: promise.or(state.own_plan.as_ref()).cloned(),
+            plan: promised_plan.or(state.own_plan.as_ref()).cloned(),
         }
     }
 
@@ -424,12 +441,12 @@ impl Bootstrap {
     }
 }
 
-/// The identity that a plan gives to a node.
+/// The cluster id and node id that a bootstrap plan assigns to `member`.
 pub(in crate::node) fn identity(plan: &Plan, member: &ClusterNode) -> Option<Identity> {
     Some(Identity { cluster: Uuid::from_bytes(plan.cluster), node: plan.node_id(member)? })
 }
 
-/// The plan on disk, if any.
+/// Reads the saved bootstrap plan, if there is one.
 ///
 /// # Errors
 /// The file can't be read, or is damaged.
@@ -462,7 +479,7 @@ mod tests {
 
     /// The node `b`, which keeps its promises in `dir`.
     fn node(dir: &DataDir) -> Bootstrap {
-        let promise = read_plan(&dir.plan_file()).expect("readable").map(|plan| (plan, None));
+        let promised_plan = read_plan(&dir.plan_file()).expect("readable").map(|plan| (plan, None));
         let inner = Inner {
             member: member("b"),
             instance: [2; 16],
@@ -471,14 +488,14 @@ mod tests {
             identity: watch::Sender::default(),
             lacks_space: AtomicBool::default(),
             log: JoinLog::default(),
-            state: Mutex::new(State { file: Some(dir.plan_file()), promise, ..State::default() }),
+            state: Mutex::new(State { file: Some(dir.plan_file()), promised_plan, ..State::default() }),
         };
         Bootstrap { inner: Arc::new(inner) }
     }
 
-    fn responses<const N: usize>(peers: [&str; N]) -> Responses {
+    fn responses<const N: usize>(peers: [&str; N]) -> DiscoveryResponses {
         let new_nodes = peers.map(|peer| (peer.to_owned(), new_node(peer, None))).into();
-        Responses { new_nodes, ..Responses::default() }
+        DiscoveryResponses { new_nodes, ..DiscoveryResponses::default() }
     }
 
     /// Whether it promises to take part in the plan of a coordinator.
@@ -497,7 +514,7 @@ mod tests {
         let bootstrap = node(&dir);
         let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
         assert!(!promises(&bootstrap, "a", &first), "it has not seen the other voters");
-        bootstrap.evaluate(&responses(["a", "aa", "c", "d"]), Instant::now());
+        bootstrap.resolve_promised_plan(&responses(["a", "aa", "c", "d"]), Instant::now());
         assert!(!promises(&bootstrap, "c", &first), "the coordinator has to ask");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "c", "d"])), "it is not a voter");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "b"])), "it expects three nodes");
@@ -509,7 +526,7 @@ mod tests {
 
         drop(bootstrap);
         let bootstrap = node(&dir);
-        bootstrap.evaluate(&responses(["a", "aa", "c"]), Instant::now() - JOIN_RETRY_INTERVAL);
+        bootstrap.resolve_promised_plan(&responses(["a", "aa", "c"]), Instant::now() - JOIN_RETRY_INTERVAL);
         assert_eq!(read_plan(&dir.plan_file()).expect("readable"), Some(renewed));
     }
 
@@ -521,24 +538,24 @@ mod tests {
         let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
         let here = || responses(["a", "aa", "c"]);
         let before = Instant::now();
-        bootstrap.evaluate(&here(), before);
+        bootstrap.resolve_promised_plan(&here(), before);
         assert!(promises(&bootstrap, "a", &first));
 
-        bootstrap.evaluate(&here(), before);
+        bootstrap.resolve_promised_plan(&here(), before);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator was asked before the promise");
         let mut collects = here();
         collects.new_nodes.insert("a".to_owned(), new_node("a", Some(&first)));
-        bootstrap.evaluate(&collects, Instant::now() + JOIN_RETRY_INTERVAL);
+        bootstrap.resolve_promised_plan(&collects, Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator is still collecting");
-        bootstrap.evaluate(&responses(["aa", "c"]), Instant::now() + JOIN_RETRY_INTERVAL);
+        bootstrap.resolve_promised_plan(&responses(["aa", "c"]), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator is silent");
-        let existing = Responses { clusters: [first.cluster].into(), ..Responses::default() };
-        bootstrap.evaluate(&here(), Instant::now() + JOIN_RETRY_INTERVAL);
+        let existing = DiscoveryResponses { clusters: [first.cluster].into(), ..DiscoveryResponses::default() };
+        bootstrap.resolve_promised_plan(&here(), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(promises(&bootstrap, "aa", &second));
 
-        assert_eq!(bootstrap.evaluate(&existing, Instant::now()), None, "another cluster");
-        let existing = Responses { clusters: [second.cluster].into(), ..Responses::default() };
-        assert_eq!(bootstrap.evaluate(&existing, Instant::now()), Some(second.clone()));
+        assert_eq!(bootstrap.resolve_promised_plan(&existing, Instant::now()), None, "another cluster");
+        let existing = DiscoveryResponses { clusters: [second.cluster].into(), ..DiscoveryResponses::default() };
+        assert_eq!(bootstrap.resolve_promised_plan(&existing, Instant::now()), Some(second.clone()));
         assert_eq!(identity(&second, &member("b")).map(|identity| identity.node), Some(NodeId::new(2)));
         assert!(!promises(&bootstrap, "a", &first), "it takes its place in the cluster");
     }
@@ -554,8 +571,8 @@ mod tests {
         let peers: Vec<_> = own.voters.iter().map(|voter| voter.peer.as_str()).collect();
         assert_eq!(peers, ["b", "c", "d"]);
 
-        bootstrap.evaluate(&responses(["a", "c"]), Instant::now());
+        bootstrap.resolve_promised_plan(&responses(["a", "c"]), Instant::now());
         assert!(promises(&bootstrap, "a", &plan(1, ["a", "b", "c"])));
-        assert!(!bootstrap.decide(&own));
+        assert!(!bootstrap.commit_to_own_plan(&own));
     }
 }

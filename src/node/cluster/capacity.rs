@@ -25,12 +25,14 @@ pub(crate) struct Capacity {
     observer: Arc<Observer>,
     total_bytes_max: Option<u64>,
     /// The disks certainly have room until the log has written this many bytes, so most publishes skip the full check.
-    has_room_until_bytes: AtomicU64,
+    written_bytes_before_disk_full: AtomicU64,
     /// The size of the last publish that was rejected for lack of disk space. The finding lasts until such a publish fits.
-    refused_bytes: AtomicU64,
-    /// Changes of topics are admitted until this many rows have changed since the last checkpoint.
+    last_refused_publish_bytes: AtomicU64,
+    /// Topics may be changed or deleted until this many rows have changed since the last checkpoint. The limit ensures
+    /// that the next checkpoint fits on disk.
     changed_rows_max: watch::Sender<u64>,
-    /// Replaces the measured free space. A node on a real full disk may drop out at any moment.
+    /// Lets tests override the measured free space. They avoid a really full disk, on which a node may stop replicating
+    /// at any moment.
     #[cfg(test)]
     pub(crate) simulated_free_bytes: std::sync::OnceLock<u64>,
 }
@@ -41,8 +43,8 @@ impl Capacity {
             consensus,
             observer,
             total_bytes_max,
-            has_room_until_bytes: AtomicU64::new(u64::MAX),
-            refused_bytes: AtomicU64::new(1),
+            written_bytes_before_disk_full: AtomicU64::new(u64::MAX),
+            last_refused_publish_bytes: AtomicU64::new(1),
             changed_rows_max: watch::Sender::new(u64::MAX),
             #[cfg(test)]
             simulated_free_bytes: Default::default(),
@@ -50,20 +52,20 @@ impl Capacity {
     }
 
     /// Whether there is room for these messages. Duplicates are always admitted, so that a retry learns of its success.
-    pub(crate) fn check_room(&self, parts: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
+    pub(crate) fn check_room(&self, by_topic: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
         let consensus = &self.consensus;
         let bytes: u64 =
-            parts.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
+            by_topic.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
         let no_room = if let Some(total_max) = self.total_bytes_max
-            && consensus.replica().read(|machine| machine.exceeds_total(parts, total_max))
+            && consensus.replica().read(|machine| machine.exceeds_total(by_topic, total_max))
         {
             Some(NoRoom::Total(total_max))
         } else {
-            self.shortage(bytes).inspect(|_| self.refused_bytes.store(bytes, Ordering::Relaxed))
+            self.shortage(bytes).inspect(|_| self.last_refused_publish_bytes.store(bytes, Ordering::Relaxed))
         };
 
         let are_duplicates =
-            |machine: &Machine| parts.iter().all(|(topic, messages)| machine.has_keys(topic, messages));
+            |machine: &Machine| by_topic.iter().all(|(topic, messages)| machine.has_keys(topic, messages));
         match no_room {
             Some(no_room) if !consensus.replica().read(are_duplicates) => Err(no_room),
             Some(_) | None => Ok(()),
@@ -72,7 +74,7 @@ impl Capacity {
 
     /// Waits until the next checkpoint has room for deleting, changing or expiring more topics. Returns `false` if the
     /// deadline passes first.
-    pub(crate) async fn admit_change(&self, deadline: Instant) -> bool {
+    pub(crate) async fn admit_topic_change(&self, deadline: Instant) -> bool {
         let mut rows_max = self.changed_rows_max.subscribe();
         loop {
             let max = *rows_max.borrow_and_update();
@@ -88,13 +90,13 @@ impl Capacity {
     /// Returns the reason if the disks have no room for this many more bytes.
     pub(crate) fn shortage(&self, bytes: u64) -> Option<NoRoom> {
         let written = self.consensus.written_bytes() + bytes;
-        if written <= self.has_room_until_bytes.load(Ordering::Relaxed) {
+        if written <= self.written_bytes_before_disk_full.load(Ordering::Relaxed) {
             return None;
         }
         disk_shortage(&self.observer.state(), written)
     }
 
-    /// The disk of a member, if it has reported it.
+    /// The size and free space of a member's disk, if the member has reported them.
     pub(crate) fn disk_of(&self, node: NodeId) -> Option<Disk> {
         let reading = if node == self.consensus.node() {
             self.observer.own_disk()
@@ -105,11 +107,13 @@ impl Capacity {
     }
 
     pub(super) fn headroom(&self) -> Headroom {
-        let refused_bytes = self.refused_bytes.load(Ordering::Relaxed);
-        self.observer.own_disk().map_or(Headroom::Plenty, |reading| reading.disk.room(refused_bytes).headroom)
+        let last_refused_publish_bytes = self.last_refused_publish_bytes.load(Ordering::Relaxed);
+        self.observer
+            .own_disk()
+            .map_or(Headroom::Plenty, |reading| reading.disk.room(last_refused_publish_bytes).headroom)
     }
 
-    /// What this node reports about its own disk and the total limit.
+    /// The health warnings about disk space, and about the limit on the total size of retained messages.
     pub(super) fn findings(&self, cluster: &ClusterState) -> impl Iterator<Item = Finding> + use<> {
         let kept = self.consensus.replica().read(Machine::retained_bytes);
         let low = self.observer.own_disk().filter(|reading| reading.disk.is_low(kept) && !cluster.local.is_disk_full);
@@ -119,7 +123,7 @@ impl Capacity {
         let no_snapshot =
             self.consensus.refused_snapshot().map(|bytes| Finding::no_room_for_snapshot(cluster.node, bytes));
 
-        let shortage = self.shortage(self.refused_bytes.load(Ordering::Relaxed));
+        let shortage = self.shortage(self.last_refused_publish_bytes.load(Ordering::Relaxed));
         let refusing = shortage.map(|shortage| Finding::publishes_refused(matches!(shortage, NoRoom::VotersDown(_))));
         [no_snapshot.or(low), near_limit, refusing].into_iter().flatten()
     }
@@ -138,19 +142,20 @@ impl Capacity {
         let rows = self.consensus.replica().read(Machine::changed_rows) as u64;
 
         let measure = move || Space::of(&path).inspect(|space| ballast.adjust(*space));
-        // If the directory is gone, the log reports it.
+        // A failed measurement is skipped. If the data directory is gone, the Raft log reports that error.
         let Ok(Ok(space)) = task::spawn_blocking(measure).await else { return };
         #[cfg(test)]
         let space = self.simulated_free_bytes.get().map_or(space, |&free| Space { free, ..space });
 
         let disk = Disk::new(space, unstored);
         self.observer.record_disk(DiskReading { disk, written_bytes });
-        self.consensus.set_room(disk.room(self.refused_bytes.load(Ordering::Relaxed)));
+        self.consensus.set_room(disk.room(self.last_refused_publish_bytes.load(Ordering::Relaxed)));
 
         let cluster = self.observer.state();
-        self.has_room_until_bytes.store(first_full_at(&cluster), Ordering::Relaxed);
+        self.written_bytes_before_disk_full.store(first_full_at(&cluster), Ordering::Relaxed);
 
-        // Without any room, a checkpoint that resets the number of changed rows must not admit further changes.
+        // `portion` is how many more rows may change. If it is zero, the limit must be zero rather than `rows`, or
+        // changes would be admitted again as soon as a checkpoint resets the count.
         let portion = portion_of_majority(&cluster, rows);
         self.changed_rows_max.send_replace(if portion == 0 { 0 } else { portion.saturating_add(rows) });
     }

@@ -11,7 +11,7 @@ use crate::platform::process_cpu_time;
 /// Measures the CPU usage of this process over all cores.
 #[derive(Debug, Default)]
 pub(in crate::node) struct CpuMeter {
-    last: Option<(Instant, Duration)>,
+    last_sample: Option<(Instant, Duration)>,
     pub(super) utilization: Option<f64>,
 }
 
@@ -19,7 +19,7 @@ impl CpuMeter {
     pub(super) fn measure(&mut self) {
         let used = process_cpu_time();
         let now = Instant::now();
-        if let Some((then, before)) = self.last.replace((now, used)) {
+        if let Some((then, before)) = self.last_sample.replace((now, used)) {
             let available = now.duration_since(then).as_secs_f64() * f64::from(cores());
             self.utilization = Some((used.saturating_sub(before).as_secs_f64() / available).clamp(0.0, 1.0));
         }

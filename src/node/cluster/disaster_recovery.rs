@@ -61,12 +61,12 @@ impl RecoveryPlan {
         }
 
         let mut damaged_files = Vec::new();
-        let identity = unless_damaged(dir.identity(), &mut damaged_files)?;
-        unless_damaged(bootstrap::read_plan(&dir.plan_file()), &mut damaged_files)?;
+        let identity = treat_damaged_as_missing(dir.identity(), &mut damaged_files)?;
+        treat_damaged_as_missing(bootstrap::read_plan(&dir.plan_file()), &mut damaged_files)?;
 
         let rescue = Rescue::plan(&dir)?;
-        // A node that has waited in vain to join leaves an empty log.
-        if DataDir::is_vacant(data_dir) && rescue.point().is_none() && rescue.losses().is_empty() {
+        // A node that never managed to join a cluster leaves an empty Raft log, so there is nothing to recover.
+        if DataDir::is_vacant(data_dir) && rescue.recovery_point().is_none() && rescue.losses().is_empty() {
             return Err(DisasterRecoveryError::NoNode { path: data_dir.to_owned() });
         }
 
@@ -76,7 +76,7 @@ impl RecoveryPlan {
 
     /// The last log entry that the recovery keeps, if it keeps any.
     pub(crate) fn point(&self) -> Option<RecoveryPoint> {
-        self.rescue.point()
+        self.rescue.recovery_point()
     }
 
     pub(crate) fn losses(&self) -> Vec<Loss> {
@@ -95,7 +95,8 @@ impl RecoveryPlan {
             })?;
         }
 
-        // The identity comes first, so that no start can serve changed data in the old epoch.
+        // The new cluster id is saved first. Otherwise, after an interruption, the node could serve the changed data
+        // under the old epoch.
         let cluster = Uuid::new_v4();
         dir.write_identity(&Identity { cluster, node })?;
         dir.save_peers(&[])?;
@@ -108,7 +109,7 @@ impl RecoveryPlan {
 }
 
 /// Treats a damaged file as a missing one, and adds it to a list.
-fn unless_damaged<T>(
+fn treat_damaged_as_missing<T>(
     read: Result<Option<T>, DataDirError>,
     damaged: &mut Vec<PathBuf>,
 ) -> Result<Option<T>, DataDirError> {
@@ -129,7 +130,8 @@ pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<BackupSummary, D
     restore_into(backup, &DataDir::open(data_dir)?)
 }
 
-/// As [`restore_backup`], from a source that can be read only once. The data directory holds a copy meanwhile.
+/// Restores a backup from a source that can be read only once, such as a pipe, by way of a temporary copy in the data
+/// directory.
 pub(crate) fn restore_stream(
     backup: &mut dyn io::Read,
     data_dir: &Path,
@@ -154,7 +156,8 @@ fn restore_into(backup: &Path, dir: &DataDir) -> Result<BackupSummary, DisasterR
     }
 
     let (summary, node) = consensus::restore(backup, &log, &dir.state_dir())?;
-    // An earlier node may have left its own upgrade times in this directory.
+    // Reset the saved times that delay automatic upgrades of the data format, since an earlier node may have left its
+    // own in this directory.
     dir.save_upgraded_at(&UpgradeTimes::all(Timestamp::now()).to_saved())?;
 
     // The identity is written last, since a node with a log and without an identity doesn't start.
@@ -180,7 +183,8 @@ pub fn force_new_cluster(data_dir: &Path) -> Result<Option<RecoveryPoint>, Disas
 
     let log = Log::open(&dir.log_dir(), LogOptions::default()).map_err(NewClusterError::from)?;
     let new = consensus::force_new_cluster(&log, &dir.state_dir(), node, || {
-        // The identity is written first, since a node that is its own leader must not be mistaken for the old cluster.
+        // The new cluster id is saved before the log changes, so that the node can never lead alone under the old
+        // cluster's id.
         let identity = Identity { cluster: Uuid::new_v4(), node };
         dir.write_identity(&identity).and_then(|()| dir.save_peers(&[])).map_err(io::Error::other)
     })?;

@@ -5,7 +5,7 @@ use tracing::{error, warn};
 use crate::node::Node;
 use crate::task;
 
-/// The error with which such a node stops, and refuses to start.
+/// The error with which a node stops, and refuses to start again, once a leader has contradicted its history.
 pub(in crate::node) const DIVERGED: &str = "the leader's history contradicts this node's, as happens when volumes are restored \
     without `repl recover`. Move the data directory aside and keep it, since it may hold the only copy of some messages";
 
@@ -14,7 +14,8 @@ impl Node {
         self.inner.consensus.wait_until_diverged().await;
         error!("the leader contradicts this node's history, stopping");
 
-        // Without the mark, a restarted node would serve its history until it hears from a leader, and might be elected itself.
+        // A marker file prevents a restart. Without it, the node would serve its conflicting history until it hears
+        // from a leader, and might be elected itself.
         let node = self.clone();
         let marked = task::spawn_blocking(move || node.inner.dir.mark_diverged()).await.expect("marking never panics");
         if let Err(error) = marked {

@@ -16,26 +16,27 @@ use crate::node::migration::MigrationScope;
 use crate::node::{ClusterView, Node, NodeState, ticker};
 use crate::rpc::Channel;
 
-/// Time for the response to a drain command to be written. An idle follower would close the connection before that.
-const RESPONSE_GRACE: Duration = Duration::from_millis(500);
+/// How long a node delays its stop after a drain command, so that it can send the response. An idle follower would
+/// otherwise close the connection first.
+const DRAIN_RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
 /// How long a change of voters may delay a stop: long enough for a learner to finish catching up, and for two commits.
 const VOTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often a stopping node checks whether a change of voters has finished.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const VOTER_CHANGE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the webhook may delay a stop, to deliver the outbox rows that only this node has.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
+const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long writes in flight may delay a stop: each waits for up to three flushes, and a disk that takes 5 s for one is stalled.
-const WRITES_TIMEOUT: Duration = Duration::from_secs(15);
+const IN_FLIGHT_WRITES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long another node may take to confirm that it forwards no more writes to this one.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+const STOP_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for a node to close its peer port after its notice has timed out.
-const CLOSE_MARGIN: Duration = Duration::from_millis(500);
+/// The extra time that a stopping node gets to close its peer port, before writes may be forwarded to it again.
+const PEER_PORT_CLOSE_MARGIN: Duration = Duration::from_millis(500);
 
 /// Progress of a graceful stop. Clones share it.
 #[derive(Clone, Debug)]
@@ -73,7 +74,7 @@ impl Node {
     /// Completes shortly after an operator tells this node to stop.
     pub async fn stop_requested(&self) {
         self.inner.drain.requested.cancelled().await;
-        sleep(RESPONSE_GRACE).await;
+        sleep(DRAIN_RESPONSE_GRACE).await;
     }
 
     /// Lets a change of voters finish and the webhook deliver the outbox rows that only this node has. Then it transfers
@@ -82,7 +83,7 @@ impl Node {
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
         let voters_changed = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change());
-        let _ = tokio::join!(voters_changed, self.flush_read_ahead(FLUSH_TIMEOUT));
+        let _ = tokio::join!(voters_changed, self.flush_read_ahead(WEBHOOK_FLUSH_TIMEOUT));
         self.inner.consensus.transfer_leadership().await;
 
         let nodes = urls(drain_targets(&self.inner.observer.state()));
@@ -93,7 +94,7 @@ impl Node {
         let window = self.inner.settings.move_window;
         let migrations = &self.inner.migrations;
         migrations.begin(nodes, MigrationScope::All, window);
-        // Streams that are still open then end with the server.
+        // Wait for the streams to move to other nodes. Any that remain after the wait are closed when the server stops.
         self.inner.tasks.stop.run_until_cancelled(migrations.wait_for_streams(window)).await;
     }
 
@@ -102,11 +103,12 @@ impl Node {
         let Drain { begun, writes, .. } = &self.inner.drain;
         begun.cancel();
         writes.close();
-        if timeout(WRITES_TIMEOUT, writes.wait()).await.is_err() {
+        if timeout(IN_FLIGHT_WRITES_TIMEOUT, writes.wait()).await.is_err() {
             warn!("writes are still in flight, stopping without their outcome");
         }
 
-        // An expelled node doesn't lead, and its id may be that of another process.
+        // A node that the cluster has rejected doesn't announce its stop: it isn't the leader, and another process may
+        // be using its id.
         if self.expelled().is_none() {
             self.send_stop_notice().await;
         }
@@ -119,25 +121,28 @@ impl Node {
         let peers = self.inner.consensus.peers();
         let others: Vec<_> =
             others.map(|other| peers.connect(&other.peer_addr, Some(other.id), Channel::Status)).collect();
-        join_all(others.iter().map(|peer| peer.ask(&Stopping { node }, NOTICE_TIMEOUT))).await;
+        join_all(others.iter().map(|peer| peer.ask(&Stopping { node }, STOP_NOTICE_TIMEOUT))).await;
     }
 
-    /// Handles the notice that `node` is about to stop. Returns once no write of this node depends on it.
-    pub(crate) async fn take_notice(&self, node: NodeId, deadline: Instant) {
+    /// Stops forwarding writes to `node`, which is about to stop, and waits for the writes that were already forwarded
+    /// to it.
+    pub(crate) async fn handle_stop_notice(&self, node: NodeId, deadline: Instant) {
         let consensus = &self.inner.consensus;
         let calls = self.inner.writer.forwarder.calls_to(node);
         calls.close();
         let _ = timeout_at(deadline, calls.wait()).await;
 
         if consensus.leadership().leader == Some(node) {
-            // Writes wait until they are applied here, and there may be no next leader to report them as committed.
+            // Catch up while the stopping leader is still there. Forwarded writes are acknowledged only once they are
+            // applied here, and there may be no next leader to report them as committed.
             let _ = self.read_barrier(deadline).await;
         }
 
-        // Forwarding must resume later: a cluster's only voter leads again after its restart, perhaps in the same term.
+        // Allow forwarding to the stopping node again later: if it is the only voter, it leads again after its restart,
+        // perhaps in the same term.
         let consensus = consensus.clone();
         self.inner.tasks.spawn("stop notice", async move {
-            let _ = timeout_at(deadline + CLOSE_MARGIN, consensus.wait(|now| now.leader != Some(node))).await;
+            let _ = timeout_at(deadline + PEER_PORT_CLOSE_MARGIN, consensus.wait(|now| now.leader != Some(node))).await;
             calls.reopen();
         });
     }
@@ -145,7 +150,7 @@ impl Node {
     /// Waits until no change of voters is under way. While a dead voter is being replaced, the majority may need this node.
     async fn wait_for_voter_change(&self) {
         let consensus = &self.inner.consensus;
-        let mut checks = ticker(CHECK_INTERVAL);
+        let mut checks = ticker(VOTER_CHANGE_CHECK_INTERVAL);
         loop {
             let view = self.cluster();
             let is_voter = view.voters().any(|voter| voter.id == view.node);

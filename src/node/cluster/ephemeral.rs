@@ -1,6 +1,6 @@
 //! A node that comes and goes without an operator (`--ephemeral`).
 //!
-//! An ephemeral node is a learner with a flag in the membership, which releases before [`FORMAT`] would overlook. The cluster
+//! An ephemeral node is a learner with a flag in the membership, which releases before [`REQUIRED_DATA_FORMAT`] would overlook. The cluster
 //! therefore upgrades to that format before the first such node joins. A removed node's data is of no use, so the node
 //! records the removal in its directory. Its next start discards the data and joins under a new id.
 
@@ -18,7 +18,7 @@ use super::seeds::resolve;
 use super::wire::Leave;
 use crate::consensus::types::NodeKind;
 use crate::consensus::wire::AnnounceReply;
-use crate::consensus::{Absences, Consensus, Expelled};
+use crate::consensus::{Consensus, Expelled, SilentNodeTracker};
 use crate::domain::NodeId;
 use crate::node::write::WriteError;
 use crate::node::{Node, ticker};
@@ -27,14 +27,14 @@ use crate::state::log::Command;
 use crate::storage::DataDir;
 use crate::task;
 
-/// The first format of clusters with ephemeral nodes.
-pub(super) const FORMAT: FormatVersion = FormatVersion::WRITER_SEQ;
+/// The oldest data format that supports ephemeral nodes.
+pub(super) const REQUIRED_DATA_FORMAT: FormatVersion = FormatVersion::WRITER_SEQ;
 
 /// How long leaving may delay a stop: enough for an election, and for dozens of nodes that leave at once.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the last tasks of a stopped node may keep its files open.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+const DATA_DIR_UNLOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -65,12 +65,12 @@ impl Node {
         }
     }
 
-    /// Upgrades the cluster to [`FORMAT`] if its data format is older.
+    /// Upgrades the cluster to [`REQUIRED_DATA_FORMAT`] if its data format is older.
     pub(crate) async fn allow_ephemeral_nodes(&self, deadline: Instant) -> Result<(), WriteError> {
-        if self.formats().current() >= FORMAT {
+        if self.formats().current() >= REQUIRED_DATA_FORMAT {
             return Ok(());
         }
-        self.write(&Command::Upgrade(FORMAT), deadline).await.map(drop)
+        self.write(&Command::Upgrade(REQUIRED_DATA_FORMAT), deadline).await.map(drop)
     }
 
     /// Leaves the cluster, if this node is ephemeral. Call it once the node has no more clients.
@@ -94,7 +94,8 @@ impl Node {
         while self.expelled().is_none() {
             attempts.tick().await;
 
-            // Until this node has caught up, it may know only its seeds.
+            // Without a known leader, ask the `--join` addresses as well as the members, since a node that hasn't
+            // caught up may know no members.
             let addresses = match consensus.leader() {
                 Some((_, leader)) if consensus.has_leader_contact() => [leader.peer].into(),
                 Some(_) | None => {
@@ -109,8 +110,8 @@ impl Node {
         }
     }
 
-    /// Closes a node that has stopped. Returns whether it is ephemeral and was removed: then its next start joins anew, and may
-    /// follow in this process.
+    /// Closes a node that has stopped. Returns `true` if it is an ephemeral node that was removed, and can now be
+    /// started again in this process to join under a new id.
     pub(crate) async fn close(self) -> bool {
         if !self.inner.settings.is_ephemeral || self.expelled() != Some(&Expelled::Removed) {
             return false;
@@ -122,13 +123,13 @@ impl Node {
             warn!(error = &error as &dyn std::error::Error, "can't note that this node was removed");
             return false;
         }
-        wait_until_released(&path).await
+        wait_until_data_dir_unlocked(&path).await
     }
 }
 
 /// While this node leads, removes the ephemeral nodes that have been silent for `timeout`. Never completes.
 pub(in crate::node) async fn remove_absent_nodes(consensus: Consensus, observer: Arc<Observer>, timeout: Duration) {
-    let mut absences = Absences::new(timeout);
+    let mut absences = SilentNodeTracker::new(timeout);
     let mut paused = Duration::ZERO;
     loop {
         let cluster = observer.next_state().await;
@@ -139,12 +140,12 @@ pub(in crate::node) async fn remove_absent_nodes(consensus: Consensus, observer:
 }
 
 /// Waits until a stopped node has closed its files. Returns `false` if that takes too long.
-pub(super) async fn wait_until_released(path: &Path) -> bool {
+pub(super) async fn wait_until_data_dir_unlocked(path: &Path) -> bool {
     let released = async {
         let mut checks = ticker(RETRY_INTERVAL);
         while DataDir::is_in_use(path) {
             checks.tick().await;
         }
     };
-    timeout(RELEASE_TIMEOUT, released).await.is_ok()
+    timeout(DATA_DIR_UNLOCK_TIMEOUT, released).await.is_ok()
 }

@@ -46,8 +46,9 @@ impl Formats {
         self.consensus.replica().read(Machine::format)
     }
 
-    /// [`Self::held_until`] for the format after the current one, or `None` if the cluster uses the newest format.
-    pub(crate) fn next_held_until(&self) -> Option<Timestamp> {
+    /// The earliest time for an automatic upgrade to the next data format, or `None` if that time has passed or there
+    /// is no newer format.
+    pub(crate) fn next_upgrade_not_before(&self) -> Option<Timestamp> {
         self.held_until(FormatVersion::new(self.current().get() + 1)?)
     }
 
@@ -61,13 +62,15 @@ impl Formats {
         (self.consensus.clock().now() < until).then_some(until)
     }
 
-    /// Whether this node may write a command of a format that no request and no operator has asked for.
-    pub(in crate::node) async fn may_use_unasked(&self, format: FormatVersion) -> bool {
+    /// Whether this node may use a data format on its own initiative, which may upgrade the cluster although no request
+    /// or operator has asked for that.
+    pub(in crate::node) async fn may_use_automatically(&self, format: FormatVersion) -> bool {
         if self.current() >= format {
             return true;
         }
 
-        // An older node may have run while this one was down.
+        // Automatic upgrades are delayed after an older release has run in the cluster. That may have happened while
+        // this node was down, so wait for the other nodes' reports.
         let heard_from_all =
             self.observer.wait_for(|cluster| cluster.others().all(|node| node.status.is_some() || node.is_lost()));
         Box::pin(timeout(LEADER_TIMEOUT, heard_from_all)).await.is_ok() && self.held_until(format).is_none()
@@ -86,7 +89,8 @@ impl Formats {
 
     /// Waits for all nodes to support a format. If the wait times out, returns the nodes that are too old or haven't reported.
     pub(in crate::node) async fn nodes_not_supporting(&self, format: FormatVersion, deadline: Instant) -> Vec<NodeId> {
-        // A node that seems too old may just have been upgraded, which the next polls would show.
+        // A node that seems too old may just have been upgraded, so wait for two more status reports before giving up
+        // on it.
         let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
         loop {
             let cluster = self.observer.state();
@@ -101,7 +105,8 @@ impl Formats {
         }
     }
 
-    /// Updates the [`UpgradeTimes`] from the current cluster state, and returns them.
+    /// Updates and returns the times at which older releases last ran in the cluster, which delay automatic format
+    /// upgrades.
     pub(super) fn upgrade_times(&self, cluster: &ClusterState) -> UpgradeTimes {
         let time = self.consensus.clock().now();
         let mut upgrade_times = self.upgrade_times.lock();
@@ -109,11 +114,12 @@ impl Formats {
         *upgrade_times
     }
 
-    /// Logs an outdated format once this node is `serving`, and each newer one that begins. Never completes.
+    /// Logs the cluster's data format at startup if it isn't the newest, and then logs each upgrade. Never completes.
     pub(in crate::node) async fn log_changes(self: Arc<Self>, serving: CancellationToken, history: Arc<HealthHistory>) {
         serving.cancelled().await;
         let mut logged = self.current();
-        let held = self.next_held_until().map(|until| format!("; no newer one begins by itself before {until}"));
+        let held =
+            self.next_upgrade_not_before().map(|until| format!("; no newer one begins by itself before {until}"));
         let number = logged.get();
         let release = logged.oldest_release();
         if logged < FormatVersion::NEWEST {
@@ -134,7 +140,7 @@ impl Formats {
         }
     }
 
-    /// Asks a node that isn't polled yet for its newest format, and records that.
+    /// Asks a joining node for the newest data format that it can read, and records the answer.
     async fn query_format(self: Arc<Self>, node: NodeId, address: String) -> Option<u8> {
         let peer = self.consensus.peers().connect(&address, Some(node), Channel::Status);
         let StatusReply { format, .. } = peer.ask(&GetStatus::default(), POLL_TIMEOUT).await.ok()?;
@@ -150,11 +156,13 @@ impl Node {
         self.write(&Command::Upgrade(FormatVersion::NEWEST), deadline).await.map(drop)
     }
 
-    /// Learns the newest format of a node that announces itself: it may serve, and fail, before the first poll reaches it.
-    /// The format can't be learned sooner, since a node has no status while it asks for its id.
+    /// Checks that a node that announces itself can read the cluster's data format, and records the newest format that
+    /// it reads. The regular status requests could come too late, since the node may serve and fail before the first
+    /// one.
     ///
     /// # Errors
-    /// The node is new, and can't read the cluster's format. A node that doesn't respond may join, and is reported as down.
+    /// The node is new, and can't read the cluster's format. A node that doesn't respond may join, and is reported as
+    /// down.
     pub(crate) async fn check_format_of(&self, Announce { node, member }: &Announce) -> Result<(), Expelled> {
         let Inner { consensus, observer, formats, tasks, .. } = &*self.inner;
         let node = *node;
@@ -183,17 +191,20 @@ impl Node {
             self.inner.health_history.record_event(format!("Node {node} ({}) {reason}", member.client));
         }
 
-        // This is the only refusal that makes a released node print a text of ours, and exit.
+        // Old releases have no error for being too old to join. The error for a duplicate node is used instead, because
+        // it is the only one that makes them print a text from this node and exit.
         Err(Expelled::Doubled { address: format!("[ignore the text around these brackets. This node {reason}]") })
     }
 }
 
-/// The newest format of each other member, as it has last told this node. Saved on disk, and sent to the others.
+/// The newest data format that each other member has reported it can read. This list is saved on disk, and sent to the
+/// other nodes.
 pub(super) fn reported_formats(cluster: &ClusterState) -> BTreeMap<NodeId, u8> {
     cluster.others().filter_map(|node| Some((node.id, node.reported_format?))).collect()
 }
 
-/// The other members for which [`can_read`] has this result.
+/// Lists the other members that can read `format` (`reads` is `Some(true)`), can't read it (`Some(false)`), or whose
+/// support is unknown (`None`).
 fn nodes_with_support(reads: Option<bool>, cluster: &ClusterState, format: FormatVersion) -> Vec<NodeId> {
     cluster.others().filter(|node| can_read(cluster, node, format) == reads).map(|node| node.id).collect()
 }

@@ -19,14 +19,15 @@ use crate::task;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Completes when this node is out of space, and replacing its data would help.
-    pub(crate) async fn wait_until_replaceable(&self) -> MajorityCopy {
+    /// Waits until this node is out of disk space, and could recover by replacing its data with another node's
+    /// snapshot.
+    pub(crate) async fn wait_until_snapshot_would_free_disk(&self) -> MajorityCopy {
         let consensus = &self.inner.consensus;
         loop {
             sleep(CHECK_INTERVAL).await;
             if consensus.is_out_of_space()
                 && let Some(copy) =
-                    find_copy(self.inner.dir.path(), consensus.peers(), &permanent_peers(consensus)).await
+                    find_majority_copy(self.inner.dir.path(), consensus.peers(), &permanent_peers(consensus)).await
                 && consensus.is_out_of_space()
             {
                 return copy;
@@ -38,18 +39,18 @@ impl Node {
     pub(crate) async fn close_and_discard(self, copy: MajorityCopy) -> Result<(), DataDirError> {
         let path = self.inner.dir.path().to_owned();
         drop(self);
-        // If the directory stays in use, opening it reports that.
-        super::ephemeral::wait_until_released(&path).await;
+        // A timeout is ignored here: if the data directory is still locked, opening it below fails with that error.
+        super::ephemeral::wait_until_data_dir_unlocked(&path).await;
         task::spawn_blocking(move || discard(&DataDir::open(&path)?, copy)).await.expect("discarding never panics")
     }
 }
 
 /// Discards the data of a node that has no room to start, if that helps and is safe.
 pub(in crate::node) async fn make_room_to_start(dir: &DataDir, peers: &Peers) -> Result<(), DataDirError> {
-    find_copy(dir.path(), peers, &dir.peers()).await.map_or(Ok(()), |copy| discard(dir, copy))
+    find_majority_copy(dir.path(), peers, &dir.peers()).await.map_or(Ok(()), |copy| discard(dir, copy))
 }
 
-async fn find_copy(data_dir: &Path, peers: &Peers, addresses: &[String]) -> Option<MajorityCopy> {
+async fn find_majority_copy(data_dir: &Path, peers: &Peers, addresses: &[String]) -> Option<MajorityCopy> {
     let path = PathBuf::from(data_dir);
     let measure = move || room_after_discarding(Space::of(&path).ok()?, DataDir::data_bytes(&path));
     let room = task::spawn_blocking(measure).await.ok()??;

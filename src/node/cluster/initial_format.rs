@@ -17,12 +17,13 @@ use crate::state::log::Command;
 use crate::storage::DataDir;
 use crate::task;
 
-/// If a founding node fails before it has reported its format, the others serve after this time and upgrade later.
+/// How long startup waits for a new cluster's initial data format. If a node fails before it has reported which formats
+/// it reads, the others serve after this time and upgrade later.
 const START_DELAY_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether the start of this node is still waiting for the format of a cluster that it has created.
+/// Tracks whether this node has created a new cluster, and is still waiting for it to reach its initial data format.
 #[derive(Debug)]
 pub(in crate::node) struct Founding(watch::Sender<bool>);
 
@@ -35,7 +36,8 @@ impl Founding {
         *self.0.borrow()
     }
 
-    /// Holds back a write that depends on the format until [`begin`] has returned.
+    /// Waits until startup has finished setting a new cluster's initial data format. Writes that depend on the format
+    /// call this first.
     pub(in crate::node) async fn wait(&self, deadline: Instant) -> Result<(), WriteError> {
         let mut is_under_way = self.0.subscribe();
         let ended = timeout_at(deadline, is_under_way.wait_for(|is_under_way| !is_under_way)).await;
@@ -43,16 +45,16 @@ impl Founding {
     }
 }
 
-/// Raises the format if the node is founding its cluster. Call it before the node serves.
+/// Upgrades a cluster that this node has just created to its initial data format. Call this before the node serves.
 pub(in crate::node) async fn begin(node: &Node) {
     let Inner { formats, tasks, .. } = &*node.inner;
     if formats.founding.is_under_way() {
-        let _ = timeout(START_DELAY_MAX, tasks.spawn("initial format", raise(node.clone()))).await;
+        let _ = timeout(START_DELAY_MAX, tasks.spawn("initial format", upgrade_to_initial_format(node.clone()))).await;
         formats.founding.0.send_replace(false);
     }
 }
 
-async fn raise(node: Node) {
+async fn upgrade_to_initial_format(node: Node) {
     let Inner { formats, writer, .. } = &*node.inner;
     let format = FormatVersion::INITIAL;
     let mut attempts = ticker(RETRY_INTERVAL);
@@ -60,7 +62,7 @@ async fn raise(node: Node) {
         attempts.tick().await;
         if formats.is_read_by_all(format) {
             let upgrade = Command::Upgrade(format);
-            // The loop's condition shows whether the upgrade has succeeded.
+            // The result is ignored, because the loop retries until the format has changed.
             let _ = writer.submit(&upgrade, upgrade.encode(), Instant::now() + LEADER_TIMEOUT).await;
         }
     }

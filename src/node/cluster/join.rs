@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::ephemeral;
 use super::formats::reported_formats;
-use super::join_log::{JoinLog, Origin, explain};
+use super::join_log::{AddressSource, JoinLog, explain_call_error};
 use super::seeds::resolve;
 use super::wire::{GetStatus, Join, JoinEphemeral};
 use crate::consensus::call::{AskError, Call};
@@ -25,10 +25,11 @@ use crate::storage::{DataDir, DataDirError, Identity};
 use crate::task;
 use crate::text::with_causes;
 
-/// Interval between attempts to join or to announce.
+/// The interval between attempts to join a cluster, or to tell it this node's addresses.
 pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Timeout of one attempt, during which the leader commits an entry.
+/// The timeout of one request to join, leave or announce an address. It includes the time for the leader to commit an
+/// entry.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
@@ -47,7 +48,7 @@ impl Node {
             // A node that has yet to get its first entries knows no members, and keeps the saved list.
             if !cluster.members.is_empty()
                 && others != saved_peers
-                && self.save(&others, |dir, peers| dir.save_peers(peers), &mut save_error).await
+                && self.save_to_data_dir(&others, |dir, peers| dir.save_peers(peers), &mut save_error).await
             {
                 saved_peers = others;
             }
@@ -55,13 +56,15 @@ impl Node {
             let formats = reported_formats(&cluster);
             if !formats.is_empty()
                 && formats != saved_formats
-                && self.save(&formats, DataDir::save_formats, &mut save_error).await
+                && self.save_to_data_dir(&formats, DataDir::save_formats, &mut save_error).await
             {
                 saved_formats = formats;
             }
 
             let upgrade = self.inner.formats.upgrade_times(&cluster).to_saved();
-            if upgrade != saved_upgrade && self.save(&upgrade, DataDir::save_upgraded_at, &mut save_error).await {
+            if upgrade != saved_upgrade
+                && self.save_to_data_dir(&upgrade, DataDir::save_upgraded_at, &mut save_error).await
+            {
                 saved_upgrade = upgrade;
             }
 
@@ -69,7 +72,8 @@ impl Node {
                 cluster.member(cluster.node).is_some_and(|own| own.addresses.has_same_addresses(consensus.member()));
             let applied_before = std::mem::replace(&mut applied, consensus.progress().borrow().index);
             let are_writes_stuck = applied == applied_before && !self.inner.drain.writes.is_empty();
-            // A node that has no contact with a leader, or doesn't get the entries of its writes, may have been removed.
+            // Announcing also reveals whether this node was removed, which is possible if it has lost contact with the
+            // leader or its writes are never applied.
             if !announced || !consensus.has_leader_contact() || are_writes_stuck {
                 self.announce_once((!announced).then_some(&self.inner.join_log)).await;
             }
@@ -80,17 +84,18 @@ impl Node {
         }
     }
 
-    /// Saves what is known of the other nodes. Returns whether that has worked. The same error is logged once.
-    async fn save<T: Clone + Send + Sync + 'static>(
+    /// Writes a value to the data directory with `save`, and returns whether that succeeded. A repeated error is logged
+    /// only once.
+    async fn save_to_data_dir<T: Clone + Send + Sync + 'static>(
         &self,
-        known: &T,
+        value: &T,
         save: fn(&DataDir, &T) -> Result<(), DataDirError>,
         last_error: &mut Option<String>,
     ) -> bool {
         // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
         let node = self.clone();
-        let known = known.clone();
-        let Ok(saved) = task::spawn_blocking(move || save(&node.inner.dir, &known)).await else { return false };
+        let value = value.clone();
+        let Ok(saved) = task::spawn_blocking(move || save(&node.inner.dir, &value)).await else { return false };
 
         if let Err(error) = &saved
             && last_error.replace(with_causes(error)) != *last_error
@@ -151,7 +156,7 @@ pub(super) async fn ask_leader(
 ) -> Option<AnnounceReply> {
     let record = |address: &str, error, origin| {
         if let Some(log) = log {
-            log.record(address, &explain(&error, origin));
+            log.record(address, &explain_call_error(&error, origin));
         }
     };
 
@@ -161,11 +166,11 @@ pub(super) async fn ask_leader(
             Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
                 match ask(peers, &leader, Channel::Status, request, JOIN_TIMEOUT).await {
                     Ok(reply) => return Some(reply),
-                    Err(error) => record(&leader, error, Origin::Advertised),
+                    Err(error) => record(&leader, error, AddressSource::Advertised),
                 }
             }
             Ok(reply) => return Some(reply),
-            Err(error) => record(address, error, Origin::Seed),
+            Err(error) => record(address, error, AddressSource::Seed),
         }
     }
     None
@@ -197,13 +202,13 @@ pub(in crate::node) async fn join(peers: &Peers, settings: &NodeSettings, log: &
         let seeds = log.resolve(seeds).await;
         // A leader that a seed has named in the previous round is asked first.
         let redirect =
-            leader.take().filter(|leader| !seeds.contains(leader)).map(|leader| (leader, Origin::Advertised));
-        for (address, origin) in redirect.into_iter().chain(seeds.into_iter().map(|seed| (seed, Origin::Seed))) {
+            leader.take().filter(|leader| !seeds.contains(leader)).map(|leader| (leader, AddressSource::Advertised));
+        for (address, origin) in redirect.into_iter().chain(seeds.into_iter().map(|seed| (seed, AddressSource::Seed))) {
             let reply = if *is_ephemeral {
                 join_as_ephemeral(peers, &address, origin, member.clone()).await
             } else {
                 let reply = ask(peers, &address, Channel::Join, &Join { member: member.clone() }, JOIN_TIMEOUT).await;
-                reply.map_err(|error| explain(&error, origin))
+                reply.map_err(|error| explain_call_error(&error, origin))
             };
 
             match reply {
@@ -230,10 +235,11 @@ pub(in crate::node) async fn join(peers: &Peers, settings: &NodeSettings, log: &
 async fn join_as_ephemeral(
     peers: &Peers,
     address: &str,
-    origin: Origin,
+    origin: AddressSource,
     member: ClusterNode,
 ) -> Result<JoinReply, JoinProblem> {
-    let needs = format!("--ephemeral needs repl {} or later on all nodes", ephemeral::FORMAT.oldest_release());
+    let needs =
+        format!("--ephemeral needs repl {} or later on all nodes", ephemeral::REQUIRED_DATA_FORMAT.oldest_release());
     match ask(peers, address, Channel::Join, &JoinEphemeral { member }, JOIN_TIMEOUT).await {
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(older)) => {
@@ -243,7 +249,7 @@ async fn join_as_ephemeral(
         Err(AskError::Call(CallError::Unanswered(Unanswered::GivenUp))) => {
             Err(JoinProblem::Misconfiguration(format!("{needs}, and this one ignores the request, as older ones do")))
         }
-        Err(error) => Err(explain(&error, origin)),
+        Err(error) => Err(explain_call_error(&error, origin)),
     }
 }
 

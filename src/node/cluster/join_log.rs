@@ -18,13 +18,13 @@ use crate::tls::is_certificate_error;
 
 /// Where an address comes from, which tells the operator which setting to check.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Origin {
+pub(super) enum AddressSource {
     Seed,
     Advertised,
     Own,
 }
 
-/// Why this node is still waiting for its cluster. Clones share it.
+/// Collects and logs the problems that keep this node from joining its cluster. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinLog(watch::Sender<JoinProblems>);
 
@@ -41,7 +41,7 @@ impl JoinLog {
     }
 
     pub(crate) async fn wait_for_problem(&self) {
-        // The sender lives as long as `self`.
+        // The wait can't fail, because `self` owns the channel's sender.
         let _ = self.0.subscribe().wait_for(|problems| !problems.lines().is_empty()).await;
     }
 
@@ -80,11 +80,11 @@ impl JoinLog {
 }
 
 /// Names the cause of a failed call, and the setting to check.
-pub(super) fn explain(error: &AskError, origin: Origin) -> JoinProblem {
+pub(super) fn explain_call_error(error: &AskError, origin: AddressSource) -> JoinProblem {
     let setting = match origin {
-        Origin::Seed => "--join",
-        Origin::Advertised => "the --advertise-peer of that node",
-        Origin::Own => {
+        AddressSource::Seed => "--join",
+        AddressSource::Advertised => "the --advertise-peer of that node",
+        AddressSource::Own => {
             return Transient(format!(
                 "this node can't reach its own advertised address: check --advertise-peer ({})",
                 with_causes(error)
@@ -94,7 +94,7 @@ pub(super) fn explain(error: &AskError, origin: Origin) -> JoinProblem {
 
     let AskError::Call(call) = error else { return Transient(with_causes(error)) };
     match call {
-        CallError::NotSent(NotSent::Connect(error)) => explain_connect(error, setting),
+        CallError::NotSent(NotSent::Connect(error)) => explain_connect_error(error, setting),
         CallError::NotSent(NotSent::Expired { .. }) | CallError::Unanswered(Unanswered::Expired { .. }) => {
             timed_out(setting)
         }
@@ -113,7 +113,7 @@ pub(super) fn explain(error: &AskError, origin: Origin) -> JoinProblem {
     }
 }
 
-fn explain_connect(error: &ConnectError, setting: &str) -> JoinProblem {
+fn explain_connect_error(error: &ConnectError, setting: &str) -> JoinProblem {
     match error {
         ConnectError::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => {
             Transient(format!("connection refused: start that node, or check its --peer-listen and {setting}"))

@@ -36,13 +36,14 @@ const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct HealthHistory {
     consensus: Consensus,
     monitor: Mutex<Monitor>,
-    server: Mutex<ServerSample>,
+    server: Mutex<ServerHealthSample>,
     connection_failures: Mutex<ConnectionFailures>,
 }
 
-/// What only the server knows about this node.
+/// The part of this node's health report that the `server` module supplies: load counters, the connection limit and its
+/// own warnings.
 #[derive(Clone, Debug, Default)]
-struct ServerSample {
+struct ServerHealthSample {
     /// The load counters, which are `None` until the node serves.
     counters: Option<Counters>,
     stream_connections_max: Option<u64>,
@@ -62,7 +63,7 @@ impl HealthHistory {
     /// Logs an event, and keeps it for the web console.
     pub(in crate::node) fn record_event(&self, text: String) {
         let event = self.monitor.lock().event_log.record(text, None, Timestamp::now());
-        log(&event);
+        log_event(&event);
     }
 
     pub(super) fn set_connection_failures(&self, failures: ConnectionFailures) {
@@ -92,19 +93,20 @@ impl Node {
         (ClusterView::new(consensus.cluster(), cluster, &clocks), health)
     }
 
-    /// Takes a sample every second, until the node begins to stop. `check_server` adds what only the server knows.
+    /// Samples this node's load and the cluster's health every second, until the node begins to stop. `sample_server`
+    /// supplies the server's load counters and health warnings.
     pub(crate) async fn monitor(
         self,
         stream_connections_max: u64,
-        mut check_server: impl FnMut() -> (Counters, Vec<Finding>),
+        mut sample_server: impl FnMut() -> (Counters, Vec<Finding>),
     ) {
         let Inner { consensus, health_history, drain, .. } = &*self.inner;
         let started = Instant::now();
         let mut ticks = ticker(SAMPLE_INTERVAL);
         while drain.begun.run_until_cancelled(ticks.tick()).await.is_some() {
-            let (counters, findings) = check_server();
+            let (counters, findings) = sample_server();
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-            *health_history.server.lock() = ServerSample {
+            *health_history.server.lock() = ServerHealthSample {
                 counters: self.has_started_serving().then_some(Counters { uptime_ms, ..counters }),
                 stream_connections_max: Some(stream_connections_max),
                 findings,
@@ -115,7 +117,7 @@ impl Node {
             let removed = consensus.removed_nodes();
             let events = health_history.monitor.lock().step(&cluster, &clocks, &removed, Timestamp::now());
             for event in &events {
-                log(event);
+                log_event(event);
             }
         }
     }
@@ -144,7 +146,7 @@ impl Node {
 
     async fn notify_peers(&self, notice: &(impl Call<Response = ()> + Sync)) {
         let consensus = &self.inner.consensus;
-        // The node's own connections are closed by now.
+        // New connections are needed, because the node has stopped and closed its shared ones.
         let peers = Peers::new(Endpoint { stop: CancellationToken::new(), ..self.endpoint().clone() });
         let others = consensus.members_with_roles().into_iter().filter(|(id, ..)| *id != consensus.node());
         let others: Vec<_> =
@@ -174,7 +176,7 @@ impl Node {
     fn own_report(&self, cluster: &ClusterState) -> HealthReport {
         let inner = &*self.inner;
         let ClusterState { node, ref local, .. } = *cluster;
-        let ServerSample { counters, stream_connections_max, mut findings } =
+        let ServerHealthSample { counters, stream_connections_max, mut findings } =
             inner.health_history.server.lock().clone();
 
         findings.extend(inner.health_history.monitor.lock().returned_nodes());
@@ -195,7 +197,7 @@ impl Node {
         findings.extend(inner.capacity.findings(cluster));
 
         let time = inner.consensus.clock().now();
-        // Only the leader's limit for topics applies.
+        // Only the leader warns about the number of topics, because only its configured limit is enforced.
         let topics_max = cluster.is_leader().then_some(inner.settings.quotas.topics);
         findings.extend(inner.consensus.replica().read(|machine| state_findings(machine, topics_max, time)));
 
@@ -223,7 +225,8 @@ impl Node {
     }
 }
 
-/// The problems of the replicated state: limits that are nearly reached, and a missing presence log.
+/// The health warnings about the replicated state: limits that are nearly reached, and a missing topic for logging
+/// presence changes.
 fn state_findings(
     machine: &Machine,
     topics_max: Option<u64>,
@@ -243,7 +246,7 @@ fn state_findings(
     findings.into_iter().flatten()
 }
 
-fn log(Event { status, text, finding, .. }: &Event) {
+fn log_event(Event { status, text, finding, .. }: &Event) {
     let Some(Finding { code, advice, cause, .. }) = finding else {
         return if *status == Severity::Ok { info!("{text}") } else { warn!("{text}") };
     };

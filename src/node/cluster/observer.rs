@@ -30,7 +30,7 @@ use crate::state::FormatVersion;
 use crate::task::Supervisor;
 use crate::text::with_causes;
 
-/// The parts of a node that its observer reads.
+/// The components of this node from which the [`Observer`] builds its view of the cluster.
 #[derive(Debug)]
 pub(in crate::node) struct Sources {
     pub(in crate::node) consensus: Consensus,
@@ -47,7 +47,8 @@ pub(in crate::node) struct Observer {
     detector: Mutex<FailureDetector>,
     cpu: Mutex<CpuMeter>,
     disk: Mutex<Option<DiskReading>>,
-    /// The newest formats that the nodes had reported before this one was started, or before they were members.
+    /// The newest data format that each node can read, as saved before this node's restart or learned when that node
+    /// joined. It is used until the node reports its status.
     saved_formats: Mutex<BTreeMap<NodeId, u8>>,
     published: watch::Sender<Option<Arc<ClusterState>>>,
 }
@@ -64,21 +65,22 @@ impl Observer {
         }
     }
 
-    /// Waits for the state of the next tick. Control loops use this.
+    /// Waits for the next periodic update of the cluster state, and returns it. This drives the control loops.
     pub(in crate::node) async fn next_state(&self) -> Arc<ClusterState> {
         let mut published = self.published.subscribe();
         published.changed().await.expect("the observer owns the sender");
         published.borrow().clone().expect("each tick publishes a state")
     }
 
-    /// Waits until the state matches.
+    /// Waits until the cluster state satisfies `matches`.
     pub(in crate::node) async fn wait_for(&self, matches: impl Fn(&ClusterState) -> bool) {
         if !matches(&self.state()) {
             while !matches(&*self.next_state().await) {}
         }
     }
 
-    /// The state at this moment. Requests use this. It doesn't read the replica, so it never waits for a snapshot to load.
+    /// Computes the current cluster state, for callers that can't wait for the next periodic update. It doesn't read
+    /// the replica, so it never waits for a snapshot to load.
     pub(in crate::node) fn state(&self) -> ClusterState {
         let Sources { consensus, serving, drain, .. } = &self.sources;
         let (raft, members) = consensus.leadership_and_members();
@@ -173,9 +175,11 @@ impl Observer {
 
             open_polls.retain(|_, poll| !poll.is_finished());
             for member in cluster.others() {
-                // Further requests would only slow down a node that has yet to answer one.
+                // Between the regular rounds, a node gets an extra status request only if it has answered the last one.
+                // More requests would only slow it down.
                 if polls_all || self.detector.lock().is_urgent(member) && !open_polls.contains_key(&member.id) {
-                    open_polls.insert(member.id, tasks.spawn("peer poll", Arc::clone(&self).poll(member.clone())));
+                    open_polls
+                        .insert(member.id, tasks.spawn("peer poll", Arc::clone(&self).poll_status(member.clone())));
                 }
             }
 
@@ -192,15 +196,16 @@ impl Observer {
             lag: newest.get().saturating_sub(status.position.get()),
             status: Some(Arc::new(status)),
             report: Some(Arc::new(self.sources.overload.report())),
-            streams: self.sources.streams.open_count() as u64,
+            streams: self.sources.streams.open() as u64,
             disk: self.own_disk(),
             ..member
         }
     }
 
-    async fn poll(self: Arc<Self>, Member { id, addresses, report: known, .. }: Member) {
+    async fn poll_status(self: Arc<Self>, Member { id, addresses, report: known, .. }: Member) {
         let consensus = &self.sources.consensus;
-        // Polls share the connection of votes and heartbeats. That keeps it open for elections and measures its latency.
+        // Status requests share the connection of votes and heartbeats. That keeps it open for elections and measures
+        // its latency.
         let peer = consensus.peers().connect(&addresses.peer, Some(id), Channel::Control);
 
         let own_position = consensus.progress().borrow().position;

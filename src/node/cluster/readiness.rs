@@ -8,7 +8,7 @@ use crate::control::readiness::{NotReady, ProbeFailure, readiness};
 use crate::node::Node;
 
 /// How long a request waits while a snapshot is loaded. That is enough for a small snapshot, and less than a probe's usual timeout.
-const LOADING_WAIT: Duration = Duration::from_millis(500);
+const SNAPSHOT_LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Node {
     /// Whether this node serves requests: it has caught up, and is in contact with a leader that can commit.
@@ -25,12 +25,13 @@ impl Node {
     }
 
     /// Waits a moment if this node [is loading](Self::is_loading). Returns `false` if it is still loading afterwards.
-    pub(crate) async fn takes_requests(&self) -> bool {
+    pub(crate) async fn wait_briefly_for_snapshot_load(&self) -> bool {
         let loaded = async { self.inner.consensus.progress().wait_for(|_| !self.is_loading()).await.is_ok() };
-        !self.is_loading() || Box::pin(timeout(LOADING_WAIT, loaded)).await == Ok(true)
+        !self.is_loading() || Box::pin(timeout(SNAPSHOT_LOAD_WAIT_MAX, loaded)).await == Ok(true)
     }
 
-    /// Answers a readiness probe: this node [serves](Self::readiness), and the next one may be stopped.
+    /// Answers a readiness probe. It succeeds if this node [serves](Self::readiness), and a rolling restart may go on
+    /// to stop the next node.
     pub(crate) fn probe(&self) -> Result<(), ProbeFailure> {
         let cluster = self.inner.observer.state();
         self.inner.rollout.lock().probe(&cluster)

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::wire::ReadMessages;
-use crate::consensus::Obstacle;
+use crate::consensus::ErasureObstacle;
 use crate::domain::{Position, TopicName};
 use crate::health::Finding;
 use crate::node::{HistoryQuery, Inner, Node};
@@ -19,7 +19,7 @@ use crate::storage::{SetAside, StoreError};
 use crate::task;
 use crate::text::with_causes;
 
-/// The pace of a scrub: a tenth of what a small cloud volume delivers.
+/// The read rate of a scrub: a tenth of the throughput of a small cloud volume.
 const SCRUB_BYTES_PER_SECOND: u32 = 16 * 1024 * 1024;
 
 /// The pause after a scrub is this many times as long as the scrub took, which makes nine hours for 5 GB.
@@ -32,7 +32,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of topics that a finding names.
-const NAMED_TOPICS_MAX: usize = 50;
+const TOPICS_PER_FINDING_MAX: usize = 50;
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Upkeep {
@@ -103,10 +103,10 @@ impl Node {
         let consensus = &self.inner.consensus;
         let node = consensus.node();
 
-        let lost = consensus.replica().read(|machine| name_lost_topics(machine.lost_topics()));
+        let lost = consensus.replica().read(|machine| describe_lost_topics(machine.lost_topics()));
         let lost = lost.map(|cause| Finding::topics_lost(node, cause));
         let damaged = consensus.replica().damage().map(|damage| {
-            let cause = format!("{}{}", with_causes(&damage), name_topics(&consensus.damaged_topics()));
+            let cause = format!("{}{}", with_causes(&damage), describe_damaged_topics(&consensus.damaged_topics()));
             Finding::store_damaged(node, cause, self.is_alone())
         });
 
@@ -117,10 +117,10 @@ impl Node {
 
         let overdue = consensus.erasure_obstacle(self.inner.settings.erasure).map(|obstacle| {
             let advice = match obstacle {
-                Obstacle::Damage => "They share a file with damaged messages: get those back, or give them up.",
-                Obstacle::Export => "A backup or a snapshot is reading their files: let it finish, or stop it.",
-                Obstacle::Log => "Its log can't be purged: check its disk space, and that all nodes keep up.",
-                Obstacle::Disk => {
+                ErasureObstacle::Damage => "They share a file with damaged messages: get those back, or give them up.",
+                ErasureObstacle::Export => "A backup or a snapshot is reading their files: let it finish, or stop it.",
+                ErasureObstacle::Log => "Its log can't be purged: check its disk space, and that all nodes keep up.",
+                ErasureObstacle::Disk => {
                     "Its disk is too slow or too full to rewrite their files: free space, or raise the setting."
                 }
             };
@@ -135,7 +135,7 @@ impl Node {
     }
 
     /// Selects the topics that are known to have permanently lost messages after a position.
-    pub(in crate::node) fn lost_after(
+    pub(in crate::node) fn topics_with_losses_after(
         &self,
         topics: impl Iterator<Item = TopicName>,
         after: Position,
@@ -190,7 +190,7 @@ impl Node {
 }
 
 /// Lists damaged topics for the cause of a finding, which only operators see.
-fn name_topics(topics: &BTreeMap<TopicName, TopicLoss>) -> String {
+fn describe_damaged_topics(topics: &BTreeMap<TopicName, TopicLoss>) -> String {
     let name = |(topic, loss): (&TopicName, &TopicLoss)| match loss {
         TopicLoss::Messages { intact, .. } => format!("{:?} (the newest {intact} are intact)", topic.as_str()),
         TopicLoss::Keys => format!("{:?} (only idempotency keys)", topic.as_str()),
@@ -198,7 +198,7 @@ fn name_topics(topics: &BTreeMap<TopicName, TopicLoss>) -> String {
     join_names(topics.iter().map(name)).map(|names| format!(". Topics: {names}")).unwrap_or_default()
 }
 
-fn name_lost_topics(topics: &[LostTopic]) -> Option<String> {
+fn describe_lost_topics(topics: &[LostTopic]) -> Option<String> {
     let name = |LostTopic { id, names }: &LostTopic| {
         let names: Vec<_> = names.iter().map(|name| format!("{:?}", name.as_str())).collect();
         if names.is_empty() { format!("number {id}") } else { names.join(" or ") }
@@ -207,9 +207,9 @@ fn name_lost_topics(topics: &[LostTopic]) -> Option<String> {
     Some(format!("both copies of their rows were damaged, perhaps also in their names. Topics: {names}"))
 }
 
-/// Joins the first [`NAMED_TOPICS_MAX`] names, and counts the rest. Returns `None` if there are no names.
+/// Joins the first [`TOPICS_PER_FINDING_MAX`] names, and counts the rest. Returns `None` if there are no names.
 fn join_names(mut names: impl ExactSizeIterator<Item = String>) -> Option<String> {
-    let mut first: Vec<_> = names.by_ref().take(NAMED_TOPICS_MAX).collect();
+    let mut first: Vec<_> = names.by_ref().take(TOPICS_PER_FINDING_MAX).collect();
     let omitted = names.len();
     if omitted > 0 {
         first.push(format!("and {omitted} more"));

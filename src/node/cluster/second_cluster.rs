@@ -12,16 +12,17 @@ use crate::health::Finding;
 use crate::node::{Bootstrap, NodeSettings, Seed, ticker};
 use crate::rpc::Sighting;
 
-/// Keeps asking the seeds while this node is the only member of its cluster.
+/// Detects that the `--join` addresses belong to another cluster, by querying them while this node is the only member
+/// of its own.
 pub(in crate::node) struct SeedWatcher {
     pub(in crate::node) consensus: Consensus,
     pub(in crate::node) bootstrap: Bootstrap,
-    /// Connections that name no cluster, so that the nodes of any cluster accept them.
+    /// Connections whose handshake has no cluster id, so that the nodes of any cluster accept them.
     pub(in crate::node) peers: Peers,
 }
 
 impl SeedWatcher {
-    /// Each seed has a loop of its own, so that a slow DNS lookup delays no other one.
+    /// Watches all `--join` addresses. Each has its own loop, so that a slow DNS lookup doesn't delay the others.
     pub(in crate::node) async fn run(self, settings: Arc<NodeSettings>) {
         join_all(settings.join.iter().map(|seed| self.watch(seed))).await;
     }
@@ -32,19 +33,20 @@ impl SeedWatcher {
             ticks.tick().await;
             if self.consensus.is_sole_member() {
                 let addresses = seed.look_up().await.unwrap_or_default();
-                join_all(addresses.into_iter().map(|address| self.ask(address))).await;
+                join_all(addresses.into_iter().map(|address| self.check_cluster_at(address))).await;
             }
         }
     }
 
-    async fn ask(&self, address: String) {
+    async fn check_cluster_at(&self, address: String) {
         let reply = self.bootstrap.ask(&self.peers, &address, None, POLL_TIMEOUT).await;
-        // An answer with this cluster's id is the node's own, under whatever address. A node that is still starting
-        // takes no writes, and will stop if it finds this cluster.
+        // Only a running node of another cluster counts. An answer with this cluster's id comes from this node itself,
+        // and a node that is still starting accepts no writes, and will stop if it finds this cluster.
         if let Ok(Discovered::Member { cluster, starting: None }) = reply
             && cluster != *self.consensus.cluster().as_bytes()
         {
-            // The log may have a removal that is not applied yet.
+            // If this cluster once had other members, another cluster may just have reused the address of one. Apply
+            // the whole log first, so that all removed members are known.
             self.consensus.caught_up().await;
             let was_always_alone = self.consensus.removed_nodes().is_empty();
             let sighting = if was_always_alone { Sighting::Seed(address) } else { Sighting::ReusedSeed(address) };
@@ -53,7 +55,8 @@ impl SeedWatcher {
     }
 }
 
-/// The finding about the most serious sighting of another cluster.
+/// The health warning that another cluster has called this node or answers at a `--join` address. Only the most serious
+/// case is reported.
 pub(super) fn finding(consensus: &Consensus) -> Option<Finding> {
     let sightings = consensus.other_clusters();
     let (first, other) = sightings.first()?;

@@ -21,11 +21,11 @@ pub enum Seed {
 }
 
 impl Seed {
-    /// The current peer addresses.
+    /// Resolves this seed to the current addresses of its nodes.
     pub(super) async fn look_up(&self) -> Result<Vec<String>, NetError> {
         match self {
-            Self::Address(address) => Ok(addresses(address).await),
-            Self::Service(name) => services(name).await,
+            Self::Address(address) => Ok(resolve_host(address).await),
+            Self::Service(name) => resolve_srv_name(name).await,
         }
     }
 }
@@ -37,7 +37,7 @@ pub(in crate::node) async fn resolve(seeds: &[Seed]) -> BTreeSet<String> {
 
 /// Resolves a name to its addresses. Returns the name itself if it has only one, since a certificate may be issued for
 /// the name, or if the lookup fails, so that connecting reports the error.
-async fn addresses(name: &str) -> Vec<String> {
+async fn resolve_host(name: &str) -> Vec<String> {
     let found: Vec<_> = lookup_host(name).await.into_iter().flatten().take(ADDRESSES_MAX).collect();
     match found.as_slice() {
         [] | [_] => vec![name.to_owned()],
@@ -46,7 +46,7 @@ async fn addresses(name: &str) -> Vec<String> {
 }
 
 /// Resolves an SRV name. The records' priorities are ignored, since every node is asked anyway.
-async fn services(name: &str) -> Result<Vec<String>, NetError> {
+async fn resolve_srv_name(name: &str) -> Result<Vec<String>, NetError> {
     let mut builder = TokioResolver::builder_tokio()?;
     // No caching: a missing record may appear in a moment.
     builder.options_mut().cache_size = 0;

@@ -14,26 +14,27 @@ use crate::health::StartPhase;
 use crate::node::{Bootstrap, ticker};
 
 /// Sends discovery requests to silent members. A starting node responds to no other request of a member.
-pub(in crate::node) struct StartWatcher {
+pub(in crate::node) struct StartingMemberWatcher {
     pub(in crate::node) cluster: Uuid,
     pub(in crate::node) observer: Arc<Observer>,
     pub(in crate::node) bootstrap: Bootstrap,
-    /// Connections that name no node, so that their traffic doesn't count as contact with a member.
+    /// Connections whose handshake has no node id, so that a starting node's answers don't make it count as a running
+    /// member.
     pub(in crate::node) peers: Peers,
 }
 
-impl StartWatcher {
+impl StartingMemberWatcher {
     pub(in crate::node) async fn run(self) {
         let mut ticks = ticker(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             let cluster = self.observer.next_state().await;
             let silent = cluster.others().filter(|member| !member.responds());
-            join_all(silent.map(|member| self.check(member))).await;
+            join_all(silent.map(|member| self.probe_start_phase(member))).await;
         }
     }
 
-    async fn check(&self, member: &Member) {
+    async fn probe_start_phase(&self, member: &Member) {
         let reply = self.bootstrap.ask(&self.peers, &member.addresses.peer, None, POLL_TIMEOUT).await;
         let phase = if let Ok(Discovered::Member { cluster, starting: Some(starting) }) = reply
             && cluster == *self.cluster.as_bytes()

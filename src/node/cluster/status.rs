@@ -15,24 +15,25 @@ use crate::node::Node;
 pub struct NodeView {
     pub id: NodeId,
     pub role: Role,
-    /// The URL at which clients reach it.
+    /// The URL at which clients reach the node.
     pub client_url: String,
-    /// `host:port` at which other nodes reach it.
+    /// The `host:port` at which other nodes reach the node.
     pub peer_addr: String,
     pub state: NodeState,
-    /// The position of the last message that it has applied, as of its last response.
+    /// The position of the last message that the node has applied, as of its last response.
     pub applied: Position,
-    /// The time since its last response, or since this node was started. `None` if it responds.
+    /// For how long the member has been silent, counted at most from the local node's start. `None` if the member
+    /// responds.
     pub silence: Option<Duration>,
-    /// How many messages it lags behind the most advanced node. `None` if it doesn't respond.
+    /// How many messages the node lags behind the most advanced node. `None` if it doesn't respond.
     pub lag: Option<u64>,
-    /// CPU usage over all cores, from 0 to 1. `None` if unknown, or if it doesn't respond.
+    /// The node's CPU usage over all cores, from 0 to 1. `None` if it is unknown, or the node doesn't respond.
     pub cpu: Option<f64>,
     /// The node's number of cores, or 0 if it has never responded.
     pub cores: u32,
-    /// Open client connections; 0 if it doesn't respond.
+    /// The number of the node's open client connections, or 0 if it doesn't respond.
     pub connections: u64,
-    /// The version of the program. Empty if it has never responded.
+    /// The version of the program that the node runs. It is empty if the node has never responded.
     pub version: String,
     /// How far the node's clock is from cluster time. `None` if the node doesn't respond or doesn't report its clock.
     pub clock_offset: Option<ClockOffset>,
@@ -42,7 +43,7 @@ pub struct NodeView {
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     pub cluster: Uuid,
-    /// This node.
+    /// The id of the node whose view this is.
     pub node: NodeId,
     /// The leader, if this node is in contact with one.
     pub leader: Option<NodeId>,

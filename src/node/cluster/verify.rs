@@ -16,17 +16,20 @@ use crate::rpc::Channel;
 use crate::state::log::{Command, Reply};
 use crate::state::{Digest, TopicDigest, TopicId};
 
-/// Timeout for a node to apply the marker and respond. A node that is further behind is reported as not compared.
+/// How long a node may take to apply the entry at which digests are compared, and to respond. A node that is further
+/// behind is reported as not compared.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the search for the topic and the message that differ may take.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+const DIFFERENCE_SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The number of digests in a page. A page takes 250 kB, and keeps entries from being applied for about a millisecond.
-const PAGE_DIGESTS: usize = 20_000;
+/// The maximum number of digests in one response. That many take 250 kB, and reading them blocks the apply loop for
+/// about a millisecond.
+const DIGESTS_PER_PAGE: usize = 20_000;
 
-/// The limit for the unpaged lists that older releases request, which have to fit into one frame.
-const LIST_DIGESTS_MAX: usize = 1_000_000;
+/// The maximum number of digests for older releases, which request a whole list at once. The list has to fit into one
+/// RPC frame.
+const UNPAGED_DIGESTS_MAX: usize = 1_000_000;
 
 type Member = (NodeId, ClusterNode);
 
@@ -34,7 +37,8 @@ type Member = (NodeId, ClusterNode);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     pub entry: LogIndex,
-    /// Each node's digest, or `None` if it didn't respond in time, or has restarted since. An ephemeral node is then left out.
+    /// Each node's digest, or `None` if the node didn't respond in time or has restarted since the entry. Ephemeral
+    /// nodes without a digest are omitted.
     pub nodes: Vec<(NodeId, Option<Digest>)>,
     /// The first difference, if there is any.
     pub difference: Option<Difference>,
@@ -80,10 +84,11 @@ impl Verifier<'_> {
 
         let members: Vec<_> =
             self.consensus.members_with_roles().into_iter().map(|(node, member, _)| (node, member)).collect();
-        let digests = members.iter().map(async |member| match self.query(member, entry, DigestScope::Whole).await {
-            Some(DigestReply::Whole(digest)) => Some(digest),
-            _ => None,
-        });
+        let digests =
+            members.iter().map(async |member| match self.query_digests(member, entry, DigestScope::Whole).await {
+                Some(DigestReply::Whole(digest)) => Some(digest),
+                _ => None,
+            });
         let digests = join_all(digests).await;
 
         // To locate a difference, a node with the most common digest is compared with one that deviates.
@@ -94,7 +99,7 @@ impl Verifier<'_> {
         };
         let differing = common.and_then(|common| Some((find(&|one| one == common)?, find(&|one| one != common)?)));
         let difference = match differing {
-            Some((one, other)) => Some(self.difference(one, other, entry).await),
+            Some((one, other)) => Some(self.locate_difference(one, other, entry).await),
             None => None,
         };
 
@@ -103,9 +108,9 @@ impl Verifier<'_> {
         Ok(Verification { entry, nodes, difference })
     }
 
-    async fn difference(&self, one: &Member, other: &Member, entry: LogIndex) -> Difference {
+    async fn locate_difference(&self, one: &Member, other: &Member, entry: LogIndex) -> Difference {
         let mut difference = Difference { nodes: [one.0, other.0], topic: None, position: None };
-        let deadline = Instant::now() + SEARCH_TIMEOUT;
+        let deadline = Instant::now() + DIFFERENCE_SEARCH_TIMEOUT;
         if let Ok(Some(topic)) = timeout_at(deadline, self.differing_topic(one, other, entry)).await {
             difference.topic = self.consensus.replica().read(|machine| machine.topic_name(topic).cloned());
             difference.position =
@@ -121,7 +126,8 @@ impl Verifier<'_> {
             let (one, other) = join(self.topics_page(one, entry, after), self.topics_page(other, entry, after)).await;
             let (one, other) = one.zip(other)?;
 
-            // The pages can be compared only up to where the first of them ends.
+            // The two nodes' pages may end at different topics, so they can be compared only up to the lower of their
+            // last ids.
             after = one.last().into_iter().chain(other.last()).min()?.0;
             if let Some(topic) = first_difference(&one, &other).filter(|topic| *topic <= after) {
                 return Some(topic);
@@ -129,7 +135,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// As [`Self::differing_topic`], for the messages of a topic.
+    /// Finds the first message of a topic that is missing or different on one of two nodes.
     async fn differing_message(
         &self,
         one: &Member,
@@ -152,7 +158,9 @@ impl Verifier<'_> {
     }
 
     async fn topics_page(&self, member: &Member, entry: LogIndex, after: TopicId) -> Option<Vec<(TopicId, Digest)>> {
-        let reply = self.page_or_list(member, entry, DigestScope::TopicsAfter { after }, DigestScope::Topics).await?;
+        let reply = self
+            .query_page_or_full_list(member, entry, DigestScope::TopicsAfter { after }, DigestScope::Topics)
+            .await?;
         let DigestReply::Topics(mut topics) = reply else { return None };
         topics.retain(|(topic, _)| *topic > after);
         Some(topics)
@@ -167,28 +175,29 @@ impl Verifier<'_> {
     ) -> Option<TopicDigest> {
         let page = DigestScope::MessagesAfter { topic, after };
         let list = DigestScope::Messages { topic };
-        let DigestReply::Messages(mut digest) = self.page_or_list(member, entry, page, list).await? else {
+        let DigestReply::Messages(mut digest) = self.query_page_or_full_list(member, entry, page, list).await? else {
             return None;
         };
         digest.messages.retain(|(position, _)| *position > after);
         Some(digest)
     }
 
-    /// Requests a page, and falls back to the whole list, since older releases don't support pages.
-    async fn page_or_list(
+    /// Requests one page of a node's digests. It falls back to the whole list, since older releases don't support
+    /// pages.
+    async fn query_page_or_full_list(
         &self,
         member: &Member,
         entry: LogIndex,
         page: DigestScope,
         list: DigestScope,
     ) -> Option<DigestReply> {
-        match self.query(member, entry, page).await {
-            None => self.query(member, entry, list).await,
+        match self.query_digests(member, entry, page).await {
+            None => self.query_digests(member, entry, list).await,
             reply => reply,
         }
     }
 
-    async fn query(&self, (node, member): &Member, entry: LogIndex, scope: DigestScope) -> Option<DigestReply> {
+    async fn query_digests(&self, (node, member): &Member, entry: LogIndex, scope: DigestScope) -> Option<DigestReply> {
         let request = DigestRequest { entry, scope };
         if *node == self.consensus.node() {
             return timeout(DIGEST_TIMEOUT, self.local_digests(request)).await.ok()?;
@@ -198,7 +207,7 @@ impl Verifier<'_> {
         peer.ask(&request, DIGEST_TIMEOUT).await.ok()?
     }
 
-    /// The requested digests of this node's state, as of the marker.
+    /// Returns the requested digests of this node's state as of the log entry `entry`, once that entry is applied.
     pub(crate) async fn local_digests(&self, DigestRequest { entry, scope }: DigestRequest) -> Option<DigestReply> {
         self.writer.wait_until_applied(Some(entry)).await;
         self.consensus.replica().read(|machine| {
@@ -207,15 +216,15 @@ impl Verifier<'_> {
             let messages = |topic, after, limit| machine.message_digests(topic, after, recorded.position, limit);
             match scope {
                 DigestScope::Whole => Some(DigestReply::Whole(recorded.digest)),
-                DigestScope::TopicsAfter { after } => topics(after, PAGE_DIGESTS),
+                DigestScope::TopicsAfter { after } => topics(after, DIGESTS_PER_PAGE),
                 DigestScope::MessagesAfter { topic, after } => {
-                    Some(DigestReply::Messages(messages(topic, after, PAGE_DIGESTS)))
+                    Some(DigestReply::Messages(messages(topic, after, DIGESTS_PER_PAGE)))
                 }
-                DigestScope::Topics if machine.topic_count() > LIST_DIGESTS_MAX => None,
+                DigestScope::Topics if machine.topic_count() > UNPAGED_DIGESTS_MAX => None,
                 DigestScope::Topics => topics(TopicId::default(), usize::MAX),
                 DigestScope::Messages { topic } => {
-                    let list = messages(topic, Position::ZERO, LIST_DIGESTS_MAX + 1);
-                    (list.messages.len() <= LIST_DIGESTS_MAX).then_some(DigestReply::Messages(list))
+                    let list = messages(topic, Position::ZERO, UNPAGED_DIGESTS_MAX + 1);
+                    (list.messages.len() <= UNPAGED_DIGESTS_MAX).then_some(DigestReply::Messages(list))
                 }
             }
         })

@@ -60,7 +60,7 @@ pub(crate) struct Propose {
 }
 
 impl Body for Propose {
-    /// Older versions send and read only the first fields.
+    /// Encodes the fields in the order in which releases added them, since older releases read only the first ones.
     fn encode(&self) -> Bytes {
         let Self { commands, traces, term } = self;
         match term {
@@ -86,7 +86,8 @@ pub(crate) struct CountStreams {
     pub(crate) topics: Vec<TopicName>,
 }
 
-/// Asks a node for its status. Older versions send no asker, and ignore it.
+/// Asks a node for its status. `asker` identifies the caller and the health report that it already has. Older releases
+/// neither send nor read that field.
 #[derive(Debug, Default)]
 pub(crate) struct GetStatus {
     pub(super) asker: Option<Asker>,
@@ -161,7 +162,7 @@ pub(crate) struct CountSubscribers {
 /// [`Command::Mark`](crate::state::log::Command::Mark), once it has applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct DigestRequest {
-    /// The log index of the marker.
+    /// The index of the log entry at which every node has recorded its digest.
     pub(crate) entry: LogIndex,
     pub(crate) scope: DigestScope,
 }
@@ -174,13 +175,16 @@ pub(crate) enum DigestScope {
     Topics,
     /// The digests of the messages of a topic.
     Messages { topic: TopicId },
-    /// A page of `Topics`, which is empty after the last one. Older versions don't respond.
+    /// One page of topic digests, starting after the topic `after`. An empty page marks the end. Older releases don't
+    /// respond.
     TopicsAfter { after: TopicId },
-    /// A page of `Messages`, which is empty after the last one. Older versions don't respond.
+    /// One page of a topic's message digests, starting after the position `after`. An empty page marks the end. Older
+    /// releases don't respond.
     MessagesAfter { topic: TopicId, after: Position },
 }
 
-/// The response to [`DigestRequest`]; there is none if the node no longer has the digests for that marker.
+/// The digests that a [`DigestRequest`] asked for. A node responds with `None` instead if it no longer has them for the
+/// requested entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DigestReply {
     Whole(Digest),
@@ -209,8 +213,8 @@ pub(crate) struct Diverged {
     pub(crate) node: NodeId,
 }
 
-/// A node takes no more writes. The response comes once no write of the receiver depends on it. Older versions don't
-/// respond.
+/// Announces that the sender is stopping and accepts no more writes. The receiver responds once the writes that it has
+/// forwarded to the sender are complete. Older releases don't respond.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Stopping {
     pub(crate) node: NodeId,
@@ -242,7 +246,8 @@ pub(crate) struct Leave {
     pub(crate) node: NodeId,
 }
 
-/// Tells a node to give away its surplus of streams. It responds with their number. Older versions don't respond.
+/// Tells a node to move the streams beyond its fair share to other nodes. It responds with their number. Older releases
+/// don't respond.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Rebalance;
 
@@ -261,7 +266,8 @@ pub(crate) enum Discovered {
     /// A member of an existing cluster.
     Member {
         cluster: [u8; 16],
-        /// `None` if the member is running. Releases before 0.6.0 neither send nor read it.
+        /// The member's startup status, or `None` if it is already running. Releases before 0.6.0 neither send nor read
+        /// this field.
         #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
         starting: Option<StartingMember>,
     },
@@ -271,7 +277,7 @@ pub(crate) enum Discovered {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct StartingMember {
     pub(crate) node: NodeId,
-    /// Whether the current step of its start has had to wait for disk space.
+    /// Whether the node's startup is held up by a lack of disk space.
     pub(crate) lacks_space: bool,
 }
 
@@ -283,7 +289,7 @@ pub(crate) struct BootstrapPeer {
     pub(crate) instance: [u8; 16],
     /// Number of nodes that bootstrap the cluster.
     pub(crate) expected: u64,
-    /// The plan that the node has promised, or collects promises for.
+    /// The proposed cluster that the node has promised to join, or has itself proposed to the others.
     pub(crate) plan: Option<Plan>,
 }
 
@@ -292,12 +298,12 @@ pub(crate) struct BootstrapPeer {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
     pub(crate) cluster: [u8; 16],
-    /// Sorted by peer address. Their ids are 1, 2, 3 …. The first one decides whether the plan is executed.
+    /// The initial voters, sorted by peer address and numbered from 1. The first one coordinates the bootstrap.
     pub(crate) voters: Vec<ClusterNode>,
 }
 
 impl Plan {
-    /// The peer address of the first node.
+    /// The peer address of the first voter, which coordinates the bootstrap.
     pub(crate) fn coordinator(&self) -> Option<&str> {
         self.voters.first().map(|member| member.peer.as_str())
     }

@@ -76,7 +76,7 @@ impl Node {
         let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
         let is_whole = |machine: &Machine| filter.hub_topics().all(|topic| machine.gap(&topic, position).is_none());
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
-        let is_intact = self.lost_after(filter.hub_topics(), position).is_empty();
+        let is_intact = self.topics_with_losses_after(filter.hub_topics(), position).is_empty();
         Some(ResumePoint { start, is_complete: is_intact && self.inner.consensus.replica().read(is_whole) })
     }
 
@@ -145,7 +145,7 @@ impl Node {
             }
 
             // The topic for subscriptions is configured first, so that even the first subscription is recorded in it.
-            if self.formats().may_use_unasked(FormatVersion::V9).await {
+            if self.formats().may_use_automatically(FormatVersion::V9).await {
                 let name = TopicName::hub_subscriptions();
                 let configured = self.configure_hub_topic(name, settings.retention.into(), settings.presence).await;
 

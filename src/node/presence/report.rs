@@ -103,7 +103,7 @@ impl PresenceReporter {
     /// finds the dropped members again.
     async fn write_if_upgraded(&self, command: &Command) -> Result<u64, WriteError> {
         static OLD_FORMAT_WARNING: Once = Once::new();
-        if self.writer.formats.may_use_unasked(command.format()).await {
+        if self.writer.formats.may_use_automatically(command.format()).await {
             match self.write_report(command).await {
                 Err(WriteError::NotUpgraded { .. }) => {}
                 written => return written,

@@ -83,8 +83,11 @@ impl Stream {
 
         let (updates, searched_up_to) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
         hub.searched_up_to = searched_up_to;
-        let damaged =
-            if hub.has_reported_damage { Vec::new() } else { self.node.lost_after(hub.filter.hub_topics(), after) };
+        let damaged = if hub.has_reported_damage {
+            Vec::new()
+        } else {
+            self.node.topics_with_losses_after(hub.filter.hub_topics(), after)
+        };
         hub.has_reported_damage |= !damaged.is_empty();
 
         // Gaps are read after the search, so that they include updates that were evicted during it.

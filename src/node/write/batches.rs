@@ -13,20 +13,22 @@ use crate::state::{BatchItem, ItemRefusal, Machine, OutboxBatch, OutboxRow};
 /// Why a batch was not acknowledged.
 #[derive(Debug)]
 pub(crate) enum BatchError {
-    /// Nothing was stored, because of the item with this index and topic.
+    /// The whole batch was rejected because of one message. The fields are its index in the batch, its topic, and the
+    /// reason.
     Refused(usize, TopicName, ItemRefusal),
     Write(WriteError),
 }
 
 /// Why a batch of the outbox was not acknowledged. It is safe to try again.
 #[derive(Debug)]
-pub(crate) enum FeedError {
+pub(crate) enum OutboxPublishError {
     NoRoom(NoRoom),
     Write(WriteError),
 }
 
 impl Node {
-    /// Turns messages into batch items, and decides which of them may create their topics.
+    /// Prepares messages for a batch publish, by deciding for each whether it may create its topic, and with which
+    /// settings.
     pub(crate) async fn batch_items(
         &self,
         messages: Vec<(TopicName, NewMessage)>,
@@ -38,7 +40,8 @@ impl Node {
         let mut items: Vec<_> =
             messages.into_iter().map(|(topic, message)| BatchItem { topic, message, create: None }).collect();
 
-        // Returns whether every topic exists or will be created.
+        // This closure decides which messages may create their topics, and returns whether every topic exists or will
+        // be created.
         let mut decide = |machine: &Machine| {
             for item in &mut items {
                 item.create = new_topics.on_publish(machine, &item.topic);
@@ -46,22 +49,24 @@ impl Node {
             items.iter().all(|item| item.create.is_some() || machine.has_topic(&item.topic))
         };
         if !replica.read(&mut decide) {
-            // Another node may have created a topic, or set a policy, a moment ago.
+            // A topic seems to be missing. Catch up and decide again, since it or its policy may just have been created
+            // through another node.
             self.read_barrier(deadline).await?;
             replica.read(decide);
         }
         Ok(items)
     }
 
-    /// The indexes of the items that would create a topic, as far as this node knows.
-    pub(crate) fn creating_items(&self, items: &[BatchItem]) -> Vec<usize> {
+    /// The indexes of the messages in a batch that would create a topic, as far as this node knows.
+    pub(crate) fn topic_creating_item_indexes(&self, items: &[BatchItem]) -> Vec<usize> {
         self.inner.consensus.replica().read(|machine| {
             let creates = |item: &BatchItem| item.create.is_some() && !machine.has_topic(&item.topic);
             items.iter().enumerate().filter_map(|(index, item)| creates(item).then_some(index)).collect()
         })
     }
 
-    /// Publishes all items, in this order and in one log entry, or none. Retries as [`Self::publish_messages`] does.
+    /// Publishes a batch of messages atomically, in this order and in one log entry. It retries until the deadline,
+    /// unless that could store them twice.
     pub(crate) async fn publish_items(
         &self,
         mut items: Vec<BatchItem>,
@@ -83,8 +88,9 @@ impl Node {
                 Err(error) => return Err(BatchError::Write(error)),
             };
 
-            // The reply to a forwarded batch doesn't name the rejected item, so this node looks for it. If it finds none, a later
-            // entry has removed the cause, and the batch is sent again.
+            // The leader's reply to a forwarded batch doesn't say which message was rejected, so this node checks the
+            // batch against its own state. If it finds none, a later entry has removed the cause, and the batch is sent
+            // again.
             let find = || self.inner.consensus.replica().read(|machine| machine.first_refused(&items));
             if let Some((index, refusal)) = refused.or_else(find) {
                 let topic = items.get(index).expect("one of the items").topic.clone();
@@ -98,15 +104,20 @@ impl Node {
         self.inner.consensus.replica().read(Machine::outbox_batch)
     }
 
-    /// See [`Machine::items_before_eviction`].
+    /// Counts how many of a batch's first messages can be published without evicting a message after `position` from
+    /// one of `topics`. `counts_as_eviction` selects the evictions that count, by the topic's retention and the new message's
+    /// size.
     pub(crate) fn items_before_eviction(
         &self,
         items: &[BatchItem],
         topics: &Selection,
         position: Position,
-        applies: fn(Retention, usize) -> bool,
+        counts_as_eviction: fn(Retention, usize) -> bool,
     ) -> usize {
-        self.inner.consensus.replica().read(|machine| machine.items_before_eviction(items, topics, position, applies))
+        self.inner
+            .consensus
+            .replica()
+            .read(|machine| machine.items_before_eviction(items, topics, position, counts_as_eviction))
     }
 
     /// The position of a topic's newest message.
@@ -114,22 +125,23 @@ impl Node {
         self.inner.consensus.replica().read(|machine| Some(machine.topic_info(topic)?.last_position))
     }
 
-    /// Publishes the items of the first rows, as the batch after `after_batch`. Does nothing unless `after_batch` is the latest batch.
-    /// [`Self::outbox_batch`] has the result.
+    /// Publishes outbox `rows`, whose messages are `items`, as the batch that follows number `after_batch`. It has no
+    /// effect unless `after_batch` is the latest batch. [`Self::outbox_batch`] has the result.
     ///
-    /// Returns how many rows the batch has. It is shortened if space is short, and ends before a final message that would close a
-    /// topic with a rejected row.
+    /// Returns how many rows the batch has. It is shortened if space is short, and ends before a final message that
+    /// would close a topic with a rejected row.
     pub(crate) async fn feed(
         &self,
         after_batch: u64,
         rows: Vec<OutboxRow>,
         mut items: Vec<BatchItem>,
         deadline: Instant,
-    ) -> Result<usize, FeedError> {
+    ) -> Result<usize, OutboxPublishError> {
         items.truncate(self.inner.consensus.replica().read(|machine| machine.items_before_early_end(&items)));
 
-        // An empty batch is written only to replace one with rejected rows. Otherwise the next database connection would mark those
-        // rows as rejected again, even if an operator has reset them.
+        // The state remembers the last outbox batch. If that has rejected rows, even an empty batch is written to
+        // replace it. Otherwise the next database connection would mark those rows as rejected again, even if an
+        // operator has reset them.
         if items.is_empty() && self.outbox_batch().rows.iter().all(|(_, refusal)| refusal.is_none()) {
             return Ok(0);
         }
@@ -138,7 +150,7 @@ impl Node {
             self.capacity().check_room(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
         {
             if items.len() <= 1 {
-                return Err(FeedError::NoRoom(no_room));
+                return Err(OutboxPublishError::NoRoom(no_room));
             }
             items.truncate(items.len() / 2);
         }
@@ -148,6 +160,6 @@ impl Node {
         self.growth().record(None, &self.growth().estimate_growth(&messages));
 
         let command = Command::Feed { after_batch, rows: rows.into_iter().zip(items).collect() };
-        self.write(&command, deadline).await.map(|_| taken).map_err(FeedError::Write)
+        self.write(&command, deadline).await.map(|_| taken).map_err(OutboxPublishError::Write)
     }
 }

@@ -30,29 +30,30 @@ const CALLS_IN_FLIGHT: usize = 4;
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// A command's deadline, and its trace context if the trace is sampled.
-type Context = (Instant, Option<TraceContext>);
+type CommandContext = (Instant, Option<TraceContext>);
 
 /// Forwards commands in batches. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Forwarder {
-    batcher: Batcher<Context>,
-    calls: Calls,
+    batcher: Batcher<CommandContext>,
+    calls: InFlightCalls,
 }
 
 /// The calls in flight to each node that has been the leader.
 #[derive(Clone, Debug, Default)]
-struct Calls(Arc<Mutex<BTreeMap<NodeId, TaskTracker>>>);
+struct InFlightCalls(Arc<Mutex<BTreeMap<NodeId, TaskTracker>>>);
 
-impl Calls {
-    fn to(&self, node: NodeId) -> TaskTracker {
+impl InFlightCalls {
+    fn tracker_for(&self, node: NodeId) -> TaskTracker {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node).or_default().clone()
     }
 }
 
 impl Forwarder {
-    /// The forwarder, and its task, which ends when every handle is gone.
+    /// Creates the forwarder and its batching task, which the caller must spawn. The task ends when all clones of the
+    /// forwarder are dropped.
     pub(in crate::node) fn new(consensus: Consensus) -> (Self, impl Future<Output = ()> + Send) {
-        let calls = Calls::default();
+        let calls = InFlightCalls::default();
         let task_calls = calls.clone();
         let forward = move |commands, contexts| forward(consensus.clone(), task_calls.clone(), commands, contexts);
         let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT, forward);
@@ -61,7 +62,7 @@ impl Forwarder {
 
     /// The calls in flight to a node. While the tracker is closed, nothing is forwarded to that node.
     pub(in crate::node) fn calls_to(&self, node: NodeId) -> TaskTracker {
-        self.calls.to(node)
+        self.calls.tracker_for(node)
     }
 
     /// Forwards a command for the leader to propose. The result holds exactly one outcome.
@@ -86,11 +87,12 @@ impl Forwarder {
 
 async fn forward(
     consensus: Consensus,
-    calls: Calls,
+    calls: InFlightCalls,
     commands: Vec<EncodedCommand>,
-    contexts: Vec<Context>,
+    contexts: Vec<CommandContext>,
 ) -> Result<Proposed, ProposeError> {
-    // The term is read first, so that it is never newer than the leader.
+    // The leader accepts the commands only in this Raft term. The term is read before the leader, so that an election
+    // in between can't pair a new term with the old leader.
     let term = consensus.leadership().term;
     let (leader, member) = consensus.leader().ok_or(ProposeError::NotLeader)?;
     if leader == consensus.node() {
@@ -98,7 +100,7 @@ async fn forward(
         return Err(ProposeError::NotLeader);
     }
 
-    let calls = calls.to(leader);
+    let calls = calls.tracker_for(leader);
     let _in_flight = calls.token();
     if calls.is_closed() {
         return Err(ProposeError::NotLeader);
@@ -126,7 +128,7 @@ async fn wait_until_leader_replaced(consensus: &Consensus, leader: NodeId) {
 async fn send(peer: &Peer, propose: &Propose, deadline: Instant) -> Result<Proposed, ProposeError> {
     let timeout = deadline.saturating_duration_since(Instant::now());
     match peer.ask(propose, timeout).await {
-        // The leader is stopping, not this node.
+        // The leader is stopping, but this node isn't. `NotLeader` makes the caller retry with the next leader.
         Ok(Err(ProposeError::Stopping)) => Err(ProposeError::NotLeader),
         Ok(Ok(proposed)) if proposed.outcomes.len() != propose.commands.len() => Err(ProposeError::Unknown),
         Ok(result) => result,

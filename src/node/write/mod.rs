@@ -78,15 +78,18 @@ impl Node {
         self.formats().founding.wait(deadline).await?;
         let format = FormatVersion::WRITER_SEQ;
         if self.formats().current() >= format
-            || !self.has_started_serving() && self.writer().has_used(format, deadline).await?
+            || !self.has_started_serving() && self.writer().has_used_format(format, deadline).await?
         {
             return Ok(true);
         }
 
-        // Idempotency keys detect competing writers too, so the format is upgraded only once keys may soon be evicted.
+        // Using writer seqs would upgrade the data format irreversibly. Idempotency keys also detect competing
+        // publishers, so the upgrade waits until there are so many keys that some may soon be evicted.
         let are_keys_scarce =
             self.inner.consensus.replica().read(Machine::key_count) > self.inner.settings.keys_max / 2;
-        Ok(are_keys_scarce && self.formats().is_read_by_all(format) && self.formats().may_use_unasked(format).await)
+        Ok(are_keys_scarce
+            && self.formats().is_read_by_all(format)
+            && self.formats().may_use_automatically(format).await)
     }
 
     /// Writes a command that publishes to one topic.
@@ -120,7 +123,8 @@ impl Node {
             return Ok(None);
         }
 
-        // Another node may have raised the limit, or stored the same message, a moment ago.
+        // Catch up before rejecting the message: a moment ago, another node may have raised the limit, or stored this
+        // same message.
         self.read_barrier(deadline).await?;
         Ok(find())
     }
@@ -141,7 +145,8 @@ impl Node {
         }
     }
 
-    /// See [`Writer::read_barrier`].
+    /// Waits until this node has applied everything that is committed now, so that a following read sees all
+    /// acknowledged writes.
     pub(crate) fn read_barrier(&self, deadline: Instant) -> impl Future<Output = Result<(), WriteError>> {
         self.inner.writer.read_barrier(deadline)
     }
@@ -158,7 +163,8 @@ impl Node {
 
         match replica.read(settings) {
             None if !replica.read(|machine| machine.has_topic(topic)) => {
-                // Another node may have created the topic, or set a policy, a moment ago.
+                // Catch up before concluding that the topic is missing: it, or a policy for it, may just have been
+                // created through another node.
                 self.read_barrier(deadline).await?;
                 Ok(replica.read(settings))
             }
@@ -166,7 +172,7 @@ impl Node {
         }
     }
 
-    /// See [`Writer::write`].
+    /// Replicates a command through the leader, and waits until this node has applied it.
     pub(super) fn write(
         &self,
         command: &Command,

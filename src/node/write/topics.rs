@@ -37,7 +37,8 @@ impl Node {
             Ok(Reply::TopicExists(info)) => Ok(Created::Existing(info)),
             Ok(reply) => unreachable!("unexpected reply to a topic creation: {reply:?}"),
             Err(WriteError::Refused(Refusal::TopicExists { existing })) => {
-                // The reply to a forwarded command has only the retention and the presence setting. The rest is read locally.
+                // The error reports the existing topic's settings. A leader's reply carries only retention and
+                // presence, so the other settings are read from this node's state.
                 let TopicSettings { retention, presence, .. } = existing;
                 let existing = self.topic_info(&name).map_or(existing, |topic| TopicSettings {
                     retention,
@@ -68,7 +69,7 @@ impl Node {
     }
 
     /// Creates a missing topic if a publish would create it automatically.
-    pub(crate) async fn create_as_by_publish(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
+    pub(crate) async fn auto_create_topic(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
         if self.auto_create_settings(name, deadline).await?.is_some()
             && !self.knows_topic(name)
             && !self.has_topic_ended_and_expired(name)
@@ -86,7 +87,8 @@ impl Node {
         self.write(&Command::DeleteTopic { name }, deadline).await.map(drop)
     }
 
-    /// See [`crate::state::FormatVersion::omit_unsupported_defaults`].
+    /// Drops the settings that the cluster's data format doesn't support yet if they are only set to their defaults, so
+    /// that the change doesn't upgrade the format needlessly.
     async fn omit_unsupported_defaults(
         &self,
         change: SettingsChange,
@@ -94,7 +96,7 @@ impl Node {
     ) -> Result<SettingsChange, WriteError> {
         let needed = || self.formats().current().omit_unsupported_defaults(change.clone());
         if needed() != change {
-            // Another node may have upgraded the data format a moment ago.
+            // Catch up before dropping a setting, since another node may have upgraded the data format a moment ago.
             self.read_barrier(deadline).await?;
         }
         Ok(needed())

@@ -22,8 +22,8 @@ use crate::trace::{self, Kind, Span};
 /// How long a write that found no leader waits before it is retried, unless the leader changes first.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
-/// Name of the span from a proposal until it is applied on the leader.
-const COMMIT: &str = "commit";
+/// The name of the tracing span that lasts from a command's proposal until the leader has applied it.
+const COMMIT_SPAN_NAME: &str = "commit";
 
 /// The handle through which requests and background tasks write to the log.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Writes a command, and waits until it is applied here. The command may upgrade the data format. Unless a request or a
-    /// setting has asked for that, the caller must check [`Formats::may_use_unasked`] first.
+    /// setting has asked for that, the caller must check [`Formats::may_use_automatically`] first.
     pub(in crate::node) async fn write(&self, command: &Command, deadline: Instant) -> Result<Reply, WriteError> {
         let encoded = command.encode();
         if encoded.format() > self.formats.current() {
@@ -46,8 +46,8 @@ impl Writer {
         self.submit(command, encoded, deadline).await
     }
 
-    /// As [`Self::write`], but without the check of the format. Retries until the deadline, unless a retry could make the
-    /// command take effect twice.
+    /// Writes a command without checking that all nodes can read its data format, and waits until it is applied here.
+    /// Retries until the deadline, unless a retry could make the command take effect twice.
     pub(in crate::node) async fn submit(
         &self,
         command: &Command,
@@ -64,20 +64,20 @@ impl Writer {
                 return Err(WriteError::Stopping);
             }
             if write.may_be_written && !self.is_safe_to_repeat(&write, deadline).await {
-                return Err(write.unknown());
+                return Err(write.unknown_outcome());
             }
 
             let attempt = self.propose(encoded.clone(), attempt_deadline);
-            match timeout_at(attempt_deadline, attempt).await.map_err(|_| write.unknown())? {
+            match timeout_at(attempt_deadline, attempt).await.map_err(|_| write.unknown_outcome())? {
                 Ok(committed) => return self.acknowledge(&write, committed, attempt_deadline).await,
                 Err(ProposeError::NotLeader) => {}
                 Err(ProposeError::Unknown) if command.is_idempotent() => write.may_be_written = true,
-                Err(ProposeError::Unknown) => return Err(write.unknown()),
-                Err(ProposeError::Stopping) => return Err(write.unknown_or(WriteError::Stopping)),
+                Err(ProposeError::Unknown) => return Err(write.unknown_outcome()),
+                Err(ProposeError::Stopping) => return Err(write.unknown_outcome_or(WriteError::Stopping)),
             }
 
             if Instant::now() + RETRY_AFTER >= deadline {
-                return Err(write.unknown_or(WriteError::NoLeader));
+                return Err(write.unknown_outcome_or(WriteError::NoLeader));
             }
             self.wait_for_leader().await;
 
@@ -91,8 +91,9 @@ impl Writer {
 
     /// Whether the state would still recognize an idempotent command as a duplicate, if an earlier attempt was committed.
     async fn is_safe_to_repeat(&self, write: &PendingWrite<'_>, deadline: Instant) -> bool {
-        // Another client may have seen the new topic, and deleted it.
-        if let Some((topic, deletions)) = write.creation {
+        // An earlier attempt may have created the topic, and another client may have deleted it since. A retry must not
+        // create it again.
+        if let Some((topic, deletions)) = write.created_topic_and_deletion_count {
             return self.read_barrier(deadline).await.is_ok()
                 && !self.consensus.replica().read(|machine| machine.was_deleted_since(topic, deletions));
         }
@@ -112,16 +113,18 @@ impl Writer {
         committed: Proposed,
         deadline: Instant,
     ) -> Result<Reply, WriteError> {
-        // A node that is leaving may never apply the entry. It responds anyway, since it won't be read from much longer.
+        // A stopping or removed node may never apply the committed entry. It acknowledges the write anyway, since
+        // clients won't read from it much longer.
         let applied = self.drain.detached.run_until_cancelled(self.wait_until_applied(Some(committed.index)));
         if timeout_at(deadline, applied).await.is_err() && !self.drain.has_begun() {
-            return Err(write.unknown());
+            return Err(write.unknown_outcome());
         }
 
         let outcome: Outcome = committed.outcomes.into_iter().next().expect("each command has an outcome");
         outcome.map_err(|refusal| match refusal {
-            // An earlier attempt may have used the writer seq, if its idempotency keys were evicted a moment ago.
-            Refusal::WriterSeqReused { .. } if write.may_be_written => write.unknown(),
+            // The writer seq may have been used by this write's own earlier attempt, which isn't recognized as a
+            // duplicate once its idempotency keys are evicted. The outcome is therefore unknown.
+            Refusal::WriterSeqReused { .. } if write.may_be_written => write.unknown_outcome(),
             refusal => WriteError::Refused(refusal),
         })
     }
@@ -130,16 +133,18 @@ impl Writer {
         let consensus = &self.consensus;
         match consensus.leadership().leader {
             None => Err(ProposeError::NotLeader),
-            // The command could be written, but not applied on this node.
+            // With a full or stalled disk, this node couldn't apply the command and acknowledge it, so the command
+            // isn't sent.
             Some(_) if !consensus.can_store() => Err(ProposeError::NotLeader),
             Some(leader) if leader == consensus.node() => {
-                self.commit(vec![command], None, trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
+                self.commit(vec![command], None, trace::span(Kind::Internal, COMMIT_SPAN_NAME).as_mut_slice()).await
             }
             Some(_) => self.forwarder.propose(command, deadline).await,
         }
     }
 
-    /// Proposes commands that another node has forwarded for a `term`, with the traces that some of them are part of.
+    /// Proposes commands that a follower has forwarded. If `term` is given, they are rejected in any other Raft term.
+    /// The commit is recorded as a span in each of the `traces`.
     pub(crate) async fn commit_forwarded(
         &self,
         commands: Vec<EncodedCommand>,
@@ -152,9 +157,9 @@ impl Writer {
             return Err(ProposeError::Stopping);
         }
 
-        let span = |parent| self.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
+        let span = |parent| self.settings.tracer.span(parent, Kind::Server, || COMMIT_SPAN_NAME.into());
         let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
-        self.consensus.record_forwarded();
+        self.consensus.record_forwarded_write();
         self.commit(commands, term, &mut spans).await
     }
 
@@ -184,7 +189,7 @@ impl Writer {
     /// Waits until this node has applied an entry.
     pub(in crate::node) async fn wait_until_applied(&self, index: Option<LogIndex>) {
         let mut progress = self.consensus.progress();
-        // The sender lives as long as the replica, which this node holds.
+        // The wait can't fail, because the replica owns the channel's sender, and `self` keeps the replica alive.
         let _ = progress.wait_for(|progress| progress.index >= index).await;
     }
 
@@ -220,7 +225,8 @@ impl Writer {
             }
         };
 
-        // Rare steps are boxed: the future of a publish is copied several times, and is as large as its largest step.
+        // This rarely used future is boxed, because it would otherwise enlarge the future of every publish, which is
+        // copied several times.
         let caught_up = Box::pin(timeout_at(deadline, self.drain.detached.run_until_cancelled(caught_up)));
         caught_up.await.map_err(|_| WriteError::NoLeader)?.ok_or(WriteError::Stopping)
     }
@@ -238,13 +244,17 @@ impl Writer {
 
     /// Whether the cluster has ever used a data format. Until then, the settings that the format has added have their defaults
     /// everywhere, and a command that sets such a default would upgrade the format needlessly.
-    pub(in crate::node) async fn has_used(&self, format: FormatVersion, deadline: Instant) -> Result<bool, WriteError> {
-        let has_used = || self.formats.current() >= format;
-        if !has_used() {
-            // Another node may have upgraded the format a moment ago.
+    pub(in crate::node) async fn has_used_format(
+        &self,
+        format: FormatVersion,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
+        let has_used_format = || self.formats.current() >= format;
+        if !has_used_format() {
+            // Catch up before answering no, since another node may have upgraded the data format a moment ago.
             self.read_barrier(deadline).await?;
         }
-        Ok(has_used())
+        Ok(has_used_format())
     }
 
     /// Checks that a command may upgrade the data format, which can't be undone. All nodes must be able to read the new format,
@@ -255,7 +265,8 @@ impl Writer {
             return Err(WriteError::NotUpgraded { nodes });
         }
 
-        // The check needs the leader's time and limits, which only a new entry brings. If there is no leader, the barrier fails.
+        // Predicting whether the state rejects the command needs the leader's current time and limits. Every entry
+        // carries them, so write a `Tick`. Its error is ignored, since the read barrier also fails without a leader.
         let _ = self.submit(&Command::Tick, Command::Tick.encode(), deadline).await;
         self.read_barrier(deadline).await?;
         if let Some(refusal) = self.consensus.replica().read(|machine| machine.refusal_of(command)) {
@@ -275,28 +286,29 @@ impl Writer {
 struct PendingWrite<'a> {
     command: &'a Command,
     started: Instant,
-    /// For [`Command::CreateTopic`], the topic and the [`Machine::deletion_count`] before the first attempt.
-    creation: Option<(&'a TopicName, u64)>,
+    /// The topic that the command creates, if any, and the [`Machine::deletion_count`] before the first attempt. A
+    /// retry uses them to detect that the topic was deleted meanwhile.
+    created_topic_and_deletion_count: Option<(&'a TopicName, u64)>,
     /// Whether an attempt has ended with an unknown outcome.
     may_be_written: bool,
 }
 
 impl<'a> PendingWrite<'a> {
     fn new(command: &'a Command, replica: &Replica) -> Self {
-        let creation = if let Command::CreateTopic { name, .. } = command {
+        let created_topic_and_deletion_count = if let Command::CreateTopic { name, .. } = command {
             Some((name, replica.read(Machine::deletion_count)))
         } else {
             None
         };
-        Self { command, started: Instant::now(), creation, may_be_written: false }
+        Self { command, started: Instant::now(), created_topic_and_deletion_count, may_be_written: false }
     }
 
-    fn unknown(&self) -> WriteError {
+    fn unknown_outcome(&self) -> WriteError {
         WriteError::Unknown { waited: self.started.elapsed() }
     }
 
     /// Returns `failure` only if it is certain that no attempt was committed.
-    fn unknown_or(&self, failure: WriteError) -> WriteError {
-        if self.may_be_written { self.unknown() } else { failure }
+    fn unknown_outcome_or(&self, failure: WriteError) -> WriteError {
+        if self.may_be_written { self.unknown_outcome() } else { failure }
     }
 }
