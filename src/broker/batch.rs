@@ -3,9 +3,9 @@
 use super::chunk::{Chunk, ChunkBuffer};
 use crate::domain::{Position, Timestamp, TopicName};
 
-/// The minimum size of a frame whose memory is shared between logs. A smaller frame is copied into each log, so that it
-/// can be batched.
-pub(super) const SHARED_BYTES_MIN: usize = 2 * 1024;
+/// The minimum size of a frame (an encoded SSE event) whose memory several topic logs may share. A smaller frame is
+/// copied into each log, so that it can be batched with other frames.
+pub(super) const SHARED_FRAME_BYTES_MIN: usize = 2 * 1024;
 
 /// Node-local event number. Unlike a message position it is unique: a topic deletion reuses the previous position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ impl Serial {
     }
 }
 
-/// Index metadata of a frame.
+/// The order and the publish time of a frame (an encoded SSE event), which a batch stores beside its bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameInfo {
     pub(super) serial: Serial,
@@ -31,25 +31,25 @@ struct Frame {
     serial: Serial,
     position: Position,
     /// The offset in the buffer at which the frame ends.
-    end: usize,
+    end_offset: usize,
 }
 
-/// Frames in order of their serial numbers. Never empty once it is in a ring buffer.
+/// A buffer of frames (encoded SSE events) in delivery order, with an index. It always holds at least one frame.
 #[derive(Debug)]
 pub(super) struct Frames<B> {
     buffer: B,
     index: Vec<Frame>,
     is_shared: bool,
-    /// The time of the oldest message.
-    oldest: Option<Timestamp>,
+    /// The publish time of the oldest message, from which the delivery latency is measured.
+    oldest_published_at: Option<Timestamp>,
     /// The topic of the frames, if they all belong to the same topic.
     topic: Option<TopicName>,
 }
 
-/// The bytes of a frame that is added to a log.
+/// The bytes of a frame (an encoded SSE event) that is added to an in-memory topic log.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FrameBytes<'a> {
-    /// Bytes that the log copies into a batch.
+    /// Bytes that each topic log copies into its own batch.
     Own(&'a [u8]),
     /// A frame that forms a batch of its own, and whose memory several logs share. The producer counts it against the
     /// memory budget once.
@@ -76,13 +76,13 @@ pub(super) type OpenBatch = Frames<OpenBuffer>;
 /// A sealed (immutable) batch, which every subscriber writes unchanged.
 pub(super) type Batch = Frames<Chunk>;
 
-/// Consecutive frames for one subscriber.
+/// Consecutive frames (encoded SSE events) that are handed to a subscriber as one chunk.
 #[derive(Clone, Debug)]
 pub(super) struct BatchSlice {
     pub(super) chunk: Chunk,
     pub(super) frames: usize,
     /// The publish time of the oldest message in the batches that these frames come from.
-    pub(super) oldest: Option<Timestamp>,
+    pub(super) oldest_published_at: Option<Timestamp>,
     /// The serial number and position of the last frame.
     pub(super) serial: Serial,
     pub(super) position: Position,
@@ -98,76 +98,83 @@ impl<B: AsRef<[u8]>> Frames<B> {
         self.index.last().map_or_else(Serial::default, |frame| frame.serial)
     }
 
-    /// The serial number of the first frame after `after`.
-    pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
-        self.index.get(self.count_until(after)).map(|frame| frame.serial)
+    /// The serial number of the first frame whose number is greater than `after`.
+    pub(super) fn first_serial_after(&self, after: Serial) -> Option<Serial> {
+        self.index.get(self.count_frames_up_to(after)).map(|frame| frame.serial)
     }
 
     /// Appends to `out` the frames after its last frame, up to and including `until`, as long as `out` stays within
     /// `bytes_max`. An empty `out` accepts one frame of any size. Returns the serial number of this batch's next frame,
     /// or `None` if nothing was copied or no frame is left.
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<Serial> {
-        let skipped = self.count_until(out.serial);
-        let start = self.end_of(skipped);
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
+        let skipped = self.count_frames_up_to(out.serial);
+        let start = self.end_offset_of_frames(skipped);
         let space = bytes_max.saturating_sub(out.buffer.len());
         let rest = self.index.get(skipped..)?;
-        let fitting = rest.partition_point(|frame| frame.serial <= until && frame.end - start <= space);
+        let fitting = rest.partition_point(|frame| frame.serial <= until && frame.end_offset - start <= space);
         let frames = if out.frames == 0 { fitting.max(1) } else { fitting };
         let last = rest.get(frames.checked_sub(1)?).filter(|frame| frame.serial <= until)?;
 
-        out.buffer.push(self.buffer.as_ref().get(start..last.end)?);
+        out.buffer.push(self.buffer.as_ref().get(start..last.end_offset)?);
         if out.frames == 0 {
             out.topic.clone_from(&self.topic);
         } else if out.topic != self.topic {
             out.topic = None;
         }
         out.frames += frames;
-        out.oldest = out.oldest.into_iter().chain(self.oldest).min();
+        out.oldest_published_at = out.oldest_published_at.into_iter().chain(self.oldest_published_at).min();
         out.serial = last.serial;
         out.position = last.position;
 
         rest.get(frames).map(|next| next.serial)
     }
 
-    fn count_until(&self, serial: Serial) -> usize {
+    fn count_frames_up_to(&self, serial: Serial) -> usize {
         self.index.partition_point(|frame| frame.serial <= serial)
     }
 
     /// The offset at which the first `count` frames end.
-    fn end_of(&self, count: usize) -> usize {
-        count.checked_sub(1).and_then(|last| self.index.get(last)).map_or(0, |frame| frame.end)
+    fn end_offset_of_frames(&self, count: usize) -> usize {
+        count.checked_sub(1).and_then(|last| self.index.get(last)).map_or(0, |frame| frame.end_offset)
     }
 }
 
-/// Frames of several logs, which [`Frames::copy`] collects for one subscriber.
+/// A buffer in which the frames of several topic logs are merged in event order, for one subscriber.
 #[derive(Debug)]
-pub(super) struct Merged {
+pub(super) struct MergedFrames {
     buffer: ChunkBuffer,
     frames: usize,
-    oldest: Option<Timestamp>,
+    oldest_published_at: Option<Timestamp>,
     topic: Option<TopicName>,
     /// The serial number and position of the last frame.
     serial: Serial,
     position: Position,
 }
 
-impl Merged {
+impl MergedFrames {
     pub(super) fn after(serial: Serial) -> Self {
-        Self { buffer: ChunkBuffer::default(), frames: 0, oldest: None, topic: None, serial, position: Position::ZERO }
+        Self {
+            buffer: ChunkBuffer::default(),
+            frames: 0,
+            oldest_published_at: None,
+            topic: None,
+            serial,
+            position: Position::ZERO,
+        }
     }
 
-    /// The serial number after which the next frame must be copied.
+    /// The serial number up to which frames have been merged. Copying continues after it.
     pub(super) fn serial(&self) -> Serial {
         self.serial
     }
 
     /// Returns the collected frames, or `None` if there are none.
     pub(super) fn finish(self) -> Option<BatchSlice> {
-        let Self { buffer, frames, oldest, topic, serial, position } = self;
+        let Self { buffer, frames, oldest_published_at, topic, serial, position } = self;
         if frames == 0 {
             return None;
         }
-        Some(BatchSlice { chunk: buffer.freeze().with_topic(topic), frames, oldest, serial, position })
+        Some(BatchSlice { chunk: buffer.freeze().with_topic(topic), frames, oldest_published_at, serial, position })
     }
 }
 
@@ -183,7 +190,7 @@ impl OpenBatch {
             FrameBytes::Shared(chunk) => OpenBuffer::Shared(chunk.clone()),
         };
 
-        let mut batch = Self { buffer, index: Vec::new(), is_shared, oldest: None, topic: topic.cloned() };
+        let mut batch = Self { buffer, index: Vec::new(), is_shared, oldest_published_at: None, topic: topic.cloned() };
         batch.add_to_index(info);
         batch
     }
@@ -218,12 +225,18 @@ impl OpenBatch {
             OpenBuffer::Own(buffer) => buffer.freeze(),
             OpenBuffer::Shared(chunk) => chunk,
         };
-        Batch { buffer, index: self.index, is_shared: self.is_shared, oldest: self.oldest, topic: self.topic }
+        Batch {
+            buffer,
+            index: self.index,
+            is_shared: self.is_shared,
+            oldest_published_at: self.oldest_published_at,
+            topic: self.topic,
+        }
     }
 
     fn add_to_index(&mut self, FrameInfo { serial, position, published }: FrameInfo) {
-        self.index.push(Frame { serial, position, end: self.buffer.as_ref().len() });
-        self.oldest = self.oldest.into_iter().chain(published).min();
+        self.index.push(Frame { serial, position, end_offset: self.buffer.as_ref().len() });
+        self.oldest_published_at = self.oldest_published_at.into_iter().chain(published).min();
     }
 }
 
@@ -247,20 +260,27 @@ impl Batch {
         if self.is_shared { self.buffer.http_chunk().len() } else { 0 }
     }
 
-    /// The frames after `after`. They are copied only if the subscriber has some of the batch already.
+    /// Returns the frames with serial numbers greater than `after`. A whole batch is shared, and a partial one is
+    /// copied.
     pub(super) fn after(&self, after: Serial) -> Option<BatchSlice> {
-        let skipped = self.count_until(after);
+        let skipped = self.count_frames_up_to(after);
         let frames = self.len() - skipped;
         if frames == 0 {
             return None;
         }
 
         let last = self.index.last()?;
-        let chunk = match self.end_of(skipped) {
+        let chunk = match self.end_offset_of_frames(skipped) {
             0 => self.buffer.clone(),
             start => Chunk::from(self.buffer.as_ref().get(start..)?),
         };
         let chunk = chunk.with_topic(self.topic.clone());
-        Some(BatchSlice { chunk, frames, oldest: self.oldest, serial: last.serial, position: last.position })
+        Some(BatchSlice {
+            chunk,
+            frames,
+            oldest_published_at: self.oldest_published_at,
+            serial: last.serial,
+            position: last.position,
+        })
     }
 }

@@ -15,10 +15,10 @@ pub struct Chunk {
 }
 
 /// The terminator of an HTTP/1.1 chunk.
-const END: &[u8] = b"\r\n";
+const CHUNK_TERMINATOR: &[u8] = b"\r\n";
 
 impl Chunk {
-    /// The inverse of [`Self::http_chunk_bytes`].
+    /// Wraps bytes that already have the framing of an HTTP/1.1 chunk.
     pub(crate) fn from_http_chunk(bytes: Bytes) -> Self {
         let size_end = bytes.iter().position(|byte| *byte == b'\n').expect("a chunk begins with a line for its size");
         Self { bytes, start: size_end + 1, topic: None }
@@ -26,16 +26,16 @@ impl Chunk {
 
     #[must_use]
     pub fn sse_bytes(&self) -> Bytes {
-        self.bytes.slice(self.start..self.bytes.len() - END.len())
+        self.bytes.slice(self.start..self.bytes.len() - CHUNK_TERMINATOR.len())
     }
 
-    /// The blocks as a chunk of HTTP/1.1.
+    /// The SSE blocks with the framing of an HTTP/1.1 chunk.
     #[must_use]
     pub fn http_chunk(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Like [`Self::http_chunk`], but returns reference-counted bytes that a writer can keep.
+    /// The SSE blocks with their HTTP/1.1 framing, as reference-counted bytes that a writer can keep.
     pub(crate) fn http_chunk_bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -84,7 +84,9 @@ impl From<&[u8]> for Chunk {
 
 impl AsRef<[u8]> for Chunk {
     fn as_ref(&self) -> &[u8] {
-        self.bytes.get(self.start..self.bytes.len() - END.len()).expect("a chunk is never shorter than its framing")
+        self.bytes
+            .get(self.start..self.bytes.len() - CHUNK_TERMINATOR.len())
+            .expect("a chunk is never shorter than its framing")
     }
 }
 
@@ -102,7 +104,7 @@ impl ChunkBuffer {
     /// Creates an empty buffer with capacity for `len` bytes of SSE blocks.
     #[must_use]
     pub fn with_capacity(len: usize) -> Self {
-        let mut bytes = Vec::with_capacity(SIZE_PLACEHOLDER.len() + len + END.len());
+        let mut bytes = Vec::with_capacity(SIZE_PLACEHOLDER.len() + len + CHUNK_TERMINATOR.len());
         bytes.extend_from_slice(SIZE_PLACEHOLDER);
         Self { bytes }
     }
@@ -131,7 +133,7 @@ impl ChunkBuffer {
         if let Some(space) = self.bytes.get_mut(start..SIZE_PLACEHOLDER.len()) {
             space.copy_from_slice(size.as_bytes());
         }
-        self.bytes.extend_from_slice(END);
+        self.bytes.extend_from_slice(CHUNK_TERMINATOR);
 
         // A chunk may be kept for a while, and the spare capacity of a vector could double its size.
         self.bytes.shrink_to_fit();

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::frame::{AuthReason, json_line};
 
 /// The first line of the error event. Publishers can't use the event type `error`, so this line identifies the event.
-const FIRST_LINE: &str = "event: error\n";
+const ERROR_EVENT_LINE: &str = "event: error\n";
 
 /// The reason why a raw stream ends before its topic is complete.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl Cut {
             "type": kind, "title": title, "status": status, "code": code, "reason": reason, "detail": detail, "message": detail,
         });
 
-        out.push_str(FIRST_LINE);
+        out.push_str(ERROR_EVENT_LINE);
         json_line(out, |out| out.push_str(&json!({ "error": error }).to_string()));
         out.push('\n');
     }
@@ -67,7 +67,7 @@ impl Cut {
             *end += line.len();
             Some((*end, line))
         });
-        lines.find(|(_, line)| *line == FIRST_LINE.as_bytes())?;
+        lines.find(|(_, line)| *line == ERROR_EVENT_LINE.as_bytes())?;
         lines.find(|(_, line)| *line == b"\n").map(|(end, _)| end)
     }
 }

@@ -14,28 +14,31 @@ use super::registry::Registry;
 use super::topic_log::TopicLog;
 use super::{BrokerShared, wake_all};
 
-/// Work for the background task. The queue is implicitly bounded: a subscription's waker is in one list at most, and a
-/// log sends one job for each of its rounds.
+/// Work for the broker's background task. The queue needs no explicit limit: a subscription's waker is in at most one
+/// job, and a topic log schedules at most a timeout and a delay between two flushes.
 #[derive(Debug)]
 pub(super) enum Job {
     Wake(Vec<Waker>),
-    /// Flushes `log` after the delay `within`, unless `round` has ended by then. The delay counts from when the task
-    /// receives the job, because if this task runs late, so do the subscribers' tasks.
+    /// Releases the pending events of `log` to its subscribers after the delay `within`, unless another flush has ended
+    /// `flush_round` by then. The delay counts from when the task receives the job, because if this task runs late, so
+    /// do the subscribers' tasks.
     FlushAfter {
         log: Arc<TopicLog>,
-        round: u64,
+        flush_round: u64,
         within: Duration,
     },
-    /// More memory is in use than the budget allows.
-    Trim,
+    /// Drops buffered events, because the broker has exceeded its memory budget.
+    TrimToBudget,
 }
 
-/// Forces a flush when a round times out, wakes subscribers if there are several, and enforces the memory budget.
+/// The broker's background task. It releases events that have waited too long for slow subscribers, wakes subscribers
+/// in bulk, and enforces the memory budget.
 pub struct FlushTimer {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     jobs: mpsc::UnboundedReceiver<Job>,
-    /// The scheduled flushes, each with its log and round. The key is the due time, with a timer id to break ties.
+    /// The scheduled flushes, each with its topic log and the number of the round (the interval between two flushes)
+    /// that it ends. The key is the due time, with a timer id to break ties.
     timers: BTreeMap<(Instant, u64), (Arc<TopicLog>, u64)>,
     last_timer_id: u64,
 }
@@ -70,12 +73,12 @@ impl FlushTimer {
     fn handle(&mut self, job: Job) {
         match job {
             Job::Wake(wakers) => wake_all(wakers),
-            Job::FlushAfter { log, round, within } => {
+            Job::FlushAfter { log, flush_round, within } => {
                 let due = Instant::now() + within;
                 self.last_timer_id += 1;
-                self.timers.insert((due, self.last_timer_id), (log, round));
+                self.timers.insert((due, self.last_timer_id), (log, flush_round));
             }
-            Job::Trim => self.trim(),
+            Job::TrimToBudget => self.trim_to_budget(),
         }
     }
 
@@ -85,17 +88,17 @@ impl FlushTimer {
         while let Some(timer) = self.timers.first_entry()
             && timer.key().0 <= now
         {
-            let (log, round) = timer.remove();
-            log.force_flush(round, &mut wakers);
+            let (log, flush_round) = timer.remove();
+            log.force_flush(flush_round, &mut wakers);
         }
         wake_all(wakers);
 
-        self.trim();
+        self.trim_to_budget();
     }
 
-    /// Drops the batches of the logs that have been quiet the longest. Trims to three quarters of the budget, so that the
-    /// walk over all logs is rare.
-    fn trim(&self) {
+    /// Enforces the memory budget by dropping the batches of the topic logs that have been quiet the longest. It trims
+    /// to three quarters of the budget, so that the walk over all logs is rare.
+    fn trim_to_budget(&self) {
         if !self.shared.is_over_budget() {
             return;
         }

@@ -23,7 +23,7 @@ pub const COMMENT: &str = ":\n";
 
 /// The prefix of the SSE comment that replaces the last part of a multi-part event in a raw stream. The part's position
 /// follows the prefix.
-const LAST_PART: &str = ": parts up to ";
+const LAST_PART_MARKER: &str = ": parts up to ";
 
 /// Payload format: the content of a message's `data:` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -172,13 +172,13 @@ pub enum AuthReason {
 }
 
 impl<'a> Control<'a> {
-    /// All members of a topic.
+    /// Builds the `repl.presence` event that lists all members of a topic.
     #[must_use]
     pub fn roster(topic: &'a TopicName, roster: &'a Roster) -> Self {
         Self::Roster { topic, version: roster.version, members: roster.members.iter().map(Into::into).collect() }
     }
 
-    /// A change among the members of a topic.
+    /// Builds the `repl.presence` event that says which members have joined a topic, left it, or changed their data.
     #[must_use]
     pub fn presence(topic: &'a TopicName, version: u64, change: &'a RosterChange) -> Self {
         let bodies = |members: &'a [PresentUser]| members.iter().map(Into::into).collect();
@@ -186,7 +186,7 @@ impl<'a> Control<'a> {
         Self::Presence { topic, version, joined: bodies(joined), updated: bodies(updated), left }
     }
 
-    /// Whether a user is online, and since when.
+    /// Builds the `repl.presence` event that says whether a user is online, and since when.
     #[must_use]
     pub fn status(user: &'a UserId, version: u64, since: Option<Timestamp>) -> Self {
         Self::Status { user, version, online: since.is_some(), since: since.map(|since| since.to_string()) }
@@ -211,7 +211,7 @@ pub fn message(message: &Message, epoch: Epoch, format: PayloadFormat, out: &mut
     message_as(message, epoch, format.into(), out);
 }
 
-/// Like [`message`], but accepts any [`Encoding`].
+/// Appends a message to `out` as SSE text in the given encoding.
 pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, out: &mut String) {
     let id = Cursor { epoch, position: message.position };
     let value = message.value.as_str();
@@ -235,7 +235,7 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
         // marker.
         if let Some(part) = message.headers.part() {
             if part.is_last() {
-                out.push_str(&format!("{LAST_PART}{}\n", message.position.get()));
+                out.push_str(&format!("{LAST_PART_MARKER}{}\n", message.position.get()));
             } else {
                 out.push_str(COMMENT);
             }
@@ -249,15 +249,15 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
         out.push_str(COMMENT);
     } else {
         if let Some(kind) = &message.kind {
-            line(out, "event", format_args!("{}", kind.as_str()));
+            write_field(out, "event", format_args!("{}", kind.as_str()));
         }
-        line(out, "id", format_args!("{id}"));
+        write_field(out, "id", format_args!("{id}"));
         match encoding {
             Encoding::Full => json_line(out, |out| message.write_json(epoch, out)),
             _ if is_text && value.starts_with('"') => {
                 let text = unquoted(value).replace("\r\n", "\n");
                 for text in text.split(['\r', '\n']) {
-                    line(out, "data", format_args!("{text}"));
+                    write_field(out, "data", format_args!("{text}"));
                 }
             }
             Encoding::Value | Encoding::Text | Encoding::Raw => json_line(out, |out| out.push_str(value)),
@@ -270,13 +270,14 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
     }
 }
 
-/// Finds the first [`LAST_PART`] marker in the events of a raw stream. Returns the position that the marker names, and
+/// Finds the first [`LAST_PART_MARKER`] in the events of a raw stream. Returns the position that the marker names, and
 /// the offset at which its line ends.
 pub(crate) fn last_part_in(events: &[u8]) -> Option<(Position, usize)> {
     let mut end = 0;
     events.split_inclusive(|byte| *byte == b'\n').find_map(|line| {
         end += line.len();
-        let position = std::str::from_utf8(line.strip_prefix(LAST_PART.as_bytes())?).ok()?.trim_end().parse().ok()?;
+        let position =
+            std::str::from_utf8(line.strip_prefix(LAST_PART_MARKER.as_bytes())?).ok()?.trim_end().parse().ok()?;
         Some((Position::new(position), end))
     })
 }
@@ -295,8 +296,8 @@ pub(crate) fn event(name: &str, data: &impl Serialize, id: Cursor, out: &mut Str
 
 /// Encodes the `event:` and `id:` lines of an [`event`]. Unlike the data, the id differs between streams.
 pub(crate) fn event_head(name: &str, id: Cursor, out: &mut String) {
-    line(out, "event", format_args!("{name}"));
-    line(out, "id", format_args!("{id}"));
+    write_field(out, "event", format_args!("{name}"));
+    write_field(out, "id", format_args!("{id}"));
 }
 
 /// Encodes the `data:` line of an [`event`], and the blank line that ends the event.
@@ -308,7 +309,7 @@ pub(crate) fn event_data(data: &impl Serialize, out: &mut String) {
 
 /// Encodes how long a client waits before it reconnects. An event or a comment must follow.
 pub fn retry(wait: Duration, out: &mut String) {
-    line(out, "retry", format_args!("{}", wait.as_millis()));
+    write_field(out, "retry", format_args!("{}", wait.as_millis()));
 }
 
 /// A `data:` line of compact JSON. Some readers also split lines at U+0085, U+2028 and U+2029, so these are escaped.
@@ -329,9 +330,9 @@ pub(super) fn json_line(out: &mut String, write: impl FnOnce(&mut String)) {
 
 /// Decodes a JSON string, and replaces each unpaired surrogate with U+FFFD. Any other JSON value is returned unchanged.
 pub(crate) fn unquoted(json: &str) -> Cow<'_, str> {
-    struct Lossy;
+    struct LossyStringVisitor;
 
-    impl Visitor<'_> for Lossy {
+    impl Visitor<'_> for LossyStringVisitor {
         type Value = String;
 
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -348,10 +349,10 @@ pub(crate) fn unquoted(json: &str) -> Cow<'_, str> {
         }
     }
 
-    serde_json::Deserializer::from_str(json).deserialize_bytes(Lossy).map_or(json.into(), Cow::Owned)
+    serde_json::Deserializer::from_str(json).deserialize_bytes(LossyStringVisitor).map_or(json.into(), Cow::Owned)
 }
 
-fn line(out: &mut String, field: &str, value: std::fmt::Arguments<'_>) {
+fn write_field(out: &mut String, field: &str, value: std::fmt::Arguments<'_>) {
     // Writing to a `String` can't fail.
     let _ = writeln!(out, "{field}: {value}");
 }
@@ -375,8 +376,8 @@ mod tests {
         data: String,
     }
 
-    /// The algorithm of the HTML standard, section 9.2.6, step by step. It also panics on what several clients show as an
-    /// event although the standard doesn't: a blank line after a block without data.
+    /// The algorithm of the HTML standard, section 9.2.6, step by step. It also panics on what several clients show as
+    /// an event although the standard doesn't: a blank line after a block without data.
     fn parse(stream: &str) -> Vec<ParsedEvent> {
         let stream = stream.strip_prefix('\u{feff}').unwrap_or(stream);
         let (mut seen, mut event, mut last_id, mut data) = (Vec::new(), String::new(), String::new(), None::<String>);

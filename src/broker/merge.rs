@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::batch::{BatchSlice, Merged, Serial};
+use super::batch::{BatchSlice, MergedFrames, Serial};
 use super::frame::Encoding;
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::registry::{Registry, StartPoint};
@@ -18,42 +18,42 @@ use super::topic_log::{ParkResult, Polled, Subject};
 /// is lower than for a shared batch. 16 KiB hold about 50 frames, so a write costs only 0.1 µs per frame.
 const MERGED_BYTES_MAX: usize = 16 * 1024;
 
-/// Reads several logs in event order (by serial number). An event that several of them have is read once. The cost of a poll
-/// depends on the number of logs that changed, not on their total.
+/// Reads several logs in event order (by serial number). An event that several of them have is read once. The cost of a
+/// poll depends on the number of logs that changed, not on their total.
 ///
 /// When a flush wakes the merge, it reads up to the last sealed (flushed) frame of any log. Earlier frames that are
 /// still pending in other logs are read too, to keep the order. Later pending frames wait for their flush, since a busy
 /// log would otherwise be read frame by frame.
 #[derive(Debug)]
 pub(super) struct Merge {
-    /// The queue of logs with new frames.
+    /// The queue to which a topic log adds itself when it has new events for this subscription.
     ready_list: Arc<ReadyList>,
-    subscribed: Box<[SubscribedLog]>,
-    /// The logs to poll.
-    ready: Vec<SubscribedLog>,
+    subscribed_logs: Box<[SubscribedLog]>,
+    /// The topic logs that may have unread events, and that the next poll therefore visits.
+    ready_logs: Vec<SubscribedLog>,
 }
 
 impl Merge {
-    /// The capacity of [`Self::ready`] that an idle merge keeps.
-    const IDLE_CAPACITY: usize = 8;
+    /// The capacity to which the vector of logs to poll shrinks while the subscription waits, to save memory.
+    const IDLE_READY_LOGS_CAPACITY: usize = 8;
 
     pub(super) fn new(registry: &Registry, subjects: &[Subject], format: Encoding) -> (StartPoint, Self) {
         let ready_list = Arc::default();
-        let (start, subscribed) = registry.add_multi_topic_reader(subjects, format, &ready_list);
-        (start, Self { ready_list, ready: subscribed.to_vec(), subscribed })
+        let (start, subscribed_logs) = registry.add_multi_topic_reader(subjects, format, &ready_list);
+        (start, Self { ready_list, ready_logs: subscribed_logs.to_vec(), subscribed_logs })
     }
 
     pub(super) fn remove_from(&self, registry: &Registry, wakers: &mut Vec<Waker>) {
-        registry.remove_multi_topic_reader(&self.subscribed, &self.ready_list, wakers);
+        registry.remove_multi_topic_reader(&self.subscribed_logs, &self.ready_list, wakers);
     }
 
     /// Returns the next frames after the serial number `after`. If there are none yet, registers `waker` to be woken by
     /// the next flush.
     pub(super) fn take(&mut self, after: Serial, waker: &Waker, wakers: &mut Vec<Waker>) -> Polled<BatchSlice> {
         loop {
-            self.take_ready();
+            self.collect_ready_logs();
             let mut until = None;
-            for (log, _) in &self.ready {
+            for (log, _) in &self.ready_logs {
                 match log.peek(after) {
                     Polled::Behind => return Polled::Behind,
                     Polled::Ready(sealed) => until = until.max(Some(sealed)),
@@ -64,7 +64,8 @@ impl Merge {
                 return self.read(after, until);
             }
 
-            // The waker is registered before the logs are parked, so that a flush in between is not missed.
+            // There is nothing to read, so wait. The waker is registered before the subscription becomes a waiter on
+            // its logs, so that a wake-up in between is not missed.
             if self.ready_list.register(waker) && self.park(after, wakers) {
                 return Polled::Pending;
             }
@@ -72,27 +73,28 @@ impl Merge {
     }
 
     pub(super) fn log_count(&self) -> usize {
-        self.subscribed.len()
+        self.subscribed_logs.len()
     }
 
     /// Whether any of the logs has had a frame after the serial number `after`.
-    pub(super) fn has_after(&mut self, after: Serial) -> bool {
-        self.take_ready();
-        self.ready.iter().any(|(log, _)| log.has_after(after))
+    pub(super) fn has_frame_after(&mut self, after: Serial) -> bool {
+        self.collect_ready_logs();
+        self.ready_logs.iter().any(|(log, _)| log.has_frame_after(after))
     }
 
-    /// Reads frames after `after`, up to the sealed frame `until`.
+    /// Merges the next frames of all topic logs, with serial numbers greater than `after` and at most `until`.
     fn read(&mut self, after: Serial, until: Serial) -> Polled<BatchSlice> {
-        // Frames are appended in order, so by now every log with a frame up to `until` is on the ready list.
-        self.take_ready();
+        // Frames are appended in order, so by now every log with an unread frame up to `until` is either on the ready
+        // list or already in `self.ready_logs`.
+        self.collect_ready_logs();
 
-        // The min-heap holds the serial number of each log's next frame, with the log's index in `self.ready`.
+        // The min-heap holds the serial number of each log's next frame, with the log's index in `self.ready_logs`.
         let head = |at: usize, serial: Option<Serial>| {
             serial.filter(|serial| *serial <= until).map(|serial| Reverse((serial, at)))
         };
         let mut heads = BinaryHeap::new();
-        for (at, (log, _)) in self.ready.iter().enumerate() {
-            match log.first_after(after) {
+        for (at, (log, _)) in self.ready_logs.iter().enumerate() {
+            match log.first_serial_after(after) {
                 Polled::Behind => return Polled::Behind,
                 Polled::Ready(first) => heads.extend(head(at, Some(first))),
                 Polled::Pending => {}
@@ -101,18 +103,18 @@ impl Merge {
 
         // If only one log has frames to read, its batch can be shared instead of copied.
         if heads.len() == 1
-            && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready.get(*at))
+            && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready_logs.get(*at))
             && let Some(slice) = log.batch_after(after).filter(|slice| slice.serial <= until)
         {
             return Polled::Ready(slice);
         }
 
-        let mut merged = Merged::after(after);
+        let mut merged = MergedFrames::after(after);
         while let Some(Reverse((_, at))) = heads.pop() {
-            // Copy up to and including the next log's first frame. If both logs have that event, the next log then
-            // skips it.
+            // Copy from this topic log until another log has the next event. If both logs have that event, it is copied
+            // here, and the other log skips it.
             let stop = heads.peek().map_or(until, |Reverse((next, _))| *next);
-            let Some((log, _)) = self.ready.get(at) else { break };
+            let Some((log, _)) = self.ready_logs.get(at) else { break };
             // Stopping early is safe, because the frames that were merged so far have no gaps.
             let ControlFlow::Continue(next) = log.copy(stop, MERGED_BYTES_MAX, &mut merged) else { break };
             heads.extend(head(at, next));
@@ -120,10 +122,11 @@ impl Merge {
         merged.finish().map_or(Polled::Behind, Polled::Ready)
     }
 
-    /// Registers as a waiter on every ready log. Returns `false` if one of the logs has to be polled again.
+    /// Registers the subscription as a waiter on each topic log that it has polled. Returns `false` if one of the logs
+    /// has changed in the meantime, and has to be polled again.
     fn park(&mut self, after: Serial, wakers: &mut Vec<Waker>) -> bool {
         let mut is_parked = true;
-        self.ready.retain(|(log, id)| match log.park(*id, after, wakers) {
+        self.ready_logs.retain(|(log, id)| match log.park(*id, after, wakers) {
             ParkResult::Idle => false,
             ParkResult::AwaitingFlush => true,
             ParkResult::HasData => {
@@ -132,13 +135,14 @@ impl Merge {
             }
         });
 
-        // Only the first poll needs room for every log.
-        self.ready.shrink_to(Self::IDLE_CAPACITY);
+        // The first poll visits every subscribed log. Later polls visit only the logs with new events, so the spare
+        // capacity is freed.
+        self.ready_logs.shrink_to(Self::IDLE_READY_LOGS_CAPACITY);
         is_parked
     }
 
-    fn take_ready(&mut self) {
-        self.ready_list.take(&mut self.ready);
+    fn collect_ready_logs(&mut self) {
+        self.ready_list.take(&mut self.ready_logs);
     }
 }
 
@@ -155,10 +159,10 @@ mod tests {
         let (StartPoint { serial, .. }, mut merge) =
             Merge::new(&fixture.broker.inner.registry, &Subject::all_of(select("a x:*")), Encoding::Full);
         // Only `x:*` goes idle.
-        let (pattern, id) = merge.ready.pop().expect("patterns come last");
+        let (pattern, id) = merge.ready_logs.pop().expect("patterns come last");
         assert_eq!(pattern.park(id, serial, &mut Vec::new()), ParkResult::Idle);
         fixture.publish(&["x:1", "a"]);
-        let [(a, _)] = merge.ready.as_slice() else { panic!("only `a` is ready") };
+        let [(a, _)] = merge.ready_logs.as_slice() else { panic!("only `a` is ready") };
         let Polled::Ready(until) = a.peek(serial) else { panic!("`a` has been sealed") };
         let Polled::Ready(slice) = merge.read(serial, until) else { panic!("frames") };
         assert_eq!((slice.frames, slice.serial), (2, until));
@@ -171,7 +175,7 @@ mod tests {
             Merge::new(&fixture.broker.inner.registry, &Subject::all_of(select("a b")), Encoding::Full);
         assert!(matches!(merge.take(serial, Waker::noop(), &mut Vec::new()), Polled::Pending));
         fixture.publish(&["a", "b"]);
-        let [(a, _), (b, _)] = &*merge.subscribed else { panic!("two logs") };
+        let [(a, _), (b, _)] = &*merge.subscribed_logs else { panic!("two logs") };
         let (Polled::Ready(_), Polled::Ready(until)) = (a.peek(serial), b.peek(serial)) else {
             panic!("both have been sealed")
         };

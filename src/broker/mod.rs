@@ -94,17 +94,18 @@ pub struct BrokerOptions {
     /// timeout gives popular topics larger batches, but a connection that stalls delays the other subscribers once by
     /// this time.
     pub round_max: Duration,
-    /// The coalescing delay before a flush, as a multiple of how long the last round took. The delay is skipped if it
-    /// would exceed [`Self::round_max`]. A write costs nearly the same for one frame as for a hundred, so with a
-    /// hundred subscribers and thousands of messages a second it pays to wait for more frames.
+    /// How long the broker waits to collect a larger batch, as a multiple of the time that subscribers took to write
+    /// the last batch. The delay is skipped if it would exceed [`Self::round_max`]. A write costs nearly the same for
+    /// one event as for a hundred, so with a hundred subscribers and thousands of messages a second it pays to wait.
     pub rest_per_round: u32,
-    /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to nothing.
+    /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to
+    /// nothing.
     pub batch_bytes_max: usize,
     /// The bytes that a log keeps for subscribers that are catching up. The same amount of pending bytes forces a
     /// flush. While less than half of the budget is in use, the log of a pattern keeps this much for each of up to 64
     /// topics.
     pub ring_bytes_max: usize,
-    /// The memory budget for all logs together, regardless of how many have a stalled subscriber.
+    /// The memory budget for the buffered events of all topics together, however many subscribers have stalled.
     pub budget_bytes_max: usize,
 }
 
@@ -126,11 +127,11 @@ pub struct Broker {
     inner: Arc<Inner>,
 }
 
-/// Shared by all handles of a broker.
+/// The state that all handles of a broker share.
 struct Inner {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
-    /// The only strong sender: [`FlushTimer::run`] ends when it is dropped.
+    /// Sends work to the background task. All other senders are weak, so the task ends when this one is dropped.
     jobs: mpsc::UnboundedSender<Job>,
 }
 
@@ -142,10 +143,10 @@ struct BrokerShared {
     options: BrokerOptions,
     counters: Counters,
     jobs: mpsc::WeakUnboundedSender<Job>,
-    /// Everything up to this position has been appended to the logs.
+    /// The position up to which all events have been appended to the in-memory topic logs.
     position: AtomicU64,
     /// The position of the newest final message: one that closes its topic.
-    last_final_message: AtomicU64,
+    last_final_message_position: AtomicU64,
 }
 
 impl BrokerShared {
@@ -169,7 +170,7 @@ impl Broker {
             counters: Counters::default(),
             jobs: jobs.downgrade(),
             position: AtomicU64::default(),
-            last_final_message: AtomicU64::default(),
+            last_final_message_position: AtomicU64::default(),
         });
 
         let registry = Arc::new(Registry::new(&shared));
@@ -185,13 +186,13 @@ impl Broker {
         self.subscribe_as(selection, format.into())
     }
 
-    /// Like [`Self::subscribe`], but accepts any [`Encoding`].
+    /// Creates a subscription to the selected topics, whose messages are delivered in the given encoding.
     pub(crate) fn subscribe_as(&self, selection: Selection, encoding: Encoding) -> Subscription {
         Subscription::new(Arc::clone(&self.inner), selection, encoding)
     }
 
-    /// As [`Self::subscribe`], for the Mercure updates that a filter includes. Equal filters share one log and
-    /// the returned `Arc`.
+    /// Creates a subscription to the Mercure updates that match `filter`. Subscriptions with equal filters share one
+    /// buffer of events, and the returned `Arc`.
     pub(crate) fn subscribe_filtered(&self, filter: StreamFilter) -> (Subscription, Arc<StreamFilter>) {
         Subscription::filtered(Arc::clone(&self.inner), filter)
     }
@@ -205,7 +206,7 @@ impl Broker {
     /// Whether a delivery that ends at `position` may include a message that closes its topic.
     #[must_use]
     pub fn may_include_final_message(&self, position: Position) -> bool {
-        position.get() <= self.inner.shared.last_final_message.load(Ordering::Acquire)
+        position.get() <= self.inner.shared.last_final_message_position.load(Ordering::Acquire)
     }
 
     /// The number of subscriptions to a topic, by name or by pattern. Once patterns with 512 different wildcard layouts

@@ -7,11 +7,11 @@ use std::task::Waker;
 
 use tokio::sync::mpsc::error::SendError;
 
-use super::batch::{FrameBytes, FrameInfo, SHARED_BYTES_MIN};
+use super::batch::{FrameBytes, FrameInfo, SHARED_FRAME_BYTES_MIN};
 use super::cut::Cut;
 use super::flush_timer::Job;
 use super::frame::{self, Control, Encoding};
-use super::registry::{Append, Routed, topic_of};
+use super::registry::{PendingAppend, RoutedEvents, topic_of};
 use super::{BrokerShared, Chunk, Inner, wake_all};
 use crate::domain::{Cursor, Epoch, Position};
 use crate::state::Event;
@@ -24,12 +24,12 @@ pub struct Producer {
 }
 
 /// A guard that counts the memory of a shared frame against the budget until the guard is dropped.
-struct BudgetGuard {
+struct MemoryBudgetGuard {
     shared: Arc<BrokerShared>,
     bytes: usize,
 }
 
-impl Drop for BudgetGuard {
+impl Drop for MemoryBudgetGuard {
     fn drop(&mut self) {
         self.shared.counters.update_buffered_bytes(self.bytes, 0);
     }
@@ -63,41 +63,43 @@ impl Producer {
         drop(self.stage(events));
     }
 
-    /// As [`Self::deliver`], but subscribers that wait are woken only when the result is dropped.
+    /// Appends events to the topic logs, but wakes the waiting subscribers only when the result is dropped.
     pub(crate) fn stage(&mut self, events: &[Event]) -> Option<DeferredWakeups<'_>> {
         if events.is_empty() {
             return None;
         }
 
         let budget_bytes = self.inner.shared.options.budget_bytes_max;
-        let Routed { appends, logs_to_reset, position } = self.inner.registry.route(events, budget_bytes);
+        let RoutedEvents { appends, logs_to_reset, position } = self.inner.registry.route(events, budget_bytes);
         let mut wakers = Vec::new();
 
-        // These logs are reset before any append, so that no subscriber gets a later frame without learning that it is
-        // behind.
+        // These topic logs were too costly to match and may miss events, so a reset sends their subscribers to history.
+        // That must happen before any append, or a subscriber could get a later event and skip the missed one.
         for (log, serial) in logs_to_reset {
             log.reset(serial, &mut wakers);
         }
 
-        let is_same_frame =
-            |one: &Append<'_>, other: &Append<'_>| one.serial == other.serial && one.log.format() == other.log.format();
+        let is_same_frame = |one: &PendingAppend<'_>, other: &PendingAppend<'_>| {
+            one.serial == other.serial && one.log.format() == other.log.format()
+        };
         for same_frame in appends.chunk_by(is_same_frame) {
             self.append(same_frame);
         }
-        self.advance(position);
+        self.advance_position(position);
 
-        for Append { log, .. } in appends {
-            // A log appears once for each of its new events, and its first flush covers all of them.
-            if let Some(round) = log.flush(&mut wakers) {
+        for PendingAppend { log, .. } in appends {
+            // Release the new events to the subscribers. A topic log occurs once per event in this loop, but flushing
+            // it again is harmless.
+            if let Some(flush_round) = log.flush(&mut wakers) {
                 // The flush is deferred until the subscribers are ready for another batch. Force it if that takes too
                 // long.
                 let flush_timeout = self.inner.shared.options.round_max;
-                self.send(Job::FlushAfter { log, round, within: flush_timeout });
+                self.send(Job::FlushAfter { log, flush_round, within: flush_timeout });
             }
         }
 
         if self.inner.shared.is_over_budget() {
-            self.send(Job::Trim);
+            self.send(Job::TrimToBudget);
         }
 
         if wakers.is_empty() { None } else { Some(DeferredWakeups { producer: self, wakers }) }
@@ -112,25 +114,25 @@ impl Producer {
             log.reset(evicted, &mut wakers);
         }
 
-        self.advance(position);
+        self.advance_position(position);
         self.wake(wakers);
     }
 
     /// Encodes an event once and appends it to several logs. All `appends` must have the same event and format.
-    fn append(&mut self, appends: &[Append<'_>]) {
-        let Some(Append { log, serial, position, event }) = appends.first() else { return };
+    fn append(&mut self, appends: &[PendingAppend<'_>]) {
+        let Some(PendingAppend { log, serial, position, event }) = appends.first() else { return };
         let shared = &self.inner.shared;
         self.frame.clear();
         encode(event, shared.epoch, log.format(), &mut self.frame);
         let bytes = self.frame.as_bytes();
 
-        // A shared frame can't be batched, and costs a separate socket write. Sharing must therefore save at least a
-        // full batch of memory.
-        let is_shared =
-            bytes.len() >= SHARED_BYTES_MIN && (appends.len() - 1) * bytes.len() >= shared.options.batch_bytes_max;
+        // A large event can share its memory between topic logs, but then can't be batched, and costs a separate socket
+        // write. It is therefore shared only if that saves at least a full batch of memory.
+        let is_shared = bytes.len() >= SHARED_FRAME_BYTES_MIN
+            && (appends.len() - 1) * bytes.len() >= shared.options.batch_bytes_max;
         let chunk = if is_shared {
             shared.counters.update_buffered_bytes(0, bytes.len());
-            Some(Chunk::from(bytes).with_guard(BudgetGuard { shared: Arc::clone(shared), bytes: bytes.len() }))
+            Some(Chunk::from(bytes).with_guard(MemoryBudgetGuard { shared: Arc::clone(shared), bytes: bytes.len() }))
         } else {
             None
         };
@@ -138,10 +140,10 @@ impl Producer {
 
         let message = if let Event::Published(message) = event { Some(message) } else { None };
         let info = FrameInfo { serial: *serial, position: *position, published: message.map(|one| one.created_at) };
-        for Append { log, .. } in appends {
+        for PendingAppend { log, .. } in appends {
             if message.is_some_and(|message| message.end) {
                 log.set_final_message(*position);
-                shared.last_final_message.fetch_max(position.get(), Ordering::Release);
+                shared.last_final_message_position.fetch_max(position.get(), Ordering::Release);
             }
             log.append(info, topic_of(event), frame);
         }
@@ -149,7 +151,7 @@ impl Producer {
 
     /// Publishes the broker's new position. All frames up to `position` must already be appended, because an idle
     /// subscription assumes that it has seen them.
-    fn advance(&self, position: Position) {
+    fn advance_position(&self, position: Position) {
         self.inner.shared.position.store(position.get(), Ordering::Release);
     }
 
@@ -174,7 +176,7 @@ impl Producer {
 /// Encodes an event as an SSE frame. `epoch` becomes part of the frame's id.
 fn encode(event: &Event, epoch: Epoch, format: Encoding, out: &mut String) {
     match event {
-        // The creation of a topic is never routed to a log.
+        // Subscribers are not told about the creation of a topic, so there is nothing to encode.
         Event::TopicCreated { .. } => {}
         Event::Published(message) => frame::message_as(message, epoch, format, out),
         Event::TopicDeleted { .. } if format == Encoding::Raw => Cut::Deleted.encode(out),

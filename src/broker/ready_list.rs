@@ -20,27 +20,27 @@ pub(super) struct ReadyList {
 #[derive(Debug, Default)]
 struct State {
     waker: Option<Waker>,
-    ready: Vec<SubscribedLog>,
+    ready_logs: Vec<SubscribedLog>,
 }
 
 impl ReadyList {
     pub(super) fn push(&self, log: Arc<TopicLog>, id: ReaderId) {
-        self.lock().ready.push((log, id));
+        self.lock().ready_logs.push((log, id));
     }
 
-    /// Moves all logs from this list to the end of `ready`.
-    pub(super) fn take(&self, ready: &mut Vec<SubscribedLog>) {
-        ready.append(&mut self.lock().ready);
+    /// Moves all logs from this list to the end of `ready_logs`.
+    pub(super) fn take(&self, ready_logs: &mut Vec<SubscribedLog>) {
+        ready_logs.append(&mut self.lock().ready_logs);
     }
 
-    /// Registers the task to wake. Returns `false` if a log is already ready.
+    /// Registers the task to wake. Returns `false` if a topic log already has new events, so the task must not wait.
     pub(super) fn register(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
         match &mut state.waker {
             Some(known) => known.clone_from(waker),
             unknown => *unknown = Some(waker.clone()),
         }
-        state.ready.is_empty()
+        state.ready_logs.is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

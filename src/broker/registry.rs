@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use super::BrokerShared;
-use super::batch::{SHARED_BYTES_MIN, Serial};
+use super::batch::{SHARED_FRAME_BYTES_MIN, Serial};
 use super::frame::Encoding;
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::subscriber_set::ReaderId;
@@ -18,10 +18,10 @@ use crate::state::Event;
 
 /// The number of pattern shapes (wildcard layouts) that are always matched against events, regardless of the memory
 /// budget. It exceeds the number of possible shapes with up to five levels.
-const SHAPES_MIN: usize = 128;
+const PATTERN_SHAPES_MIN: usize = 128;
 
-/// The approximate memory that an event takes in a log in addition to its message.
-const ENVELOPE_BYTES: usize = 128;
+/// The approximate memory that a buffered event takes in addition to the size of its message.
+const EVENT_OVERHEAD_BYTES: usize = 128;
 
 /// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
 /// before or after a subscription. Encoded events are appended later, without the lock; a subscription skips those with
@@ -35,7 +35,7 @@ pub(super) struct Registry {
 struct State {
     /// The serial number and position of the last routed event.
     head: StartPoint,
-    /// One index for each encoding, in the order of [`Encoding::ALL`].
+    /// The subscribed names and patterns, with one index for each encoding in the order of [`Encoding::ALL`].
     indexes: [SubscriptionIndex; Encoding::ALL.len()],
     filters: FilterIndex<Arc<TopicLog>>,
 }
@@ -47,20 +47,20 @@ pub(super) struct StartPoint {
     pub(super) position: Position,
 }
 
-/// An event to encode and append to a log.
+/// An event, and the in-memory topic log to which it must be appended.
 #[derive(Debug)]
-pub(super) struct Append<'a> {
+pub(super) struct PendingAppend<'a> {
     pub(super) log: Arc<TopicLog>,
     pub(super) serial: Serial,
     pub(super) position: Position,
     pub(super) event: &'a Event,
 }
 
-/// The result of routing a group of events to the logs.
+/// The in-memory topic logs that a group of events affects.
 #[derive(Debug)]
-pub(super) struct Routed<'a> {
+pub(super) struct RoutedEvents<'a> {
     /// The appends to perform, ordered by serial number.
-    pub(super) appends: Vec<Append<'a>>,
+    pub(super) appends: Vec<PendingAppend<'a>>,
     /// The logs whose filters or patterns were too costly to match, each with the serial number of the event that it
     /// may miss. These logs are reset, so that their subscribers read from history instead.
     pub(super) logs_to_reset: Vec<(Arc<TopicLog>, Serial)>,
@@ -75,7 +75,7 @@ impl Registry {
         Self { state: Mutex::new(State { head, indexes, filters: FilterIndex::default() }) }
     }
 
-    /// The point at which a new subscription would start.
+    /// The serial number and position of the last routed event, after which a new subscription would start.
     pub(super) fn head(&self) -> StartPoint {
         self.lock().head
     }
@@ -88,12 +88,12 @@ impl Registry {
     ) -> (StartPoint, Arc<TopicLog>, ReaderId) {
         let mut state = self.lock();
         let index = state.index(format);
-        let log = index.add(&index.resolve(subject), None);
+        let log = index.add(&index.substitute_if_index_full(subject), None);
         let id = log.add_single_topic_reader();
         (state.head, log, id)
     }
 
-    /// Adds a subscription to the Mercure hub. Streams with equal filters share a log.
+    /// Adds a subscription to the Mercure hub. Streams with equal filters share one in-memory log of events.
     pub(super) fn add_filtered_reader(
         &self,
         filter: StreamFilter,
@@ -118,8 +118,9 @@ impl Registry {
         let mut seen = BTreeSet::new();
         let mut subscribed = Vec::with_capacity(subjects.len());
         for subject in subjects {
-            let subject = index.resolve(subject);
-            // Several patterns may have the same substitute, whose log is read only once.
+            let subject = index.substitute_if_index_full(subject);
+            // A full index replaces patterns with broader ones, so several patterns may resolve to the same topic log.
+            // The subscription must read that log only once.
             if seen.insert(subject.clone()) {
                 let log = index.add(&subject, Some(ready_list));
                 let id = log.add_multi_topic_reader(Arc::clone(ready_list));
@@ -159,8 +160,8 @@ impl Registry {
     }
 
     /// Assigns serial numbers to a group of events, and finds the logs that they go to.
-    pub(super) fn route<'a>(&self, events: &'a [Event], budget_bytes: usize) -> Routed<'a> {
-        let shapes_max = affordable_shapes(events, budget_bytes);
+    pub(super) fn route<'a>(&self, events: &'a [Event], budget_bytes: usize) -> RoutedEvents<'a> {
+        let shapes_max = pattern_shapes_within_budget(events, budget_bytes);
         let mut state = self.lock();
         let State { head, indexes, filters } = &mut *state;
 
@@ -188,7 +189,7 @@ impl Registry {
                 {
                     for (log, is_certain) in filters.matching(&update) {
                         if is_certain {
-                            appends.push(Append { log: Arc::clone(log), serial, position, event });
+                            appends.push(PendingAppend { log: Arc::clone(log), serial, position, event });
                         } else {
                             logs_to_reset.push((Arc::clone(log), serial));
                         }
@@ -199,18 +200,19 @@ impl Registry {
 
             for index in indexes.iter().filter(|index| !index.is_empty()) {
                 let logs = index.find(name, shapes_max);
-                appends.extend(logs.map(|log| Append { log: Arc::clone(log), serial, position, event }));
+                appends.extend(logs.map(|log| PendingAppend { log: Arc::clone(log), serial, position, event }));
                 logs_to_reset.extend(index.substitutes(name).map(|log| (Arc::clone(log), serial)));
             }
         }
 
-        // The patterns beyond `shapes_max` were not tried, so they may have missed any event of this group.
+        // To bound the cost, only `shapes_max` wildcard layouts were matched above. The other patterns may have missed
+        // events, so their logs are reset, which makes their subscribers read from history.
         for index in indexes.iter().filter(|index| !index.is_empty()) {
-            let left_out = index.left_out(events.iter().filter_map(topic_of), shapes_max);
-            logs_to_reset.extend(left_out.map(|log| (Arc::clone(log), head.serial)));
+            let skipped_pattern_logs = index.skipped_pattern_logs(events.iter().filter_map(topic_of), shapes_max);
+            logs_to_reset.extend(skipped_pattern_logs.map(|log| (Arc::clone(log), head.serial)));
         }
 
-        Routed { appends, logs_to_reset, position: head.position }
+        RoutedEvents { appends, logs_to_reset, position: head.position }
     }
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state. Returns the serial number up to
@@ -259,10 +261,11 @@ pub(super) fn topic_of(event: &Event) -> Option<&TopicName> {
 }
 
 /// The number of pattern shapes (wildcard layouts) for which copies of `events` fit into the memory budget, but at
-/// least [`SHAPES_MIN`]. A limit is needed because each shape costs a lookup and perhaps a copy per event, and
+/// least [`PATTERN_SHAPES_MIN`]. A limit is needed because each shape costs a lookup and perhaps a copy per event, and
 /// subscribers control how many shapes there are.
-fn affordable_shapes(events: &[Event], budget_bytes: usize) -> usize {
+fn pattern_shapes_within_budget(events: &[Event], budget_bytes: usize) -> usize {
     let bytes = |event: &Event| if let Event::Published(message) = event { message.size_bytes() } else { 0 };
-    let group_bytes: usize = events.iter().map(|event| ENVELOPE_BYTES + bytes(event).min(SHARED_BYTES_MIN)).sum();
-    (budget_bytes / group_bytes.max(1)).max(SHAPES_MIN)
+    let group_bytes: usize =
+        events.iter().map(|event| EVENT_OVERHEAD_BYTES + bytes(event).min(SHARED_FRAME_BYTES_MIN)).sum();
+    (budget_bytes / group_bytes.max(1)).max(PATTERN_SHAPES_MIN)
 }

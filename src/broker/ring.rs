@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::batch::{Batch, BatchSlice, FrameBytes, FrameInfo, Merged, OpenBatch, Serial};
+use super::batch::{Batch, BatchSlice, FrameBytes, FrameInfo, MergedFrames, OpenBatch, Serial};
 use crate::domain::TopicName;
 
 /// Frames by node-local serial number: sealed batches (immutable, flushed to subscribers), then pending frames.
@@ -10,17 +10,17 @@ use crate::domain::TopicName;
 pub(super) struct Ring {
     sealed: VecDeque<Batch>,
     sealed_bytes: usize,
-    /// The part of `sealed_bytes` that other logs share.
+    /// The part of `sealed_bytes` that belongs to large events whose memory is shared with other topic logs.
     shared_bytes: usize,
     pending: Vec<OpenBatch>,
     pending_bytes: usize,
-    appended: Serial,
-    evicted: Serial,
+    last_appended_serial: Serial,
+    last_evicted_serial: Serial,
 }
 
 /// The number of batches and frames that [`Ring::seal`] has sealed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sealed {
+pub(super) struct SealedCounts {
     pub(super) batches: usize,
     pub(super) frames: usize,
 }
@@ -38,14 +38,15 @@ impl Ring {
             self.pending.push(OpenBatch::new(info, topic, frame));
         }
         self.pending_bytes += frame.len();
-        self.appended = info.serial;
+        self.last_appended_serial = info.serial;
     }
 
-    /// Seals the pending frames, which subscribers are about to take. Drops older batches beyond `keep_bytes_max`.
-    pub(super) fn seal(&mut self, keep_bytes_max: usize) -> Sealed {
+    /// Turns the pending frames into immutable batches for subscribers to read. Older batches are first trimmed to
+    /// `keep_bytes_max`.
+    pub(super) fn seal(&mut self, keep_bytes_max: usize) -> SealedCounts {
         self.evict(keep_bytes_max);
 
-        let sealed = Sealed { batches: self.pending.len(), frames: self.pending_frames() };
+        let sealed = SealedCounts { batches: self.pending.len(), frames: self.pending_frames() };
         for batch in std::mem::take(&mut self.pending) {
             let batch = batch.seal();
             self.sealed_bytes += batch.memory_bytes();
@@ -57,13 +58,14 @@ impl Ring {
         sealed
     }
 
-    /// Drops the oldest batches until at most `keep_bytes_max` are kept. Subscribers that have not taken them are behind.
+    /// Drops the oldest batches until at most `keep_bytes_max` are left. Subscribers that haven't read them must catch
+    /// up from history.
     pub(super) fn evict(&mut self, keep_bytes_max: usize) {
         while self.sealed_bytes > keep_bytes_max {
             let Some(batch) = self.sealed.pop_front() else { break };
             self.sealed_bytes -= batch.memory_bytes();
             self.shared_bytes -= batch.shared_bytes();
-            self.evicted = batch.last();
+            self.last_evicted_serial = batch.last();
         }
     }
 
@@ -74,12 +76,13 @@ impl Ring {
         self.shared_bytes = 0;
     }
 
-    /// Drops all frames. Subscribers that have not taken everything up to `evicted` are behind.
-    pub(super) fn reset(&mut self, evicted: Serial) {
-        *self = Self { appended: evicted, evicted, ..Self::default() };
+    /// Drops all frames. Subscribers that haven't read up to the serial number `last_evicted_serial` must catch up from
+    /// history.
+    pub(super) fn reset(&mut self, last_evicted_serial: Serial) {
+        *self = Self { last_appended_serial: last_evicted_serial, last_evicted_serial, ..Self::default() };
     }
 
-    /// The memory that only this log holds.
+    /// The memory of the flushed batches, excluding frames that are shared with other topic logs.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.sealed_bytes - self.shared_bytes
     }
@@ -97,46 +100,47 @@ impl Ring {
     }
 
     /// The serial number of the last appended frame.
-    pub(super) fn appended(&self) -> Serial {
-        self.appended
+    pub(super) fn last_appended_serial(&self) -> Serial {
+        self.last_appended_serial
     }
 
     /// The serial number of the last frame that was dropped before all subscribers had taken it.
-    pub(super) fn evicted(&self) -> Serial {
-        self.evicted
+    pub(super) fn last_evicted_serial(&self) -> Serial {
+        self.last_evicted_serial
     }
 
     pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
         self.sealed.back().map(Batch::last)
     }
 
-    /// The serial number of the last sealed frame, if it is greater than `after`.
-    pub(super) fn sealed_after(&self, after: Serial) -> Option<Serial> {
+    /// The serial number of the last frame that was released to subscribers, if it is greater than `after`.
+    pub(super) fn last_sealed_serial_after(&self, after: Serial) -> Option<Serial> {
         self.last_flushed_serial().filter(|sealed| *sealed > after)
     }
 
     /// The serial number of the first frame after `after`, whether that frame is sealed or pending.
-    pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
-        match self.sealed.get(self.batches_until(after)) {
-            Some(batch) => batch.first_after(after),
-            None => self.pending.iter().find_map(|batch| batch.first_after(after)),
+    pub(super) fn first_serial_after(&self, after: Serial) -> Option<Serial> {
+        match self.sealed.get(self.count_batches_up_to(after)) {
+            Some(batch) => batch.first_serial_after(after),
+            None => self.pending.iter().find_map(|batch| batch.first_serial_after(after)),
         }
     }
 
     /// The next sealed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
-        self.sealed.get(self.batches_until(after))?.after(after)
+        self.sealed.get(self.count_batches_up_to(after))?.after(after)
     }
 
-    /// Copies frames from one batch, sealed or not; see [`super::batch::Frames::copy`].
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> Option<Serial> {
-        match self.sealed.get(self.batches_until(out.serial())) {
+    /// Appends the next frames of one batch to `out`, up to the serial number `until` and the size `bytes_max`. Returns
+    /// the serial number of that batch's next frame, or `None` if nothing was copied or no frame is left.
+    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
+        match self.sealed.get(self.count_batches_up_to(out.serial())) {
             Some(batch) => batch.copy(until, bytes_max, out),
             None => self.pending.iter().find(|batch| batch.last() > out.serial())?.copy(until, bytes_max, out),
         }
     }
 
-    fn batches_until(&self, serial: Serial) -> usize {
+    fn count_batches_up_to(&self, serial: Serial) -> usize {
         self.sealed.partition_point(|batch| batch.last() <= serial)
     }
 }

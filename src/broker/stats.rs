@@ -17,7 +17,8 @@ pub struct BrokerStats {
     pub kept_bytes: u64,
     /// Batches flushed (released to subscribers).
     pub batches: u64,
-    /// Flushed SSE frames: one for each message and log, however many subscriptions take it.
+    /// The number of SSE events released to subscribers. An event counts once for each name or pattern and payload
+    /// format, however many subscriptions read it.
     pub frames: u64,
     /// Flushes forced by a timeout or the size limit while some subscribers were still writing.
     pub rounds_cut: u64,
@@ -54,24 +55,24 @@ impl Counters {
         self.buffered_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn flushed(&self, batches: usize, frames: usize) {
+    pub(super) fn count_flush(&self, batches: usize, frames: usize) {
         self.batches.fetch_add(batches as u64, Ordering::Relaxed);
         self.frames.fetch_add(frames as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn forced_flush(&self) {
+    pub(super) fn count_forced_flush(&self) {
         self.forced_flushes.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn delivered(&self, batch: &BatchSlice, subscribers: u64) {
-        if let Some(oldest) = batch.oldest {
-            self.delivery_latency.record_many(Timestamp::now().since(oldest), subscribers);
+    pub(super) fn record_delivery(&self, batch: &BatchSlice, subscribers: u64) {
+        if let Some(oldest_published_at) = batch.oldest_published_at {
+            self.delivery_latency.record_many(Timestamp::now().since(oldest_published_at), subscribers);
         }
         self.delivered_frames.fetch_add(batch.frames as u64 * subscribers, Ordering::Relaxed);
         self.delivered_bytes.fetch_add(batch.chunk.as_ref().len() as u64 * subscribers, Ordering::Relaxed);
     }
 
-    pub(super) fn fell_behind(&self) {
+    pub(super) fn count_fell_behind(&self) {
         self.behind.fetch_add(1, Ordering::Relaxed);
     }
 

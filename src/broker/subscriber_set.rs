@@ -8,23 +8,24 @@ use slab::Slab;
 
 use super::ready_list::ReadyList;
 
-/// What a subscription is doing, as one of its logs sees it.
+/// The progress of a subscription in one topic log. It determines whether the log wakes the subscription, and whether
+/// the next batch waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderState {
-    /// The reader has caught up, and the next event puts the log on its ready list. Only subscriptions to several logs
-    /// use this state.
+    /// The reader has caught up. At the next event, the topic log adds itself to the reader's queue of logs to poll.
+    /// Only subscriptions to several logs use this state.
     Idle,
     /// The reader has read all flushed events, and the next flush wakes it.
     Waiting,
-    /// The last flush woke the reader, which is not ready for more yet. The next flush waits for it.
+    /// The reader was woken for the last batch, and is still writing it to its client. The next batch waits for it.
     Writing,
-    /// The reader proceeds at its own pace, and no flush waits for it.
+    /// The reader is new or slow, so new batches are released without waiting for it.
     CatchingUp,
     /// A [write group](super::write_group) reads the log on the subscription's behalf, and writes to its socket.
     Suspended,
 }
 
-/// A subscription's key in the set of one log.
+/// Identifies a subscription among the readers of one topic log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderId {
     SingleTopic(u32),
@@ -127,7 +128,8 @@ impl SubscriberSet {
         }
     }
 
-    /// Moves all idle readers to `Waiting`, and calls `notify` with the ready list of each.
+    /// Announces a new event to the readers that had caught up: moves each from `Idle` to `Waiting`, and calls `notify`
+    /// with its queue of logs to poll.
     pub(super) fn notify_idle(&mut self, mut notify: impl FnMut(&ReadyList, ReaderId)) {
         if self.counts.idle == 0 {
             return;
@@ -163,7 +165,8 @@ impl SubscriberSet {
         }
     }
 
-    /// Lets readers that are still writing catch up at their own pace.
+    /// Marks the readers that are still writing the last batch as `CatchingUp`, so that they no longer delay the next
+    /// batch.
     pub(super) fn stop_waiting_for_writers(&mut self) {
         let single_topic = self.single_topic.iter_mut().map(|(_, reader)| &mut reader.state);
         for state in single_topic.chain(self.multi_topic.iter_mut().map(|(_, reader)| &mut reader.state)) {
@@ -190,7 +193,7 @@ impl SubscriberSet {
     }
 
     /// Whether every reader has taken all flushed events.
-    pub(super) fn has_taken_all(&self) -> bool {
+    pub(super) fn have_all_caught_up(&self) -> bool {
         self.counts.writing == 0 && self.counts.catching_up == 0
     }
 }

@@ -17,7 +17,7 @@ use super::merge::Merge;
 use super::registry::StartPoint;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, Subject, TopicLog};
-use super::write_group::{GroupMember, GroupMembership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
+use super::write_group::{GroupMember, GroupMembership, SUBSCRIBERS_MIN, SentBatch, Sink, is_single_small_frame};
 use super::{Inner, wake_all};
 use crate::domain::{Position, Selection};
 use crate::mercure::StreamFilter;
@@ -44,18 +44,18 @@ pub enum Delivery {
 pub struct Subscription {
     inner: Arc<Inner>,
     source: Source,
-    /// Everything up to this node-local event number has been delivered, or was history.
+    /// The node-local number of the event after which the next delivery begins.
     serial: Serial,
     position: Position,
     start_position: Position,
-    behind: bool,
-    /// Whether the subscription may join a write group. That requires `serial` to be at the end of a small batch,
-    /// whereas a new subscription may start in the middle of a batch.
-    may_join_group: bool,
+    is_behind: bool,
+    /// Whether the subscription may join a write group (one task that writes for several subscribers). A group sends
+    /// only small, whole batches, so the last delivery must have been a small batch.
+    may_join_write_group: bool,
 }
 
 enum Source {
-    /// Delivers the batches of one log as they are.
+    /// A subscription to a single topic log, whose batches need no merging.
     Topic {
         log: Arc<TopicLog>,
         id: ReaderId,
@@ -77,17 +77,25 @@ impl Subscription {
                 (start, Source::Merge(Box::new(merge)))
             }
         };
-        Self::starting(inner, start, source)
+        Self::starting_at(inner, start, source)
     }
 
     pub(super) fn filtered(inner: Arc<Inner>, filter: StreamFilter) -> (Self, Arc<StreamFilter>) {
         let (start, filter, log, id) = inner.registry.add_filtered_reader(filter, &inner.shared);
-        (Self::starting(inner, start, Source::Topic { log, id, filter: Some(Arc::clone(&filter)) }), filter)
+        (Self::starting_at(inner, start, Source::Topic { log, id, filter: Some(Arc::clone(&filter)) }), filter)
     }
 
-    fn starting(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: Source) -> Self {
+    fn starting_at(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: Source) -> Self {
         inner.shared.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Self { inner, source, serial, position, start_position: position, behind: false, may_join_group: false }
+        Self {
+            inner,
+            source,
+            serial,
+            position,
+            start_position: position,
+            is_behind: false,
+            may_join_write_group: false,
+        }
     }
 
     /// The subscription delivers the events after this position. Earlier events must be read from history.
@@ -101,21 +109,22 @@ impl Subscription {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    /// As [`Self::next`], but in the meantime a [write group](super::write_group) may send batches to the sink. That stops
-    /// when the future is dropped; `position` and `sent_at` are then those of the last batch sent, if there was one.
+    /// Waits for the next frames. Meanwhile, a [task that writes for several subscribers](super::write_group) may send
+    /// batches directly to the connection that `sink` returns. That stops when the future is dropped. `position` and
+    /// `sent_at` then describe the last batch that was sent this way, if any.
     pub(crate) fn next_or_send<'a>(
         &'a mut self,
         sink: impl Fn() -> Option<Box<dyn Sink>>,
         position: &'a mut Position,
         sent_at: &'a mut Instant,
     ) -> impl Future<Output = Delivery> {
-        let mut call = NextOrSend { subscription: self, membership: None, position, sent_at };
+        let mut call = PendingDelivery { subscription: self, membership: None, position, sent_at };
         poll_fn(move |context| call.poll(context, &sink))
     }
 
     /// Polls for the next frames. This is the poll-based form of [`Self::next`].
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Delivery> {
-        if self.behind {
+        if self.is_behind {
             return Poll::Ready(Delivery::Behind);
         }
 
@@ -129,15 +138,15 @@ impl Subscription {
         match polled {
             Polled::Pending => Poll::Pending,
             Polled::Behind => {
-                self.behind = true;
-                self.inner.shared.counters.fell_behind();
+                self.is_behind = true;
+                self.inner.shared.counters.count_fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
             Polled::Ready(batch) => {
                 self.serial = batch.serial;
                 self.position = batch.position;
-                self.may_join_group = is_small(&batch);
-                self.inner.shared.counters.delivered(&batch, 1);
+                self.may_join_write_group = is_single_small_frame(&batch);
+                self.inner.shared.counters.record_delivery(&batch, 1);
                 Poll::Ready(Delivery::Frames { chunk: batch.chunk, position: batch.position })
             }
         }
@@ -149,11 +158,11 @@ impl Subscription {
         // The position is read before the logs are checked. A frame that arrives in between can then never be skipped.
         let arrived = self.inner.shared.position();
         let has_more = match &mut self.source {
-            Source::Topic { log, .. } => log.has_after(self.serial),
-            Source::Merge(merge) => merge.has_after(self.serial),
+            Source::Topic { log, .. } => log.has_frame_after(self.serial),
+            Source::Merge(merge) => merge.has_frame_after(self.serial),
         };
 
-        if self.behind || has_more { None } else { Some(arrived.max(self.position)) }
+        if self.is_behind || has_more { None } else { Some(arrived.max(self.position)) }
     }
 
     /// Restarts the subscription after [`Delivery::Behind`]. Deliveries continue after the returned position, and the
@@ -163,21 +172,21 @@ impl Subscription {
         self.serial = serial;
         self.position = position;
         self.start_position = position;
-        self.behind = false;
-        self.may_join_group = false;
+        self.is_behind = false;
+        self.may_join_write_group = false;
         position
     }
 }
 
 /// The state of a pending call of [`Subscription::next_or_send`]. Dropping it leaves the write group.
-struct NextOrSend<'a> {
+struct PendingDelivery<'a> {
     subscription: &'a mut Subscription,
     membership: Option<GroupMembership>,
     position: &'a mut Position,
     sent_at: &'a mut Instant,
 }
 
-impl NextOrSend<'_> {
+impl PendingDelivery<'_> {
     fn poll(&mut self, context: &mut Context<'_>, sink: impl Fn() -> Option<Box<dyn Sink>>) -> Poll<Delivery> {
         if let Some(membership) = &self.membership {
             ready!(membership.poll_resumed(context));
@@ -186,16 +195,22 @@ impl NextOrSend<'_> {
 
         let polled = self.subscription.poll_next(context);
 
-        // A subscription that has caught up with a popular log lets a write group send the next batches.
-        let Subscription { inner, source, serial, may_join_group, .. } = &*self.subscription;
+        // A subscription that has caught up with a popular topic joins a write group. One task then writes the next
+        // batches for all members, which is cheaper than waking each member's task.
+        let Subscription { inner, source, serial, may_join_write_group, .. } = &*self.subscription;
         if polled.is_pending()
-            && *may_join_group
+            && *may_join_write_group
             && let Source::Topic { log, id, .. } = source
             && log.single_topic_reader_count() >= SUBSCRIBERS_MIN
             && let sink @ Some(_) = sink()
         {
-            let member =
-                GroupMember { reader: *id, joined_after: *serial, sent: None, sink, task: context.waker().clone() };
+            let member = GroupMember {
+                reader: *id,
+                joined_after_serial: *serial,
+                sent: None,
+                sink,
+                task: context.waker().clone(),
+            };
             self.membership = GroupMembership::join(log, &inner.shared, member);
         }
         polled
@@ -203,7 +218,7 @@ impl NextOrSend<'_> {
 
     /// Leaves the write group, if any, and advances the subscription past the batches that the group has sent.
     fn leave_group(&mut self) {
-        if let Some(Sent { serial, position, at }) = self.membership.take().and_then(GroupMembership::leave) {
+        if let Some(SentBatch { serial, position, at }) = self.membership.take().and_then(GroupMembership::leave) {
             self.subscription.serial = serial;
             self.subscription.position = position;
             *self.position = position.max(*self.position);
@@ -212,7 +227,7 @@ impl NextOrSend<'_> {
     }
 }
 
-impl Drop for NextOrSend<'_> {
+impl Drop for PendingDelivery<'_> {
     fn drop(&mut self) {
         self.leave_group();
     }

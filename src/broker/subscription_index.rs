@@ -26,7 +26,8 @@ struct Entry {
     log: Arc<TopicLog>,
     /// The number of subscriptions that read only this log.
     single_log_readers: usize,
-    /// The subscriptions that also read other logs, identified by the addresses of their ready lists.
+    /// The subscriptions that also read other topic logs. Each is identified by the address of its [`ReadyList`], so
+    /// that it counts as one subscriber even if several of its patterns match a topic.
     multi_log_readers: BTreeSet<usize>,
 }
 
@@ -41,9 +42,9 @@ impl SubscriptionIndex {
         }
     }
 
-    /// Returns `subject` itself, or a [substitute](Subject::Substitute) if it is a pattern for which the index has no
-    /// room.
-    pub(super) fn resolve(&self, subject: &Subject) -> Subject {
+    /// Returns the topic or pattern under which to register `subject`: `subject` itself, or a [broader
+    /// pattern](Subject::Substitute) if the index has no room for it.
+    pub(super) fn substitute_if_index_full(&self, subject: &Subject) -> Subject {
         let substitute = if let Subject::Pattern(pattern) = subject { self.patterns.substitute(pattern) } else { None };
         substitute.map_or_else(|| subject.clone(), Subject::Substitute)
     }
@@ -96,13 +97,15 @@ impl SubscriptionIndex {
         self.entries(name, shapes_max).map(|entry| &entry.log)
     }
 
-    /// The logs of the [substitutes](Subject::Substitute) that match.
+    /// Finds the logs of the substitutes that match the topic `name`. A substitute is a broader pattern that stands in
+    /// for patterns for which the index has no room.
     pub(super) fn substitutes(&self, name: &TopicName) -> impl Iterator<Item = &Arc<TopicLog>> {
         self.substitutes.matching(name, usize::MAX).map(|entry| &entry.log)
     }
 
-    /// The logs whose patterns [`Self::find`] doesn't try, although they may match one of the names.
-    pub(super) fn left_out<'a>(
+    /// Finds the logs of the patterns that may match one of `names`, but that [`Self::find`] skips because it tries
+    /// only `shapes_max` wildcard layouts.
+    pub(super) fn skipped_pattern_logs<'a>(
         &self,
         names: impl Iterator<Item = &'a TopicName>,
         shapes_max: usize,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::batch::{BatchSlice, FrameBytes, FrameInfo, Merged, Serial};
+use super::batch::{BatchSlice, FrameBytes, FrameInfo, MergedFrames, Serial};
 use super::flush_timer::Job;
 use super::frame::Encoding;
 use super::ready_list::ReadyList;
@@ -18,11 +18,13 @@ use super::write_group::JoinableGroup;
 use super::{BrokerOptions, BrokerShared};
 use crate::domain::{Pattern, Position, Selection, TopicName, lookup_hash};
 
-/// The shortest coalescing delay. Timers have a resolution of one millisecond.
-const DELAY_MIN: Duration = Duration::from_millis(1);
+/// The shortest time for which a flush is delayed to collect a larger batch. Timers have a resolution of one
+/// millisecond.
+const COALESCING_DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// The minimum number of frames that must arrive during a round for a coalescing delay to be worthwhile.
-const DELAY_FRAMES_MIN: usize = 8;
+/// The number of events that must have arrived since the last flush for the next flush to be delayed. With fewer,
+/// waiting for a larger batch isn't worthwhile.
+const COALESCING_FRAMES_MIN: usize = 8;
 
 /// The topic or pattern whose events a log holds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,9 +57,9 @@ impl Subject {
 /// round. So a round in which much was published is followed by a coalescing delay, unless it took so long that
 /// batches are large anyway.
 ///
-/// Two things that look harmless would undo this. If a subscriber could seal the pending frames while others are writing,
-/// it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would wait for one
-/// stalled connection; so [`super::FlushTimer`] forces a flush after a timeout.
+/// Two things that look harmless would undo this. If a subscriber could seal the pending frames while others are
+/// writing, it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would
+/// wait for one stalled connection; so [`super::FlushTimer`] forces a flush after a timeout.
 ///
 /// Lock order: the broker's map of topic logs, this log, then a subscription's ready list (its queue of logs with new
 /// frames). Methods return wakers instead of waking.
@@ -75,24 +77,25 @@ struct State {
     ring: Ring,
     /// Estimates how many topics a pattern's log holds. Each topic that has had a frame since the ring was last empty
     /// sets one bit, chosen by its hash.
-    topic_bits: u64,
+    topic_hash_bitmap: u64,
     readers: SubscriberSet,
-    /// The number of the current round.
-    round: u64,
-    /// Whether a flush timeout is scheduled for this round.
-    has_timer: bool,
-    round_began: Option<Instant>,
-    /// The coalescing delay, which is set while the round has ended and the next flush is waiting for more frames.
-    delay: Option<Duration>,
+    /// The number of the current round (the interval between two flushes). Timers carry it, so that a stale timer can
+    /// be ignored.
+    flush_round: u64,
+    /// Whether a timer is scheduled that flushes the pending events if the subscribers take too long.
+    has_flush_timer: bool,
+    last_flush_at: Option<Instant>,
+    /// How long the next flush is being delayed to collect a larger batch, or `None` if it isn't being delayed.
+    coalescing_delay: Option<Duration>,
     /// The position of the last message that closed a topic, if any.
-    final_message: Option<Position>,
+    final_message_position: Option<Position>,
 }
 
 /// The result of polling a log.
 #[derive(Debug)]
 pub(super) enum Polled<T> {
     Ready(T),
-    /// No new sealed frames.
+    /// No new events are available to the subscriber yet.
     Pending,
     /// Unread frames have been evicted.
     Behind,
@@ -101,9 +104,10 @@ pub(super) enum Polled<T> {
 /// The result of registering a multi-topic subscription as a waiter on one of its logs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ParkResult {
-    /// The subscription has caught up. The next frame puts the log on its ready list.
+    /// The subscription has caught up. At the next event, the log adds itself to the subscription's queue of logs to
+    /// poll.
     Idle,
-    /// Frames are pending. The next flush wakes the subscription.
+    /// The log has new events that it hasn't released yet. It wakes the subscription when it releases them.
     AwaitingFlush,
     /// The subscription was not parked, and must poll the log again.
     HasData,
@@ -122,11 +126,11 @@ impl TopicLog {
         self.format
     }
 
-    /// Adds a frame to the pending ones. Serial numbers must rise over all logs, in the order of the calls: a
-    /// subscription that sees a frame of one log relies on all logs with earlier frames being on its ready list.
+    /// Buffers an encoded event until the next flush. Calls must come in the order of the serial numbers, across all
+    /// topic logs: a subscription that merges several logs assumes that it was notified of all earlier events.
     pub(super) fn append(self: &Arc<Self>, info: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) {
         let mut state = self.lock();
-        if state.readers.is_empty() || info.serial <= state.ring.evicted() {
+        if state.readers.is_empty() || info.serial <= state.ring.last_evicted_serial() {
             return;
         }
 
@@ -134,7 +138,7 @@ impl TopicLog {
             Subject::Topic(name) => Some(name),
             Subject::Pattern(_) | Subject::Substitute(_) => {
                 if let Some(name) = topic {
-                    state.topic_bits |= 1 << (lookup_hash(name) % 64);
+                    state.topic_hash_bitmap |= 1 << (lookup_hash(name) % 64);
                 }
                 topic
             }
@@ -144,11 +148,11 @@ impl TopicLog {
         state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
     }
 
-    /// Flushes the pending frames, unless they have to wait for the current round to end. The first time that a round
-    /// defers a flush, this returns the round's number, and the caller must schedule [`Self::force_flush`] after
-    /// [`BrokerOptions::round_max`].
+    /// Releases the pending events to the subscribers, or defers that until they are ready for more. The first deferral
+    /// since the last flush returns the current round's number. The caller must then schedule [`Self::force_flush`]
+    /// with it after [`BrokerOptions::round_max`].
     pub(super) fn flush(self: &Arc<Self>, wakers: &mut Vec<Waker>) -> Option<u64> {
-        self.change(|state, shared| {
+        self.update_state(|state, shared| {
             if !state.ring.has_pending() {
                 return None;
             }
@@ -156,24 +160,26 @@ impl TopicLog {
                 state.force_flush(shared, wakers);
                 return None;
             }
-            if state.readers.has_waiting() && !state.readers.has_writing() && state.delay.is_none() {
-                state.start_round(shared, wakers);
+            if state.readers.has_waiting() && !state.readers.has_writing() && state.coalescing_delay.is_none() {
+                state.seal_and_wake_readers(shared, wakers);
                 return None;
             }
 
-            // The flush is deferred even if no subscriber is waiting, since the next frames may as well join the batch.
-            if state.has_timer {
+            // The subscribers are still busy, or the log is collecting a larger batch, so the events stay pending. One
+            // timer is enough to bound their wait.
+            if state.has_flush_timer {
                 return None;
             }
-            state.has_timer = true;
-            Some(state.round)
+            state.has_flush_timer = true;
+            Some(state.flush_round)
         })
     }
 
-    /// Ends a round, if it is still the current one.
-    pub(super) fn force_flush(self: &Arc<Self>, round: u64, wakers: &mut Vec<Waker>) {
-        self.change(|state, shared| {
-            if state.round == round && state.ring.has_pending() {
+    /// Releases the pending events without waiting for slow subscribers. It does nothing if `flush_round` is stale,
+    /// which means that the log was flushed or reset after the timer was set.
+    pub(super) fn force_flush(self: &Arc<Self>, flush_round: u64, wakers: &mut Vec<Waker>) {
+        self.update_state(|state, shared| {
+            if state.flush_round == flush_round && state.ring.has_pending() {
                 state.force_flush(shared, wakers);
             }
         });
@@ -190,12 +196,12 @@ impl TopicLog {
 
     /// Records the position of a message that closes its topic. It must be called before that message is appended.
     pub(super) fn set_final_message(&self, position: Position) {
-        self.lock().final_message = Some(position);
+        self.lock().final_message_position = Some(position);
     }
 
     /// Whether a batch whose last frame is at `position` may include a message that closes its topic.
     pub(super) fn may_include_final_message(&self, position: Position) -> bool {
-        self.lock().final_message >= Some(position)
+        self.lock().final_message_position >= Some(position)
     }
 
     pub(super) fn single_topic_reader_count(&self) -> usize {
@@ -222,7 +228,7 @@ impl TopicLog {
     }
 
     pub(super) fn remove(self: &Arc<Self>, id: ReaderId, wakers: &mut Vec<Waker>) {
-        self.change(|state, shared| state.remove(id, shared, wakers));
+        self.update_state(|state, shared| state.remove(id, shared, wakers));
     }
 
     /// The next batch after `after`, for a single-log subscription. If there is none, registers `waker`.
@@ -233,89 +239,96 @@ impl TopicLog {
         waker: &Waker,
         wakers: &mut Vec<Waker>,
     ) -> Polled<BatchSlice> {
-        self.change(|state, shared| {
+        self.update_state(|state, shared| {
             let polled = state.poll(id, after, shared, wakers, |ring| ring.batch_after(after));
             if let Polled::Pending = polled {
                 state.readers.set_state(id, ReaderState::Waiting);
                 state.readers.set_waker(id, waker);
-                state.clear_if_taken();
+                state.free_batches_if_all_read();
             }
             polled
         })
     }
 
-    /// The serial number of the last sealed frame, if it is greater than `after`.
+    /// The serial number of the last frame that was released to subscribers, if it is greater than `after`.
     pub(super) fn peek(&self, after: Serial) -> Polled<Serial> {
         let state = self.lock();
-        if state.ring.evicted() > after {
+        if state.ring.last_evicted_serial() > after {
             return Polled::Behind;
         }
-        state.ring.sealed_after(after).map_or(Polled::Pending, Polled::Ready)
+        state.ring.last_sealed_serial_after(after).map_or(Polled::Pending, Polled::Ready)
     }
 
     /// The serial number of the first frame after `after`, whether that frame is sealed or pending.
-    pub(super) fn first_after(&self, after: Serial) -> Polled<Serial> {
+    pub(super) fn first_serial_after(&self, after: Serial) -> Polled<Serial> {
         let state = self.lock();
-        if state.ring.evicted() > after {
+        if state.ring.last_evicted_serial() > after {
             return Polled::Behind;
         }
-        state.ring.first_after(after).map_or(Polled::Pending, Polled::Ready)
+        state.ring.first_serial_after(after).map_or(Polled::Pending, Polled::Ready)
     }
 
     /// The next sealed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         let state = self.lock();
-        if state.ring.evicted() > after { None } else { state.ring.batch_after(after) }
+        if state.ring.last_evicted_serial() > after { None } else { state.ring.batch_after(after) }
     }
 
     /// Appends to `out` the sealed or pending frames after its last frame, up to and including `until`. Returns
     /// `Continue` with the serial number of this log's next frame. Returns `Break` if `out` is full, or if the log has
     /// evicted frames that `out` still needs.
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut Merged) -> ControlFlow<(), Option<Serial>> {
+    pub(super) fn copy(
+        &self,
+        until: Serial,
+        bytes_max: usize,
+        out: &mut MergedFrames,
+    ) -> ControlFlow<(), Option<Serial>> {
         let ring = &self.lock().ring;
         let after = out.serial();
-        if ring.evicted() > after {
+        if ring.last_evicted_serial() > after {
             return ControlFlow::Break(());
         }
 
-        match ring.copy(until, bytes_max, out).or_else(|| ring.first_after(out.serial())) {
+        match ring.copy(until, bytes_max, out).or_else(|| ring.first_serial_after(out.serial())) {
             Some(next) if next <= until && out.serial() == after => ControlFlow::Break(()),
             next => ControlFlow::Continue(next),
         }
     }
 
     /// Whether a frame was appended after `after`, even if it has been dropped.
-    pub(super) fn has_after(&self, after: Serial) -> bool {
-        self.lock().ring.appended() > after
+    pub(super) fn has_frame_after(&self, after: Serial) -> bool {
+        self.lock().ring.last_appended_serial() > after
     }
 
     /// Registers a subscription to several logs as a waiter on this log, unless there is something to read after the
     /// serial number `after`.
     pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wakers: &mut Vec<Waker>) -> ParkResult {
-        self.change(|state, shared| {
-            let Polled::Pending = state.poll(id, after, shared, wakers, |ring| ring.sealed_after(after)) else {
+        self.update_state(|state, shared| {
+            let Polled::Pending = state.poll(id, after, shared, wakers, |ring| ring.last_sealed_serial_after(after))
+            else {
                 return ParkResult::HasData;
             };
 
-            let parked = if state.ring.appended() > after {
+            let parked = if state.ring.last_appended_serial() > after {
                 state.readers.set_state(id, ReaderState::Waiting);
                 ParkResult::AwaitingFlush
             } else {
                 state.readers.set_state(id, ReaderState::Idle);
                 ParkResult::Idle
             };
-            state.clear_if_taken();
+            state.free_batches_if_all_read();
             parked
         })
     }
 
-    /// Drops all frames. Subscriptions that have not taken everything up to `evicted` are behind.
-    pub(super) fn reset(self: &Arc<Self>, evicted: Serial, wakers: &mut Vec<Waker>) {
-        self.change(|state, _| {
-            state.ring.reset(evicted);
-            state.round += 1;
-            state.has_timer = false;
-            state.delay = None;
+    /// Drops all frames. Subscriptions that haven't read up to the serial number `last_evicted_serial` must catch up
+    /// from history.
+    pub(super) fn reset(self: &Arc<Self>, last_evicted_serial: Serial, wakers: &mut Vec<Waker>) {
+        self.update_state(|state, _| {
+            state.ring.reset(last_evicted_serial);
+            state.flush_round += 1;
+            state.has_flush_timer = false;
+            state.coalescing_delay = None;
 
             state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
             state.readers.wake_waiting(wakers);
@@ -327,27 +340,27 @@ impl TopicLog {
         self.lock().ring.last_flushed_serial()
     }
 
-    /// Drops all batches, whether they have been taken or not.
+    /// Frees memory by dropping all flushed batches. Subscribers that haven't read them must catch up from history.
     pub(super) fn drop_batches(self: &Arc<Self>) {
-        self.change(|state, _| state.ring.evict(0));
+        self.update_state(|state, _| state.ring.evict(0));
     }
 
-    /// Runs `change` under the lock, and updates the broker's memory counter. Schedules a flush if `change` has started
+    /// Runs `update` under the lock, and updates the broker's memory counter. Schedules a flush if `update` has started
     /// a coalescing delay.
-    fn change<R>(self: &Arc<Self>, change: impl FnOnce(&mut State, &BrokerShared) -> R) -> R {
+    fn update_state<R>(self: &Arc<Self>, update: impl FnOnce(&mut State, &BrokerShared) -> R) -> R {
         let mut state = self.lock();
         let buffered_bytes = state.ring.buffered_bytes();
-        let was_delayed = state.delay.is_some();
+        let was_delayed = state.coalescing_delay.is_some();
 
-        let result = change(&mut state, &self.shared);
+        let result = update(&mut state, &self.shared);
         self.shared.counters.update_buffered_bytes(buffered_bytes, state.ring.buffered_bytes());
 
         if !was_delayed
-            && let Some(within) = state.delay
+            && let Some(within) = state.coalescing_delay
             && let Some(jobs) = self.shared.jobs.upgrade()
         {
             // Sending fails only if the `FlushTimer` was dropped.
-            let _ = jobs.send(Job::FlushAfter { log: Arc::clone(self), round: state.round, within });
+            let _ = jobs.send(Job::FlushAfter { log: Arc::clone(self), flush_round: state.flush_round, within });
         }
         result
     }
@@ -364,8 +377,8 @@ impl fmt::Debug for TopicLog {
 }
 
 impl State {
-    /// Calls `read` for a subscription that has read up to `after`. If this subscription was the last one that was
-    /// still writing, the round may end.
+    /// Calls `read` for a subscription that has read up to the serial number `after`. If the next flush was waiting
+    /// only for this subscription, the call may trigger that flush.
     fn poll<T>(
         &mut self,
         id: ReaderId,
@@ -374,9 +387,9 @@ impl State {
         wakers: &mut Vec<Waker>,
         read: impl Fn(&Ring) -> Option<T>,
     ) -> Polled<T> {
-        if self.ring.evicted() > after {
+        if self.ring.last_evicted_serial() > after {
             self.readers.set_state(id, ReaderState::CatchingUp);
-            self.end_round_if_over(shared, wakers);
+            self.flush_if_readers_ready(shared, wakers);
             return Polled::Behind;
         }
         if let Some(found) = read(&self.ring) {
@@ -385,9 +398,9 @@ impl State {
 
         if !self.readers.is_waiting(id) {
             self.readers.set_state(id, ReaderState::CatchingUp);
-            if self.end_round_if_over(shared, wakers) {
-                // The other readers have been woken for the new round. This reader is already running, and joins the
-                // round directly.
+            if self.flush_if_readers_ready(shared, wakers) {
+                // This poll has triggered a flush, which woke the waiting readers. This reader is already running, so
+                // it takes the new batch directly.
                 self.readers.set_state(id, ReaderState::Writing);
                 return read(&self.ring).map_or(Polled::Pending, Polled::Ready);
             }
@@ -395,87 +408,87 @@ impl State {
         Polled::Pending
     }
 
-    /// Seals the pending frames and wakes all waiting subscribers.
-    fn start_round(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
+    /// Turns the pending events into immutable batches, and wakes all waiting subscribers to write them.
+    fn seal_and_wake_readers(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
         let sealed = self.ring.seal(self.keep_bytes_max(shared));
-        shared.counters.flushed(sealed.batches, sealed.frames);
+        shared.counters.count_flush(sealed.batches, sealed.frames);
 
-        self.round += 1;
-        self.has_timer = false;
-        self.round_began = Some(Instant::now());
-        self.delay = None;
+        self.flush_round += 1;
+        self.has_flush_timer = false;
+        self.last_flush_at = Some(Instant::now());
+        self.coalescing_delay = None;
 
         self.readers.wake_waiting(wakers);
-        self.clear_if_taken();
+        self.free_batches_if_all_read();
     }
 
-    /// The number of bytes that the ring keeps for subscribers that are catching up.
+    /// The number of bytes that the log keeps for subscribers that are catching up.
     ///
-    /// The log of a pattern keeps about as much as separate logs for its topics would, but beyond one log's share, no
-    /// more than is free in the first half of the budget. The logs of stalled subscribers therefore converge to similar
-    /// sizes, and leave room for other logs.
+    /// A pattern's log may keep `ring_bytes_max` for each of its topics. Beyond a single topic's allowance, it is
+    /// limited to what is free in the first half of the broker's memory budget, so that stalled subscribers leave room
+    /// for other logs.
     fn keep_bytes_max(&self, shared: &BrokerShared) -> usize {
         let BrokerOptions { ring_bytes_max, budget_bytes_max, .. } = shared.options;
         if shared.is_over_budget() {
             return 0;
         }
 
-        let for_topics = ring_bytes_max.saturating_mul(self.topic_bits.count_ones() as usize);
+        let for_topics = ring_bytes_max.saturating_mul(self.topic_hash_bitmap.count_ones() as usize);
         let free = (budget_bytes_max / 2).saturating_sub(shared.counters.buffered_bytes());
         for_topics.min(free).max(ring_bytes_max)
     }
 
-    /// How long to wait for more frames after the round that just ended, if that is worthwhile.
-    fn delay_after_round(&self, options: &BrokerOptions) -> Option<Duration> {
+    /// How long to delay the next flush to collect a larger batch, or `None` if a delay isn't worthwhile.
+    fn next_coalescing_delay(&self, options: &BrokerOptions) -> Option<Duration> {
         let BrokerOptions { rest_per_round: delay_factor, round_max: flush_timeout, .. } = *options;
-        let delay = self.round_began?.elapsed() * delay_factor;
-        let is_worthwhile =
-            self.ring.pending_frames() >= DELAY_FRAMES_MIN && (DELAY_MIN..=flush_timeout).contains(&delay);
-        is_worthwhile.then_some(delay)
+        let coalescing_delay = self.last_flush_at?.elapsed() * delay_factor;
+        let is_worthwhile = self.ring.pending_frames() >= COALESCING_FRAMES_MIN
+            && (COALESCING_DELAY_MIN..=flush_timeout).contains(&coalescing_delay);
+        is_worthwhile.then_some(coalescing_delay)
     }
 
-    /// Starts the next round although some subscribers are still writing.
+    /// Releases the pending events without waiting for the subscribers that are still writing the last batch.
     fn force_flush(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
         if self.readers.has_writing() {
-            shared.counters.forced_flush();
+            shared.counters.count_forced_flush();
         }
         self.readers.stop_waiting_for_writers();
-        self.start_round(shared, wakers);
+        self.seal_and_wake_readers(shared, wakers);
     }
 
-    /// Starts the next round, or the delay before it, if no subscriber is writing and frames are pending. Returns whether a
-    /// round has started.
-    fn end_round_if_over(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) -> bool {
-        if !self.ring.has_pending() || self.readers.has_writing() || self.delay.is_some() {
+    /// Flushes the pending events if no subscriber is still writing the last batch, or starts a delay to collect more
+    /// events. Returns whether it has flushed.
+    fn flush_if_readers_ready(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) -> bool {
+        if !self.ring.has_pending() || self.readers.has_writing() || self.coalescing_delay.is_some() {
             return false;
         }
 
-        self.delay = self.delay_after_round(&shared.options);
-        if self.delay.is_none() {
-            self.start_round(shared, wakers);
+        self.coalescing_delay = self.next_coalescing_delay(&shared.options);
+        if self.coalescing_delay.is_none() {
+            self.seal_and_wake_readers(shared, wakers);
         }
-        self.delay.is_none()
+        self.coalescing_delay.is_none()
     }
 
     fn remove(&mut self, id: ReaderId, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
         self.readers.remove(id);
         if self.readers.is_empty() {
-            self.ring.reset(self.ring.appended());
+            self.ring.reset(self.ring.last_appended_serial());
             return;
         }
 
         if self.readers.has_waiting() {
-            self.end_round_if_over(shared, wakers);
+            self.flush_if_readers_ready(shared, wakers);
         }
-        self.clear_if_taken();
+        self.free_batches_if_all_read();
     }
 
     /// Frees the sealed batches if every reader has taken them.
-    fn clear_if_taken(&mut self) {
-        if self.readers.has_taken_all() {
+    fn free_batches_if_all_read(&mut self) {
+        if self.readers.have_all_caught_up() {
             self.ring.clear();
             if !self.ring.has_pending() {
-                self.topic_bits = 0;
+                self.topic_hash_bitmap = 0;
             }
         }
     }

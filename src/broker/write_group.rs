@@ -39,9 +39,9 @@ const BATCH_BYTES_MAX: usize = 4 * 1024;
 
 const NOT_POISONED: &str = "nothing panics under these locks";
 
-/// Whether a batch is small enough for a write group. A batch with several messages never is, because it is a sign of
-/// load.
-pub(super) fn is_small(batch: &BatchSlice) -> bool {
+/// Whether a batch is a single small event, which is all that a write group sends. Larger batches are a sign of load,
+/// under which each subscriber writes for itself.
+pub(super) fn is_single_small_frame(batch: &BatchSlice) -> bool {
     batch.frames == 1 && batch.chunk.as_ref().len() <= BATCH_BYTES_MAX
 }
 
@@ -51,22 +51,22 @@ pub(crate) trait Sink: Send + Sync {
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool;
 }
 
-/// The last batch that a sink has accepted.
+/// The last batch that the group has written to a subscriber's connection. The subscriber continues after it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sent {
+pub(super) struct SentBatch {
     /// The serial number of the batch's last event.
     pub(super) serial: Serial,
     pub(super) position: Position,
     pub(super) at: Instant,
 }
 
-/// A subscription in a group.
+/// A subscription to whose connection the group's task writes.
 pub(super) struct GroupMember {
     pub(super) reader: ReaderId,
     /// The serial number of the last frame that the member took before it joined. The group may not have reached that
     /// frame yet.
-    pub(super) joined_after: Serial,
-    pub(super) sent: Option<Sent>,
+    pub(super) joined_after_serial: Serial,
+    pub(super) sent: Option<SentBatch>,
     /// The member's connection, or `None` once the member reads the log for itself again.
     pub(super) sink: Option<Box<dyn Sink>>,
     pub(super) task: Waker,
@@ -99,8 +99,8 @@ pub(super) struct GroupMembership {
 }
 
 impl GroupMembership {
-    /// Joins the newest group of a log, or starts one. Returns `None` if a new batch has woken the member in the
-    /// meantime.
+    /// Adds a subscriber to the newest write group of a topic log, or starts a group. Returns `None` if a batch has
+    /// arrived in the meantime, which the subscriber must then read itself.
     pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupMember) -> Option<Self> {
         let mut joinable = log.joinable_group().0.lock().expect(NOT_POISONED);
         if let Some(group) = joinable.upgrade() {
@@ -110,7 +110,7 @@ impl GroupMembership {
             }
         }
 
-        let state = Mutex::new(State { serial: member.joined_after, members: Slab::new(), task: None });
+        let state = Mutex::new(State { serial: member.joined_after_serial, members: Slab::new(), task: None });
         let group = Arc::new(WriteGroup {
             log: Arc::clone(log),
             shared: Arc::clone(shared),
@@ -136,8 +136,9 @@ impl GroupMembership {
         }
     }
 
-    /// Stops sending to the sink. Returns the last batch sent; the member's reader resumes after it.
-    pub(super) fn leave(self) -> Option<Sent> {
+    /// Removes the subscriber from the group. Returns the last batch that the group has sent for it, after which the
+    /// subscriber continues on its own.
+    pub(super) fn leave(self) -> Option<SentBatch> {
         let mut state = self.group.lock();
         let mut member = state.members.remove(self.key);
         member.resume(&self.group.log);
@@ -159,7 +160,7 @@ impl WriteGroup {
         None
     }
 
-    /// Runs until the group is closed.
+    /// Writes each new batch to the members' connections, until the group is closed.
     async fn run(self: Arc<Self>) {
         loop {
             poll_fn(|cx| self.poll_batch(cx)).await;
@@ -192,18 +193,18 @@ impl WriteGroup {
     /// Whether the group may write this batch. It may not under load, or if the batch may hold the topic's final
     /// message, since each subscriber has to end its own stream.
     fn may_write(&self, batch: &BatchSlice) -> bool {
-        is_small(batch)
+        is_single_small_frame(batch)
             && matches!(self.log.peek(batch.serial), Polled::Pending)
             && !self.log.may_include_final_message(batch.position)
     }
 
     fn write(&self, state: &mut State, batch: &BatchSlice, wakers: &mut Vec<Waker>) {
-        let sent = Sent { serial: batch.serial, position: batch.position, at: Instant::now() };
+        let sent = SentBatch { serial: batch.serial, position: batch.position, at: Instant::now() };
         let mut accepted = 0;
 
         for (_, member) in &mut state.members {
             let Some(sink) = &member.sink else { continue };
-            if member.joined_after >= sent.serial {
+            if member.joined_after_serial >= sent.serial {
                 continue;
             }
 
@@ -217,10 +218,11 @@ impl WriteGroup {
         }
 
         state.serial = sent.serial;
-        self.shared.counters.delivered(batch, accepted);
+        self.shared.counters.record_delivery(batch, accepted);
     }
 
-    /// Resumes all members, and then removes the group's reader.
+    /// Dissolves the group, so that its members read the topic log themselves again. The group's own reader is removed
+    /// last, so that the log drops no batch in between.
     fn close(&self, state: &mut State) {
         let Some(task) = state.task.take() else { return };
         task.abort();
