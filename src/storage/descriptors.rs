@@ -32,7 +32,7 @@ pub(super) fn retry_while_exhausted<T>(mut open: impl FnMut() -> io::Result<T>) 
     opened
 }
 
-/// Whether the log or the store waits for a descriptor.
+/// Whether a storage operation is blocked because the process has run out of file descriptors.
 pub(crate) fn lacks_descriptors() -> bool {
     WAITING_THREADS.load(Ordering::Relaxed) > 0
 }

@@ -95,7 +95,7 @@ pub(crate) fn move_into(path: &Path, dir: &Path) -> io::Result<()> {
     sync_directory(dir).and_then(|()| sync_directory(parent(path)))
 }
 
-/// Like [`move_into`], but keeps the original. Files are hard-linked, or copied if linking fails.
+/// Durably duplicates a file or a directory into `dir`. Files are hard-linked, or copied if linking fails.
 pub(crate) fn link_into(path: &Path, dir: &Path) -> io::Result<()> {
     create_directory(dir)?;
 

@@ -17,14 +17,14 @@ use tracing::{info, warn};
 
 use super::durable::{parent, sync_directory};
 
-const DAMAGED_LOG: &str = "log-damaged-";
-const UNRECOVERED: &str = "set-aside-";
+const DAMAGED_LOG_PREFIX: &str = "log-damaged-";
+const UNRECOVERED_PREFIX: &str = "set-aside-";
 
 /// The directories in `dir` whose names consist of one of the `prefixes` and a number. All methods do blocking I/O.
 #[derive(Clone, Debug)]
 pub(crate) struct SetAside {
     dir: PathBuf,
-    /// New directories are named with the first prefix.
+    /// The name prefixes of the set-aside directories. New directories get the first prefix.
     prefixes: Vec<String>,
 }
 
@@ -32,22 +32,25 @@ impl SetAside {
     /// The damaged stores and logs that were replaced at startup. `store` is the directory of the current store.
     pub(crate) fn of(store: &Path) -> Self {
         let name = store.file_name().unwrap_or(OsStr::new("state")).display();
-        Self { dir: parent(store).to_owned(), prefixes: vec![format!("{name}-damaged-"), DAMAGED_LOG.to_owned()] }
+        Self {
+            dir: parent(store).to_owned(),
+            prefixes: vec![format!("{name}-damaged-"), DAMAGED_LOG_PREFIX.to_owned()],
+        }
     }
 
     /// The damaged logs that were replaced at startup.
     pub(crate) fn logs(data_dir: &Path) -> Self {
-        Self { dir: data_dir.to_owned(), prefixes: vec![DAMAGED_LOG.to_owned()] }
+        Self { dir: data_dir.to_owned(), prefixes: vec![DAMAGED_LOG_PREFIX.to_owned()] }
     }
 
     /// The files that `repl recover` couldn't use.
     pub(crate) fn unrecovered(data_dir: &Path) -> Self {
-        Self { dir: data_dir.to_owned(), prefixes: vec![UNRECOVERED.to_owned()] }
+        Self { dir: data_dir.to_owned(), prefixes: vec![UNRECOVERED_PREFIX.to_owned()] }
     }
 
     /// Whether `name` is the name of a directory with a replaced log, or with files that `repl recover` couldn't use.
     pub(super) fn is_known_name(name: &str) -> bool {
-        name.starts_with(DAMAGED_LOG) || name.starts_with(UNRECOVERED)
+        name.starts_with(DAMAGED_LOG_PREFIX) || name.starts_with(UNRECOVERED_PREFIX)
     }
 
     /// The path for the next directory, which doesn't exist yet.

@@ -50,7 +50,7 @@ impl Consensus {
 
         Some(match store.damage() {
             Some(_) => ErasureObstacle::Damage,
-            None if store.is_exported() => ErasureObstacle::Export,
+            None if store.is_pinned_by_export() => ErasureObstacle::Export,
             None => ErasureObstacle::Disk,
         })
     }

@@ -94,7 +94,7 @@ impl Consensus {
         }
 
         let store = replica.store();
-        let bytes = store.segments_bytes().saturating_sub(store.dead_bytes().mixed) + self.checkpoint_bytes();
+        let bytes = store.segments_bytes().saturating_sub(store.dead_bytes().reclaimable) + self.checkpoint_bytes();
         replica.read_state(|state| {
             let voters = state.membership.membership().get_joint_config().clone();
             Some(StoreDescription { node: self.inner.node, applied: state.applied?, voters, bytes })

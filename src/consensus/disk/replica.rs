@@ -148,7 +148,7 @@ impl Replica {
             return Some(damage);
         }
         if self.read(Machine::has_placeholders) {
-            return Some(store.lacks("what was damaged at the start"));
+            return Some(store.missing_data_error("what was damaged at the start"));
         }
         None
     }

@@ -178,7 +178,7 @@ async fn make_room(
 
     let room = measure()?;
     if room < needed_bytes {
-        let set_aside = store()?.predecessors();
+        let set_aside = store()?.set_aside_dirs();
         let delete_set_aside = move || {
             if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed_bytes) {
                 set_aside.remove(Duration::ZERO, REASON_SNAPSHOT_NEEDS_SPACE);

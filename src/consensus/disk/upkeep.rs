@@ -192,7 +192,7 @@ impl MaintenanceLoop {
                 exports.remove_older_than(age_max);
             }
             MaintenanceStep::RemoveDamagedStores { age, why } => {
-                let set_aside = replica.store().predecessors();
+                let set_aside = replica.store().set_aside_dirs();
                 task::spawn_blocking(move || set_aside.remove(age, why)).await.expect("removing never panics");
             }
             MaintenanceStep::ReclaimSpace { spare_bytes, is_urgent } => {

@@ -249,7 +249,7 @@ impl Connection {
     /// The approximate size of the store's live rows.
     fn live_store_bytes(&self) -> u64 {
         let store = self.network.replica.store();
-        store.segments_bytes().saturating_sub(store.dead_bytes().mixed)
+        store.segments_bytes().saturating_sub(store.dead_bytes().reclaimable)
     }
 }
 

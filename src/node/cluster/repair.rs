@@ -79,7 +79,7 @@ impl Node {
     pub(in crate::node) async fn repair(self) {
         let Inner { consensus, upkeep, .. } = &*self.inner;
         loop {
-            let set_aside = consensus.replica().store().predecessors();
+            let set_aside = consensus.replica().store().set_aside_dirs();
             let unrecovered = SetAside::unrecovered(self.inner.dir.path());
             for (files, bytes) in [(set_aside, &upkeep.set_aside_bytes), (unrecovered, &upkeep.unrecovered_bytes)] {
                 bytes.send_replace(task::spawn_blocking(move || files.bytes()).await.expect("measuring never panics"));

@@ -43,26 +43,26 @@ use crate::state::FormatVersion;
 /// version is rejected.
 const FORMAT_VERSION: u32 = 2;
 
-const NODE: &str = "node.json";
-const REMOVED: &str = "removed";
-const DIVERGED: &str = "diverged";
-const FOUNDING: &str = "founding";
-const LOG: &str = "log";
-const STATE: &str = "state";
+const NODE_FILE: &str = "node.json";
+const REMOVED_MARKER_FILE: &str = "removed";
+const DIVERGED_MARKER_FILE: &str = "diverged";
+const FOUNDING_MARKER_FILE: &str = "founding";
+const LOG_DIR: &str = "log";
+const STATE_DIR: &str = "state";
 const DAMAGED_STATE_PREFIX: &str = "state-damaged-";
-const INCOMING: &str = "incoming";
-const EXPORT: &str = "export";
-const PEERS: &str = "peers";
-const FORMATS: &str = "formats";
-const UPGRADED: &str = "upgraded";
-const PLAN: &str = "plan.json";
-const BALLAST: &str = "ballast";
-const ADMIN: &str = "admin.sock";
+const INCOMING_DIR: &str = "incoming";
+const EXPORT_DIR: &str = "export";
+const PEERS_FILE: &str = "peers";
+const PEER_FORMATS_FILE: &str = "formats";
+const UPGRADE_TIMES_FILE: &str = "upgraded";
+const BOOTSTRAP_PLAN_FILE: &str = "plan.json";
+const BALLAST_FILE: &str = "ballast";
+const ADMIN_SOCKET_FILE: &str = "admin.sock";
 
 /// The disk space that a starting node needs for a few directories and small files.
 const STARTUP_WRITE_BYTES: usize = 64 * 1024;
 
-/// A directory that exists on newly formatted volumes, and therefore doesn't count as a foreign file.
+/// A directory that exists on newly formatted volumes, and is therefore allowed in an otherwise empty data directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// A data directory, locked by this process until it is dropped.
@@ -129,23 +129,23 @@ impl DataDir {
     /// Whether a directory has no identity, no store, and no foreign files. A new node can use such a directory if the
     /// log in it is blank too.
     pub(crate) fn is_vacant(path: &Path) -> bool {
-        !path.join(NODE).exists()
-            && !path.join(STATE).exists()
+        !path.join(NODE_FILE).exists()
+            && !path.join(STATE_DIR).exists()
             && !matches!(reject_foreign_files(path), Err(DataDirError::NotOurs { .. }))
     }
 
     /// Whether nodes create a file or a directory of this name in their data directories.
     pub(crate) fn is_node_file(name: &OsStr) -> bool {
-        name == NODE || is_known_file(name) && name != LOST_AND_FOUND
+        name == NODE_FILE || is_known_file(name) && name != LOST_AND_FOUND
     }
 
     /// The disk space that the log and the store take.
     pub(crate) fn data_bytes(path: &Path) -> u64 {
-        disk_bytes(&path.join(LOG)) + disk_bytes(&path.join(STATE))
+        disk_bytes(&path.join(LOG_DIR)) + disk_bytes(&path.join(STATE_DIR))
     }
 
     pub(crate) fn has_log(path: &Path) -> bool {
-        super::Log::exists(&path.join(LOG))
+        super::Log::exists(&path.join(LOG_DIR))
     }
 
     /// Reads the node's identity. Returns `None` until the node belongs to a cluster.
@@ -153,7 +153,7 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::Version`], [`DataDirError::Damaged`], [`DataDirError::Io`].
     pub fn identity(&self) -> Result<Option<Identity>, DataDirError> {
-        let file = self.path.join(NODE);
+        let file = self.path.join(NODE_FILE);
         match fs::read_to_string(&file) {
             Ok(text) => node_file::decode(&file, &text).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -167,7 +167,7 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::Io`].
     pub fn write_identity(&self, identity: &Identity) -> Result<(), DataDirError> {
-        let file = self.path.join(NODE);
+        let file = self.path.join(NODE_FILE);
         write_atomically(&file, |out| out.write_all(node_file::encode(identity).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
@@ -175,7 +175,7 @@ impl DataDir {
     /// Records that the cluster has removed this node. The marker applies only to the directory's current identity.
     pub(crate) fn mark_removed(&self) -> Result<(), DataDirError> {
         let Some(identity) = self.identity()? else { return Ok(()) };
-        let file = self.path.join(REMOVED);
+        let file = self.path.join(REMOVED_MARKER_FILE);
         write_atomically(&file, |out| out.write_all(node_file::encode(&identity).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
@@ -184,7 +184,7 @@ impl DataDir {
     /// marked. The identity stays until a new one replaces it, so the next call finishes a deletion that a crash
     /// interrupted.
     pub(crate) fn discard_if_removed(&self) -> Result<bool, DataDirError> {
-        let marked = fs::read_to_string(self.path.join(REMOVED)).ok();
+        let marked = fs::read_to_string(self.path.join(REMOVED_MARKER_FILE)).ok();
         if marked.is_none() || marked != self.identity()?.as_ref().map(node_file::encode) {
             return Ok(false);
         }
@@ -193,9 +193,9 @@ impl DataDir {
             let entry = entry.map_err(io_error("cannot read", &self.path))?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let path = entry.path();
-            if [LOG, STATE].contains(&&*name) || name.starts_with(DAMAGED_STATE_PREFIX) {
+            if [LOG_DIR, STATE_DIR].contains(&&*name) || name.starts_with(DAMAGED_STATE_PREFIX) {
                 fs::remove_dir_all(&path).map_err(io_error("cannot remove", &path))?;
-            } else if [PEERS, FORMATS].contains(&&*name) {
+            } else if [PEERS_FILE, PEER_FORMATS_FILE].contains(&&*name) {
                 fs::remove_file(&path).map_err(io_error("cannot remove", &path))?;
             }
         }
@@ -206,33 +206,33 @@ impl DataDir {
 
     /// Records that a leader has contradicted the node's history. The marker applies only to the current identity.
     pub(crate) fn mark_diverged(&self) -> Result<(), DataDirError> {
-        let file = self.path.join(DIVERGED);
-        write_atomically(&file, |out| out.write_all(&fs::read(self.path.join(NODE))?))
+        let file = self.path.join(DIVERGED_MARKER_FILE);
+        write_atomically(&file, |out| out.write_all(&fs::read(self.path.join(NODE_FILE))?))
             .map_err(io_error("cannot write", &file))
     }
 
     pub(crate) fn has_diverged(path: &Path) -> bool {
         let read = |name| fs::read(path.join(name)).ok();
-        read(DIVERGED).is_some_and(|marked| Some(marked) == read(NODE))
+        read(DIVERGED_MARKER_FILE).is_some_and(|marked| Some(marked) == read(NODE_FILE))
     }
 
     /// Durably records that this node is creating a cluster.
     pub(crate) fn mark_founding(&self) -> Result<(), DataDirError> {
-        let file = self.path.join(FOUNDING);
+        let file = self.path.join(FOUNDING_MARKER_FILE);
         fs::write(&file, "").and_then(|()| sync_directory(&self.path)).map_err(io_error("cannot write", &file))
     }
 
     pub(crate) fn is_founding(&self) -> bool {
-        self.path.join(FOUNDING).exists()
+        self.path.join(FOUNDING_MARKER_FILE).exists()
     }
 
     pub(crate) fn unmark_founding(&self) -> Result<(), DataDirError> {
-        remove_durably(&self.path.join(FOUNDING))
+        remove_durably(&self.path.join(FOUNDING_MARKER_FILE))
     }
 
     /// Whether a data directory or its store is still open, in any process.
     pub(crate) fn is_in_use(path: &Path) -> bool {
-        [path, &path.join(STATE)].into_iter().any(|dir| matches!(DirectoryLock::acquire(dir), Ok(None)))
+        [path, &path.join(STATE_DIR)].into_iter().any(|dir| matches!(DirectoryLock::acquire(dir), Ok(None)))
     }
 
     #[must_use]
@@ -249,37 +249,37 @@ impl DataDir {
     }
 
     pub(crate) fn ballast(&self) -> Ballast {
-        Ballast(self.path.join(BALLAST))
+        Ballast(self.path.join(BALLAST_FILE))
     }
 
     /// The directory of the Raft log.
     #[must_use]
     pub fn log_dir(&self) -> PathBuf {
-        self.path.join(LOG)
+        self.path.join(LOG_DIR)
     }
 
     /// The directory of the checkpoint store.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
-        self.path.join(STATE)
+        self.path.join(STATE_DIR)
     }
 
     /// The directory for files that are being received from other nodes. [`Self::open`] has created it.
     #[must_use]
     pub fn incoming_dir(&self) -> PathBuf {
-        self.path.join(INCOMING)
+        self.path.join(INCOMING_DIR)
     }
 
     /// The directory for exported backups. It may not exist.
     #[must_use]
     pub fn export_dir(&self) -> PathBuf {
-        self.path.join(EXPORT)
+        self.path.join(EXPORT_DIR)
     }
 
     /// The file that stores the bootstrap plan: the list of initial members on which a new cluster's nodes agree.
     #[must_use]
     pub fn plan_file(&self) -> BootstrapPlanFile {
-        BootstrapPlanFile(self.path.join(PLAN))
+        BootstrapPlanFile(self.path.join(BOOTSTRAP_PLAN_FILE))
     }
 
     /// The last known addresses of the other nodes, for use before consensus runs. The addresses are only an
@@ -289,9 +289,9 @@ impl DataDir {
         Self::peers_at(&self.path)
     }
 
-    /// Like [`Self::peers`], but doesn't open or lock the data directory.
+    /// Reads the last known addresses of the other nodes, without locking the data directory at `path`.
     pub(crate) fn peers_at(path: &Path) -> Vec<String> {
-        let text = fs::read_to_string(path.join(PEERS)).unwrap_or_default();
+        let text = fs::read_to_string(path.join(PEERS_FILE)).unwrap_or_default();
         text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect()
     }
 
@@ -300,7 +300,7 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::Io`].
     pub fn save_peers(&self, addresses: &[String]) -> Result<(), DataDirError> {
-        let file = self.path.join(PEERS);
+        let file = self.path.join(PEERS_FILE);
         let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
         write_atomically(&file, |out| out.write_all(text.as_bytes())).map_err(io_error("cannot write", &file))
     }
@@ -308,7 +308,7 @@ impl DataDir {
     /// The newest format version that each other node can read, as last known. The map is empty if the file is
     /// unreadable or damaged, and the nodes then have to be asked again.
     pub(crate) fn formats(&self) -> BTreeMap<NodeId, u8> {
-        let text = fs::read_to_string(self.path.join(FORMATS)).unwrap_or_default();
+        let text = fs::read_to_string(self.path.join(PEER_FORMATS_FILE)).unwrap_or_default();
         let entry = |line: &str| {
             let (node, format) = line.strip_prefix("node ")?.split_once(' ')?;
             Some((NodeId::new(node.parse().ok()?), format.parse().ok()?))
@@ -319,30 +319,30 @@ impl DataDir {
         if encode_formats(&formats) == text { formats } else { BTreeMap::new() }
     }
 
-    /// Durably saves the map that [`Self::formats`] returns.
+    /// Durably saves the newest format version that each other node can read.
     pub(crate) fn save_formats(&self, formats: &BTreeMap<NodeId, u8>) -> Result<(), DataDirError> {
-        let file = self.path.join(FORMATS);
+        let file = self.path.join(PEER_FORMATS_FILE);
         write_atomically(&file, |out| out.write_all(encode_formats(formats).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
 
-    /// For each data format, the last time at which the cluster ran a release that can't read that format. Each release
-    /// rewrites the file with the formats that it knows. The map is empty if the file is missing or damaged.
+    /// The last time at which the cluster ran a release that can't read a data format, by format. Only the times for
+    /// format 10 and for the newest format are saved. The map is empty if the file is missing or damaged.
     pub(crate) fn upgraded_at(&self) -> BTreeMap<FormatVersion, Timestamp> {
-        let text = fs::read_to_string(self.path.join(UPGRADED)).unwrap_or_default();
+        let text = fs::read_to_string(self.path.join(UPGRADE_TIMES_FILE)).unwrap_or_default();
         let entry = |line: &str| {
             let (format, at) = line.strip_prefix("format ")?.split_once(" since ")?;
             Some((FormatVersion::new(format.parse().ok()?)?, Timestamp::from_millis(at.parse().ok()?)))
         };
 
         let times = text.lines().filter_map(entry).collect();
-        if encode_upgraded(&times) == text { times } else { BTreeMap::new() }
+        if encode_upgrade_times(&times) == text { times } else { BTreeMap::new() }
     }
 
-    /// Durably saves the map that [`Self::upgraded_at`] returns.
+    /// Durably saves, for each given data format, when the cluster last ran a release that can't read it.
     pub(crate) fn save_upgraded_at(&self, times: &BTreeMap<FormatVersion, Timestamp>) -> Result<(), DataDirError> {
-        let file = self.path.join(UPGRADED);
-        write_atomically(&file, |out| out.write_all(encode_upgraded(times).as_bytes()))
+        let file = self.path.join(UPGRADE_TIMES_FILE);
+        write_atomically(&file, |out| out.write_all(encode_upgrade_times(times).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
 }
@@ -352,7 +352,7 @@ fn encode_formats(formats: &BTreeMap<NodeId, u8>) -> String {
     with_checksum(&lines)
 }
 
-fn encode_upgraded(times: &BTreeMap<FormatVersion, Timestamp>) -> String {
+fn encode_upgrade_times(times: &BTreeMap<FormatVersion, Timestamp>) -> String {
     let line =
         |(format, at): (&FormatVersion, &Timestamp)| format!("format {} since {}\n", format.get(), at.as_millis());
     with_checksum(&times.iter().map(line).collect::<String>())
@@ -415,7 +415,7 @@ fn remove_durably(file: &Path) -> Result<(), DataDirError> {
 /// files in it.
 fn reject_foreign_files(path: &Path) -> Result<(), DataDirError> {
     let cannot_read = || io_error("cannot read", path);
-    if path.join(NODE).exists() {
+    if path.join(NODE_FILE).exists() {
         return Ok(());
     }
 
@@ -429,13 +429,28 @@ fn reject_foreign_files(path: &Path) -> Result<(), DataDirError> {
 }
 
 fn is_known_file(name: &OsStr) -> bool {
-    [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, FORMATS, UPGRADED, PLAN, ADMIN, BALLAST, LOST_AND_FOUND]
-        .iter()
-        .any(|ours| name == *ours)
-        || name == REMOVED
-        || name == DIVERGED
-        || name == FOUNDING
-        || [NODE, PLAN, PEERS, FORMATS, UPGRADED].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())
+    [
+        DirectoryLock::FILE,
+        LOG_DIR,
+        STATE_DIR,
+        INCOMING_DIR,
+        EXPORT_DIR,
+        PEERS_FILE,
+        PEER_FORMATS_FILE,
+        UPGRADE_TIMES_FILE,
+        BOOTSTRAP_PLAN_FILE,
+        ADMIN_SOCKET_FILE,
+        BALLAST_FILE,
+        LOST_AND_FOUND,
+    ]
+    .iter()
+    .any(|ours| name == *ours)
+        || name == REMOVED_MARKER_FILE
+        || name == DIVERGED_MARKER_FILE
+        || name == FOUNDING_MARKER_FILE
+        || [NODE_FILE, BOOTSTRAP_PLAN_FILE, PEERS_FILE, PEER_FORMATS_FILE, UPGRADE_TIMES_FILE]
+            .iter()
+            .any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX) || SetAside::is_known_name(name))
 }
 
@@ -469,7 +484,7 @@ mod tests {
 
         let data = DataDir::open(&path).expect("opens again");
         assert_eq!(data.identity().expect("reads"), Some(IDENTITY));
-        let text = fs::read_to_string(path.join(NODE)).expect("text");
+        let text = fs::read_to_string(path.join(NODE_FILE)).expect("text");
         assert_eq!(
             text,
             "{\n  \"format\": 2,\n  \"cluster\": \"6f1c9d0e-43ab-4c77-9e57-2b1d0c55a9f3\",\n  \"node\": 3,\n  \"crc32c\": \"5f0d11d7\"\n}\n"
@@ -532,7 +547,7 @@ mod tests {
     #[test]
     fn a_new_volume_or_an_incomplete_data_directory_is_accepted() {
         let dir = temporary();
-        for name in [LOG, STATE, INCOMING, LOST_AND_FOUND, "state-damaged-1"] {
+        for name in [LOG_DIR, STATE_DIR, INCOMING_DIR, LOST_AND_FOUND, "state-damaged-1"] {
             fs::create_dir(dir.path().join(name)).expect("creates");
         }
         fs::write(dir.path().join("node.json.unfinished"), "{").expect("writes");
@@ -543,7 +558,7 @@ mod tests {
     fn an_identity_with_a_changed_or_missing_byte_is_refused() {
         let dir = temporary();
         let data = DataDir::open(dir.path()).expect("opens");
-        let file = dir.path().join(NODE);
+        let file = dir.path().join(NODE_FILE);
         let whole = node_file::encode(&IDENTITY).into_bytes();
         let check = |bytes: &[u8], what: &str| {
             fs::write(&file, bytes).expect("writes");
@@ -551,7 +566,7 @@ mod tests {
                 // A change of whitespace, or of a digit to upper case, doesn't change the meaning.
                 Ok(Some(identity)) => assert_eq!(identity, IDENTITY, "{what}"),
                 Ok(None) => panic!("{what}: read as no identity"),
-                Err(error) => assert!(error.to_string().contains(NODE), "{what}: {error}"),
+                Err(error) => assert!(error.to_string().contains(NODE_FILE), "{what}: {error}"),
             }
         };
         for at in 0..whole.len() {
@@ -568,7 +583,7 @@ mod tests {
     fn an_unknown_version_and_an_unknown_field_are_refused() {
         let dir = temporary();
         let data = DataDir::open(dir.path()).expect("opens");
-        let file = dir.path().join(NODE);
+        let file = dir.path().join(NODE_FILE);
         fs::write(&file, r#"{"format": 1, "anything": true}"#).expect("writes");
         assert!(matches!(data.identity(), Err(DataDirError::Version { found: 1, .. })));
         fs::write(&file, node_file::encode(&IDENTITY).replace("\"node\"", "\"extra\": 1, \"node\"")).expect("writes");

@@ -146,11 +146,11 @@ impl Log {
             segment,
             end,
             synced_len: end,
-            allocated: end,
+            allocated_len: end,
             watermark,
             buffer: Vec::new(),
             callbacks: VecDeque::new(),
-            last_link_check: Instant::now(),
+            last_existence_check: Instant::now(),
         };
 
         let writer = thread::Builder::new().name("repl-log".into()).spawn(move || writer.run());
@@ -163,20 +163,20 @@ impl Log {
         recovery::exists(dir)
     }
 
-    /// Appends entries, which can be read when this returns. Their indexes must be consecutive and follow the last one. An
-    /// empty log that was never purged may begin at any index.
+    /// Appends entries, which can be read when this returns. Their indexes must be consecutive and follow the last one.
+    /// An empty log that was never purged may begin at any index.
     pub fn append(&self, entries: Vec<(LogIndex, Bytes)>, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         let records = entries.into_iter().map(|(index, payload)| Record::Entry { index, payload }).collect();
         self.handle.shared.enqueue(records, Some(Box::new(done)));
     }
 
-    /// Replaces the vote.
+    /// Saves the node's Raft vote in place of the previous one, and calls `done` once it is durable.
     pub fn save_vote(&self, vote: Bytes, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         self.handle.shared.enqueue(vec![Record::Vote(vote)], Some(Box::new(done)));
     }
 
-    /// Replaces the committed log id. It is written with the next change, or when the log closes. It may be lost, but is never
-    /// newer than the entries on disk.
+    /// Saves the id of the last committed Raft entry. It is written with the next change, or when the log closes. A
+    /// crash may lose it, but it is never newer than the entries on disk.
     pub fn save_committed(&self, committed: Bytes) {
         self.handle.shared.enqueue(vec![Record::Committed(committed)], None);
     }
@@ -207,7 +207,8 @@ impl Log {
         self.handle.shared.read(from, to_exclusive, max_bytes)
     }
 
-    /// Like [`Self::read`], but never blocks. Returns `None` unless all of the entries are in memory.
+    /// Reads the existing entries of a range from the cache, without disk I/O. Returns `None` unless all of them are
+    /// cached.
     #[must_use]
     pub fn read_cached(
         &self,
@@ -218,7 +219,7 @@ impl Log {
         self.handle.shared.read_cached(from, to_exclusive, max_bytes)
     }
 
-    /// The current state, including everything queued.
+    /// The log's index range, vote and committed id, including changes that aren't on disk yet.
     #[must_use]
     pub fn state(&self) -> LogState {
         self.handle.shared.log_state()
@@ -231,7 +232,8 @@ impl Log {
         self.handle.shared.last_index_before_newest(segments)
     }
 
-    /// The time since the first record was written to the newest segment, or `None` if that segment is empty.
+    /// The time since the first record was written to the newest segment, or `None` if that segment is empty. After a
+    /// restart this is an upper bound, because it is derived from the file's timestamps.
     pub(crate) fn newest_segment_age(&self) -> Option<Duration> {
         self.handle.shared.first_record_at().map(|since| since.elapsed())
     }
@@ -276,14 +278,14 @@ impl Log {
         self.handle.shared.write_age()
     }
 
-    /// Returns [`LogMetrics::bytes`] without collecting the other metrics.
+    /// The number of bytes written since the log was opened.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.handle.shared.written_bytes()
     }
 
     /// How long the next flush is likely to take.
     pub(crate) fn flush_time(&self) -> Duration {
-        self.handle.shared.last_fsync().max(self.write_age())
+        self.handle.shared.last_fsync_duration().max(self.write_age())
     }
 
     #[must_use]
@@ -306,7 +308,7 @@ impl Drop for Handle {
         if let Some(writer) = self.writer.take()
             && writer.thread().id() != thread::current().id()
         {
-            // If the writer panicked, `failed` has already reported it.
+            // The result can be ignored, because a panicking writer thread has already marked the log as failed.
             let _ = writer.join();
         }
     }

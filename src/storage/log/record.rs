@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::domain::LogIndex;
 
-/// A change of the log.
+/// One change to the Raft log, as it is appended to a segment file.
 #[derive(Clone, Debug)]
 pub(super) enum Record {
     Entry {
@@ -36,14 +36,15 @@ pub(super) enum Record {
     },
 }
 
-// Zero is not a kind, so that zeros, which a file system may leave after a crash, are never a valid record.
-const ENTRY: u8 = 1;
-const VOTE: u8 = 2;
-const COMMITTED: u8 = 3;
-const TRUNCATE: u8 = 4;
-const PURGE: u8 = 5;
+// These tags identify the kind of a record on disk. None is zero, so that the zeros that a file system may leave after
+// a crash never form a valid record.
+const KIND_ENTRY: u8 = 1;
+const KIND_VOTE: u8 = 2;
+const KIND_COMMITTED: u8 = 3;
+const KIND_TRUNCATE: u8 = 4;
+const KIND_PURGE: u8 = 5;
 
-/// The length of everything before the body.
+/// The length of a record's header: its checksum, its body's length, the segment's synced length, and its kind.
 pub(super) const HEADER_BYTES: usize = 4 + 4 + 8 + 1;
 
 impl Record {
@@ -69,11 +70,11 @@ impl Record {
 
     pub(super) fn encode(&self, salt: u32, synced_len: u64, out: &mut Vec<u8>) {
         let (kind, index, bytes): (u8, Option<LogIndex>, &[u8]) = match self {
-            Self::Entry { index, payload } => (ENTRY, Some(*index), payload),
-            Self::Vote(vote) => (VOTE, None, vote),
-            Self::Committed(id) => (COMMITTED, None, id),
-            Self::Truncate { from } => (TRUNCATE, Some(*from), &[]),
-            Self::Purge { upto, log_id } => (PURGE, Some(*upto), log_id),
+            Self::Entry { index, payload } => (KIND_ENTRY, Some(*index), payload),
+            Self::Vote(vote) => (KIND_VOTE, None, vote),
+            Self::Committed(id) => (KIND_COMMITTED, None, id),
+            Self::Truncate { from } => (KIND_TRUNCATE, Some(*from), &[]),
+            Self::Purge { upto, log_id } => (KIND_PURGE, Some(*upto), log_id),
         };
         let body_bytes = u32::try_from(self.body_bytes()).expect("bounded by BODY_BYTES_MAX");
         let index = index.map(|index| index.get().to_le_bytes());
@@ -100,7 +101,7 @@ pub(super) fn is_damaged_entry(bytes: &[u8], index: LogIndex) -> bool {
     let Some((&[_, _, _, _, l0, l1, l2, l3, .., kind], body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return false;
     };
-    kind == ENTRY
+    kind == KIND_ENTRY
         && u32::try_from(body.len()) == Ok(u32::from_le_bytes([l0, l1, l2, l3]))
         && body.starts_with(&index.get().to_le_bytes())
 }
@@ -122,24 +123,26 @@ impl<'a> Frame<'a> {
         Self::find_with_synced_len(bytes, salt, &(0..=u64::MAX))
     }
 
-    /// The offset of the first valid record of a segment, at or after `from`, whose `synced_len` is at least `synced_len_min`.
+    /// Scans a segment from the offset `from` for a valid record that was written after at least `synced_len_min` bytes
+    /// had been fsynced. Returns the offset of the first such record.
     pub(super) fn search(segment: &'a [u8], salt: u32, from: usize, synced_len_min: u64) -> Option<usize> {
         (from..segment.len()).find(|&offset| {
-            // A valid record's `synced_len` never exceeds its own offset.
+            // Each record stores how much of the file was fsynced before it was written, which can't exceed its own
+            // offset.
             let synced_lens = synced_len_min..=offset as u64;
             Self::find_with_synced_len(segment.get(offset..).unwrap_or_default(), salt, &synced_lens).is_some()
         })
     }
 
-    /// As [`Self::find`], for a record whose `synced_len` is in a range. Checks the CRC last, since that
-    /// is expensive.
+    /// Parses the record at the start of `bytes`, if it is valid and its `synced_len` field is within `synced_lens`.
+    /// The CRC is checked last, since that is expensive.
     fn find_with_synced_len(bytes: &'a [u8], salt: u32, synced_lens: &RangeInclusive<u64>) -> Option<Self> {
         let (crc, covered) = bytes.split_first_chunk()?;
         let (length, rest) = covered.split_first_chunk()?;
         let (synced_len, rest) = rest.split_first_chunk()?;
         let (&kind, rest) = rest.split_first()?;
         let synced_len = u64::from_le_bytes(*synced_len);
-        if !(ENTRY..=PURGE).contains(&kind) || !synced_lens.contains(&synced_len) {
+        if !(KIND_ENTRY..=KIND_PURGE).contains(&kind) || !synced_lens.contains(&synced_len) {
             return None;
         }
 
@@ -160,11 +163,11 @@ impl<'a> Frame<'a> {
             Some((LogIndex::new(u64::from_le_bytes(*index)), Bytes::copy_from_slice(rest)))
         };
         match self.kind {
-            ENTRY => indexed().map(|(index, payload)| Record::Entry { index, payload }),
-            VOTE => Some(Record::Vote(Bytes::copy_from_slice(self.body))),
-            COMMITTED => Some(Record::Committed(Bytes::copy_from_slice(self.body))),
-            TRUNCATE => indexed().map(|(from, _)| Record::Truncate { from }),
-            PURGE => indexed().map(|(upto, log_id)| Record::Purge { upto, log_id }),
+            KIND_ENTRY => indexed().map(|(index, payload)| Record::Entry { index, payload }),
+            KIND_VOTE => Some(Record::Vote(Bytes::copy_from_slice(self.body))),
+            KIND_COMMITTED => Some(Record::Committed(Bytes::copy_from_slice(self.body))),
+            KIND_TRUNCATE => indexed().map(|(from, _)| Record::Truncate { from }),
+            KIND_PURGE => indexed().map(|(upto, log_id)| Record::Purge { upto, log_id }),
             _ => None,
         }
     }

@@ -12,27 +12,28 @@ use tracing::warn;
 use super::LogOptions;
 use super::error::LogError;
 use super::record::Frame;
-use super::segment::{self, Closed, Header, Location, Segment};
+use super::segment::{self, ClosedSegment, Header, Location, Segment};
 use super::view::{LogState, LogView};
 use super::watermark::{LogOffset, WatermarkFile};
 use crate::storage::durable::as_instant;
 
 /// A log that was read from disk.
-pub(super) struct Recovered {
+pub(super) struct RecoveredLog {
     pub(super) written: LogView<Location>,
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
     /// The total length of the segments.
     pub(super) disk_bytes: u64,
     /// The length of the last segment. All of it is on disk.
     pub(super) end: u64,
-    /// A lower bound on when the last segment got its first record, or `None` if it has only its preamble.
+    /// A lower bound on when the first record was appended to the last segment, or `None` if nothing was appended since
+    /// the segment was created.
     pub(super) first_record_at: Option<Instant>,
     /// The number of the first segment.
     first_segment: u64,
 }
 
 /// Reads the log in `dir`, or creates one. Everything that is returned is durable.
-pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, WatermarkFile), LogError> {
+pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog, WatermarkFile), LogError> {
     fs::create_dir_all(dir).map_err(LogError::io("create", dir))?;
     if let Some(parent) = dir.parent()
         && !parent.as_os_str().is_empty()
@@ -42,14 +43,16 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, Wa
 
     let numbers = segment::list(dir)?;
     let watermark = WatermarkFile::open(dir)?;
-    let recorded = watermark.as_ref().map(|(_, recorded)| *recorded);
-    let recovered = match (numbers.last(), recorded) {
-        (Some(&last), _) => read(dir, options, &numbers, last, recorded)?,
+    let synced_offset = watermark.as_ref().map(|(_, synced_offset)| *synced_offset);
+    let recovered = match (numbers.last(), synced_offset) {
+        (Some(&last), _) => read(dir, options, &numbers, last, synced_offset)?,
         (None, None) => create(dir)?,
-        (None, Some(recorded)) => return Err(LogError::Missing { file: segment::path(dir, recorded.segment) }),
+        (None, Some(synced_offset)) => {
+            return Err(LogError::Missing { file: segment::path(dir, synced_offset.segment) });
+        }
     };
 
-    // Everything that was recovered is durable now, so the watermark can advance to the end of the log.
+    // Everything that was recovered is durable now, so the end of the log is saved as the last fsynced offset.
     let segment = *recovered.segments.keys().next_back().expect("a log has a segment");
     let end = LogOffset { segment, bytes: recovered.end };
     let watermark = match watermark {
@@ -68,10 +71,10 @@ pub(super) fn exists(dir: &Path) -> bool {
 }
 
 /// Creates a new log.
-fn create(dir: &Path) -> Result<Recovered, LogError> {
+fn create(dir: &Path) -> Result<RecoveredLog, LogError> {
     let state = LogState::default();
     let (segment, _, end) = Segment::create(dir, 1, 0, &state, Vec::new())?;
-    Ok(Recovered {
+    Ok(RecoveredLog {
         written: LogView::new(state),
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
@@ -81,46 +84,48 @@ fn create(dir: &Path) -> Result<Recovered, LogError> {
     })
 }
 
-/// Reads the segments with these numbers. `recorded` is the last fsynced offset, from the watermark file.
+/// Reads the segments with these numbers. `synced_offset` is the last fsynced offset, from the watermark file.
 fn read(
     dir: &Path,
     options: &LogOptions,
     numbers: &[u64],
     last: u64,
-    recorded: Option<LogOffset>,
-) -> Result<Recovered, LogError> {
-    if let Some(recorded) = recorded
-        && recorded.segment > last
+    synced_offset: Option<LogOffset>,
+) -> Result<RecoveredLog, LogError> {
+    if let Some(synced_offset) = synced_offset
+        && synced_offset.segment > last
     {
-        return Err(LogError::Missing { file: segment::path(dir, recorded.segment) });
+        return Err(LogError::Missing { file: segment::path(dir, synced_offset.segment) });
     }
 
-    let mut log: Option<Recovered> = None;
+    let mut log: Option<RecoveredLog> = None;
     for &number in numbers {
         let (segment, header, bytes) = Segment::load(dir, number)?;
         let mut recovered = match log.take() {
-            None => Recovered::from_header(&header),
-            Some(recovered) => recovered.followed_by(dir, &segment, &header)?,
+            None => RecoveredLog::from_header(&header),
+            Some(recovered) => recovered.check_next_segment(dir, &segment, &header)?,
         };
 
         // Only the last segment may end in a torn write: a segment is synced before the next one begins.
         let scan = recovered.replay(&segment, &header, &bytes)?;
-        let acceptable = scan.is_whole(&bytes) || (number == last && scan.is_torn(&segment, &bytes));
+        let acceptable = scan.is_fully_intact(&bytes) || (number == last && scan.ends_in_torn_write(&segment, &bytes));
         if !acceptable {
             return Err(segment.damaged(scan.end as u64, "no intact record begins here"));
         }
 
         let metadata = fs::metadata(&segment.path).map_err(LogError::io("inspect", &segment.path))?;
-        // If the file system doesn't provide a timestamp, the segment counts as old.
+        // The file's age determines when its deleted data must be erased. Without a timestamp, the segment counts as
+        // old.
         let created = as_instant(metadata.created().unwrap_or(SystemTime::UNIX_EPOCH));
         let modified = as_instant(metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH));
 
         if number == last {
-            match recorded {
-                Some(recorded) if recorded > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
+            match synced_offset {
+                Some(synced_offset) if synced_offset > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
                     return Err(segment.damaged(scan.end as u64, "data that was already synced is missing or corrupt"));
                 }
-                // A crash may leave the first segment without a watermark, but only before anything was written.
+                // The file with the last fsynced offset is created right after the first segment. A crash can therefore
+                // explain its absence only if the log is still empty.
                 None if number > 1 || bytes.len() > scan.body_offset => {
                     return Err(LogError::Missing { file: WatermarkFile::path(dir) });
                 }
@@ -132,7 +137,7 @@ fn read(
             truncate_and_sync(&segment, &bytes, &scan, options)?;
             recovered.first_record_at = (scan.end > scan.body_offset).then_some(created.min(modified));
         } else {
-            segment.closed.get_or_init(|| Closed { bytes: scan.end as u64, at: modified });
+            segment.closed.get_or_init(|| ClosedSegment { bytes: scan.end as u64, at: modified });
         }
 
         recovered.end = scan.end as u64;
@@ -144,7 +149,7 @@ fn read(
 }
 
 /// How much of a segment is intact.
-struct Scan {
+struct SegmentScan {
     /// Where the last intact record ends.
     end: usize,
     /// How much of the segment is known to have been on disk.
@@ -153,20 +158,20 @@ struct Scan {
     body_offset: usize,
 }
 
-impl Scan {
-    fn is_whole(&self, bytes: &[u8]) -> bool {
+impl SegmentScan {
+    fn is_fully_intact(&self, bytes: &[u8]) -> bool {
         self.end == bytes.len() && self.end >= self.body_offset
     }
 
     /// Whether the bytes after the last intact record may be a torn write that was never acknowledged. That is possible
     /// unless a later record proves that these bytes had been synced. Intact records of the torn write may follow,
     /// since the disk may have kept any part of the write, but they were not acknowledged either.
-    fn is_torn(&self, segment: &Segment, bytes: &[u8]) -> bool {
+    fn ends_in_torn_write(&self, segment: &Segment, bytes: &[u8]) -> bool {
         self.end >= self.body_offset && Frame::search(bytes, segment.salt, self.end, self.end as u64 + 1).is_none()
     }
 }
 
-impl Recovered {
+impl RecoveredLog {
     fn from_header(header: &Header) -> Self {
         let state = LogState { first: header.first, next: header.next, ..LogState::default() };
         Self {
@@ -180,22 +185,22 @@ impl Recovered {
     }
 
     /// Checks that `next` continues the segments read so far.
-    fn followed_by(self, dir: &Path, next: &Segment, header: &Header) -> Result<Self, LogError> {
+    fn check_next_segment(self, dir: &Path, next: &Segment, header: &Header) -> Result<Self, LogError> {
         let (number, last) = self.segments.last_key_value().expect("a segment was read");
         if next.number != number + 1 {
             return Err(LogError::Missing { file: segment::path(dir, number + 1) });
         }
-        if header.previous_bytes != self.end {
+        if header.previous_segment_bytes != self.end {
             return Err(last.damaged(self.end, "its length differs from what the next segment says"));
         }
         Ok(self)
     }
 
     /// Applies the intact records of a segment.
-    fn replay(&mut self, segment: &Segment, header: &Header, bytes: &[u8]) -> Result<Scan, LogError> {
+    fn replay(&mut self, segment: &Segment, header: &Header, bytes: &[u8]) -> Result<SegmentScan, LogError> {
         let body_offset =
-            usize::try_from(header.body).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
-        let mut scan = Scan { end: Header::BYTES, synced_len: body_offset, body_offset };
+            usize::try_from(header.body_offset).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
+        let mut scan = SegmentScan { end: Header::BYTES, synced_len: body_offset, body_offset };
         while let Some(frame) = bytes.get(scan.end..).and_then(|rest| Frame::find(rest, segment.salt)) {
             let offset = scan.end as u64;
             let record = frame.read().ok_or_else(|| segment.damaged(offset, "a malformed record"))?;
@@ -221,10 +226,15 @@ impl Recovered {
     }
 }
 
-/// Cuts off a torn write and preallocated space, and makes the rest durable. The last write may not have reached the disk even
-/// though it can be read: after a kill it may be only in the page cache, and after a failed fsync the kernel may consider its
-/// pages clean. So it is written again before it is synced.
-fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &LogOptions) -> Result<(), LogError> {
+/// Cuts off a torn write and preallocated space, and makes the rest durable. The last write may not have reached the
+/// disk even though it can be read: after a kill it may be only in the page cache, and after a failed fsync the kernel
+/// may consider its pages clean. So it is written again before it is synced.
+fn truncate_and_sync(
+    segment: &Segment,
+    bytes: &[u8],
+    scan: &SegmentScan,
+    options: &LogOptions,
+) -> Result<(), LogError> {
     let file = segment.open()?;
 
     let rest = bytes.get(scan.end..).unwrap_or_default();

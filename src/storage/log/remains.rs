@@ -34,7 +34,7 @@ pub(crate) struct LogRemains {
     is_vote_certain: bool,
     /// The entries from this index on were written after the last unreadable part of the log. It is `None` if the end
     /// of the log may be missing.
-    certain_from: Option<u64>,
+    reliable_from_index: Option<u64>,
     /// The highest number that a segment is known to have had.
     last_segment: u64,
 }
@@ -56,14 +56,14 @@ impl LogRemains {
         let mut end = LogOffset { segment: 0, bytes: 0 };
         let mut has_stray_segment = false;
         for &number in &numbers {
-            let (segment, header, bytes) = Segment::load_remains(dir, number)?;
+            let (segment, header, bytes) = Segment::load_possibly_damaged(dir, number)?;
             if let Some(header) = &header
-                && !follows(header, end)
+                && !continues_previous_segment(header, end)
                 && watermark.is_some_and(|watermark| number > watermark.segment)
             {
-                // This segment neither continues the log nor is covered by the watermark. It is a stray file, unless an
-                // interrupted `rewrite` has left it.
-                has_stray_segment = header.previous_bytes != 0 || number != remains.last_segment + 1;
+                // This segment doesn't continue the previous one, and lies beyond the last fsynced offset. It doesn't
+                // belong to this log, unless a crash interrupted `rewrite` after that had created it.
+                has_stray_segment = header.previous_segment_bytes != 0 || number != remains.last_segment + 1;
                 if has_stray_segment && header.next.get() < remains.next {
                     remains.add_segment(segment);
                     continue;
@@ -79,9 +79,10 @@ impl LogRemains {
             remains.add_segment(segment);
         }
 
-        // Only the watermark can prove that nothing is missing at the end of the log.
+        // The end of the log may be missing, unless reading has reached the saved offset of the last fsync and found no
+        // stray segment.
         if has_stray_segment || watermark.is_none_or(|watermark| watermark > end) {
-            remains.note_hole();
+            remains.note_unreadable_range();
         }
         Ok(remains)
     }
@@ -93,7 +94,7 @@ impl LogRemains {
 
     /// Whether the entries from this index to the end of the log are provably all there.
     pub(crate) fn is_complete_from(&self, index: u64) -> bool {
-        self.certain_from.is_some_and(|from| from <= index) && self.run_from(index).end >= self.next
+        self.reliable_from_index.is_some_and(|from| from <= index) && self.run_from(index).end >= self.next
     }
 
     /// The index after the last entry that is known to have existed.
@@ -126,7 +127,7 @@ impl LogRemains {
     }
 
     /// Replaces the log with a new one that has the same vote, and `payloads` as the entries after `purged`. Moves the
-    /// old segments to the directory `aside`.
+    /// old segments to the directory `set_aside_dir`.
     ///
     /// The new segment appears atomically and supersedes all others. After a crash the log may fail to open, but
     /// [`Self::read`] then finds either the old log or the new one.
@@ -134,7 +135,7 @@ impl LogRemains {
         &self,
         purged: Option<(LogIndex, Bytes)>,
         payloads: Vec<Bytes>,
-        aside: &Path,
+        set_aside_dir: &Path,
     ) -> Result<(), LogError> {
         let first = purged.as_ref().map_or(LogIndex::new(0), |(index, _)| index.next());
         let state = LogState { first, next: first, purged, vote: self.vote.clone(), committed: None };
@@ -146,7 +147,7 @@ impl LogRemains {
         WatermarkFile::create(&self.dir, LogOffset { segment: new.number, bytes })?;
 
         for old in self.segments.values() {
-            durable::move_into(&old.path, aside).map_err(LogError::io("move", &old.path))?;
+            durable::move_into(&old.path, set_aside_dir).map_err(LogError::io("move", &old.path))?;
         }
         Ok(())
     }
@@ -159,13 +160,14 @@ impl LogRemains {
     /// Applies a segment's header, which is `None` if it is damaged. `previous` is where the readable part of the
     /// previous segment ends.
     fn begin_segment(&mut self, header: Option<&Header>, previous: LogOffset) {
-        let Some(header) = header else { return self.note_hole() };
-        if !follows(header, previous) {
-            self.note_hole();
+        let Some(header) = header else { return self.note_unreadable_range() };
+        if !continues_previous_segment(header, previous) {
+            self.note_unreadable_range();
         }
 
-        self.continue_at(header.next.get());
-        // Forget a purge that contradicts this header. The segment's preamble repeats the purge that is in effect.
+        self.continue_at_index(header.next.get());
+        // Forget an earlier purge if it covers entries that this header lists as present. If a purge is in effect, the
+        // segment's first records repeat it.
         self.purged.take_if(|(upto, _)| *upto >= header.first);
     }
 
@@ -194,7 +196,7 @@ impl LogRemains {
             {
                 self.next += 1;
             } else {
-                self.note_hole();
+                self.note_unreadable_range();
             }
             offset = end;
         }
@@ -204,7 +206,7 @@ impl LogRemains {
     fn apply(&mut self, record: Record, location: Location) {
         match record {
             Record::Entry { index, .. } => {
-                self.continue_at(index.get());
+                self.continue_at_index(index.get());
                 self.entries.insert(index.get(), location);
                 self.next += 1;
             }
@@ -212,7 +214,7 @@ impl LogRemains {
                 self.vote = Some(vote);
                 self.is_vote_certain = true;
             }
-            Record::Truncate { from } if from.get() < self.next => self.continue_at(from.get()),
+            Record::Truncate { from } if from.get() < self.next => self.continue_at_index(from.get()),
             Record::Truncate { .. } | Record::Committed(_) => {}
             Record::Purge { upto, log_id } => {
                 self.next = self.next.max(upto.next().get());
@@ -223,21 +225,21 @@ impl LogRemains {
 
     /// Records that the next entry has this index. Any entries from `index` on are discarded, so earlier damage can't
     /// affect that part of the log.
-    fn continue_at(&mut self, index: u64) {
+    fn continue_at_index(&mut self, index: u64) {
         if index < self.next {
             self.entries.split_off(&index);
         }
         self.next = index;
-        self.certain_from = Some(self.certain_from.map_or(index, |from| from.min(index)));
+        self.reliable_from_index = Some(self.reliable_from_index.map_or(index, |from| from.min(index)));
     }
 
-    fn note_hole(&mut self) {
-        self.certain_from = None;
+    fn note_unreadable_range(&mut self) {
+        self.reliable_from_index = None;
         self.is_vote_certain = false;
     }
 }
 
 /// Whether a segment continues the log exactly where the readable part of the previous one ends.
-fn follows(header: &Header, previous: LogOffset) -> bool {
-    header.number == previous.segment + 1 && header.previous_bytes == previous.bytes
+fn continues_previous_segment(header: &Header, previous: LogOffset) -> bool {
+    header.number == previous.segment + 1 && header.previous_segment_bytes == previous.bytes
 }

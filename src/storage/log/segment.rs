@@ -51,11 +51,11 @@ pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) salt: u32,
     /// The segment's final length and closing time, which are set when the next segment begins.
-    pub(super) closed: OnceLock<Closed>,
+    pub(super) closed: OnceLock<ClosedSegment>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Closed {
+pub(super) struct ClosedSegment {
     pub(super) bytes: u64,
     pub(super) at: Instant,
 }
@@ -66,12 +66,12 @@ pub(super) struct Header {
     pub(super) number: u64,
     /// The length of the previous segment, or 0 if there is none. Recovery uses it to detect that the previous segment
     /// was truncated.
-    pub(super) previous_bytes: u64,
-    /// [`LogState::first`] and [`LogState::next`] at the beginning of this segment.
+    pub(super) previous_segment_bytes: u64,
+    /// The indexes of the log's oldest entry and of its next entry, at the time when this segment was created.
     pub(super) first: LogIndex,
     pub(super) next: LogIndex,
-    /// The offset at which the preamble ends. Everything before it was synced before the file got its final name.
-    pub(super) body: u64,
+    /// The offset at which appended records begin. Everything before it was synced before the file got its final name.
+    pub(super) body_offset: u64,
     pub(super) salt: u32,
 }
 
@@ -83,7 +83,7 @@ impl Header {
         let mut bytes = Vec::with_capacity(Self::BYTES);
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
-        for field in [self.number, self.previous_bytes, self.first.get(), self.next.get(), self.body] {
+        for field in [self.number, self.previous_segment_bytes, self.first.get(), self.next.get(), self.body_offset] {
             bytes.extend_from_slice(&field.to_le_bytes());
         }
         bytes.extend_from_slice(&self.salt.to_le_bytes());
@@ -105,10 +105,10 @@ impl Header {
 
         let header = Self {
             number: u64::from_le_bytes(take(&mut rest)?),
-            previous_bytes: u64::from_le_bytes(take(&mut rest)?),
+            previous_segment_bytes: u64::from_le_bytes(take(&mut rest)?),
             first: LogIndex::new(u64::from_le_bytes(take(&mut rest)?)),
             next: LogIndex::new(u64::from_le_bytes(take(&mut rest)?)),
-            body: u64::from_le_bytes(take(&mut rest)?),
+            body_offset: u64::from_le_bytes(take(&mut rest)?),
             salt: u32::from_le_bytes(take(&mut rest)?),
         };
 
@@ -136,7 +136,7 @@ impl Segment {
     pub(super) fn create(
         dir: &Path,
         number: u64,
-        previous_bytes: u64,
+        previous_segment_bytes: u64,
         state: &LogState,
         entries: Vec<Record>,
     ) -> Result<(Self, File, u64), LogError> {
@@ -145,8 +145,8 @@ impl Segment {
         for record in state.records().into_iter().chain(entries) {
             record.encode(salt, 0, &mut preamble);
         }
-        let body = (Header::BYTES + preamble.len()) as u64;
-        let header = Header { number, previous_bytes, first: state.first, next: state.next, body, salt };
+        let body_offset = (Header::BYTES + preamble.len()) as u64;
+        let header = Header { number, previous_segment_bytes, first: state.first, next: state.next, body_offset, salt };
 
         let path = path(dir, number);
         let temp = path.with_extension(TEMP_EXTENSION);
@@ -158,12 +158,12 @@ impl Segment {
 
         fs::rename(&temp, &path).map_err(LogError::io("rename", &path))?;
         sync_dir(dir)?;
-        Ok((Self { number, path, salt, closed: OnceLock::new() }, file, body))
+        Ok((Self { number, path, salt, closed: OnceLock::new() }, file, body_offset))
     }
 
     /// Fails if the segment's path no longer leads to `file`. Writes and fsyncs keep succeeding in a directory that was
     /// deleted or lazily unmounted, but the data would be gone after a restart.
-    pub(super) fn check_still_linked(&self, file: &File) -> Result<(), LogError> {
+    pub(super) fn check_file_still_exists(&self, file: &File) -> Result<(), LogError> {
         let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let is_gone = match (file.metadata().map(id), fs::metadata(&self.path).map(id)) {
             (Ok(open), Ok(found)) => open != found,
@@ -191,10 +191,10 @@ impl Segment {
         Ok((Self { number, path, salt: header.salt, closed: OnceLock::new() }, header, bytes))
     }
 
-    /// Like [`Self::load`], but returns `None` for a damaged header. The salt is then used unverified, which is safe
-    /// because no record is valid under a wrong salt. A file counts as empty if the disk can't read it, or if its
-    /// header belongs to another segment.
-    pub(super) fn load_remains(dir: &Path, number: u64) -> Result<(Self, Option<Header>, Vec<u8>), LogError> {
+    /// Reads a segment that may be damaged, and returns `None` in place of a damaged header. The header's checksum salt
+    /// is then used unverified, which is safe because no record is valid under a wrong salt. A file counts as empty if
+    /// the disk can't read it, or if its header belongs to another segment.
+    pub(super) fn load_possibly_damaged(dir: &Path, number: u64) -> Result<(Self, Option<Header>, Vec<u8>), LogError> {
         let path = path(dir, number);
         let bytes = match Self::load(dir, number) {
             Ok((segment, header, bytes)) => return Ok((segment, Some(header), bytes)),
@@ -255,7 +255,7 @@ pub(super) fn delete(dir: &Path, number: u64) -> Result<(), LogError> {
     sync_dir(dir)
 }
 
-/// Calls [`sync_directory`], and converts its error to a [`LogError`].
+/// Fsyncs the directory, so that the creation and deletion of its files are durable.
 pub(super) fn sync_dir(dir: &Path) -> Result<(), LogError> {
     sync_directory(dir).map_err(LogError::io("sync", dir))
 }

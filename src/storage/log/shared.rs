@@ -12,20 +12,20 @@ use tracing::error;
 
 use super::error::{LogError, LogFailure};
 use super::record::Record;
-use super::recovery::Recovered;
+use super::recovery::RecoveredLog;
 use super::segment::{Location, Segment};
 use super::view::{LogState, LogView, TailCache};
 use super::{LogMetrics, LogOptions};
 use crate::domain::LogIndex;
 
 /// A callback that is called once: when everything queued before it is durable, or with an error.
-pub(super) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub(super) type DurableCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The state that callers share with the writer thread. Its lock is never held during I/O or a callback.
 pub(super) struct Shared {
     state: Mutex<State>,
     /// Wakes the writer when something is queued, or the last handle is dropped.
-    wake: Condvar,
+    wake_writer: Condvar,
     failed: watch::Sender<Option<LogFailure>>,
     full: watch::Sender<Option<String>>,
     cache_bytes: u64,
@@ -38,7 +38,7 @@ struct State {
     /// The written part of the log, with each entry's location on disk.
     written: LogView<Location>,
     segments: BTreeMap<u64, Arc<Segment>>,
-    queue: VecDeque<Work>,
+    queue: VecDeque<QueuedWork>,
     /// The number of callbacks in the queue.
     queued_callbacks: usize,
     /// The number of records queued since the log was opened, which is also the sequence number of the newest record.
@@ -48,36 +48,36 @@ struct State {
     /// When the newest segment got its first record.
     first_record_at: Option<Instant>,
     /// Whether a caller has asked the writer to begin a new segment.
-    roll_requested: bool,
+    new_segment_requested: bool,
     closing: bool,
     /// Whether a full disk fails the log instead of being retried.
     fail_when_full: bool,
-    /// When the writer began its current step. `None` while it waits for records.
+    /// When the writer thread began its current disk operation, or `None` while it is idle. It reveals a hung disk.
     writing_since: Option<Instant>,
-    last_fsync: Duration,
+    last_fsync_duration: Duration,
     metrics: LogMetrics,
 }
 
 /// How often a write to a full disk is retried.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-enum Work {
+enum QueuedWork {
     Write(Record),
-    Notify(Done),
+    Notify(DurableCallback),
 }
 
-/// The records of one write.
+/// The queued log records that the writer thread writes to disk together.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<Record>,
     /// The callbacks to call when the records are durable. Without callbacks, no fsync is needed yet.
-    pub(super) callbacks: VecDeque<Done>,
+    pub(super) callbacks: VecDeque<DurableCallback>,
     /// Whether to begin a new segment after these records.
-    pub(super) roll_requested: bool,
+    pub(super) new_segment_requested: bool,
 }
 
-/// A written batch.
-pub(super) struct Written<'a> {
+/// The log records that the writer thread has just written, with their locations on disk.
+pub(super) struct WrittenBatch<'a> {
     pub(super) records: &'a [Record],
     pub(super) locations: &'a [Location],
     /// How long the fsync took, if there was one.
@@ -85,13 +85,13 @@ pub(super) struct Written<'a> {
 }
 
 /// Where to read an entry from.
-enum Source {
+enum EntrySource {
     Memory(Bytes),
     Disk(Arc<Segment>, Location),
 }
 
 impl Shared {
-    pub(super) fn new(recovered: Recovered, options: &LogOptions) -> Self {
+    pub(super) fn new(recovered: RecoveredLog, options: &LogOptions) -> Self {
         let metrics = LogMetrics { disk_bytes: recovered.disk_bytes, ..LogMetrics::default() };
         Self {
             state: Mutex::new(State {
@@ -105,14 +105,14 @@ impl Shared {
                 records_queued: 0,
                 records_written: 0,
                 first_record_at: recovered.first_record_at,
-                roll_requested: false,
+                new_segment_requested: false,
                 closing: false,
                 fail_when_full: false,
                 writing_since: None,
-                last_fsync: Duration::ZERO,
+                last_fsync_duration: Duration::ZERO,
                 metrics,
             }),
-            wake: Condvar::new(),
+            wake_writer: Condvar::new(),
             failed: watch::Sender::new(None),
             full: watch::Sender::new(None),
             cache_bytes: options.cache_bytes,
@@ -126,7 +126,7 @@ impl Shared {
 
     /// Makes the records visible to readers and queues them for the writer. `done`, if given, is always called. Records
     /// without a callback don't wake the writer: they are written with the next batch, or when the log closes.
-    pub(super) fn enqueue(&self, records: Vec<Record>, done: Option<Done>) {
+    pub(super) fn enqueue(&self, records: Vec<Record>, done: Option<DurableCallback>) {
         let mut state = self.lock();
 
         let failure = self.failed.borrow().as_ref().map(LogFailure::to_io);
@@ -142,14 +142,14 @@ impl Shared {
             state.records_queued += 1;
             let seq = state.records_queued;
             state.tail.apply_and_cache(&record, seq);
-            state.queue.push_back(Work::Write(record));
+            state.queue.push_back(QueuedWork::Write(record));
         }
 
         if let Some(done) = done {
             state.queued_callbacks += 1;
-            state.queue.push_back(Work::Notify(done));
+            state.queue.push_back(QueuedWork::Notify(done));
             drop(state);
-            self.wake.notify_one();
+            self.wake_writer.notify_one();
         }
     }
 
@@ -180,7 +180,7 @@ impl Shared {
         }
 
         let should_retry = |state: &mut State| !state.closing && !state.fail_when_full;
-        let waited = self.wake.wait_timeout_while(self.lock(), DISK_FULL_RETRY_INTERVAL, should_retry);
+        let waited = self.wake_writer.wait_timeout_while(self.lock(), DISK_FULL_RETRY_INTERVAL, should_retry);
         let (mut state, _) = waited.expect("nothing panics while holding the lock");
         state.writing_since = Some(Instant::now());
         should_retry(&mut state)
@@ -189,7 +189,7 @@ impl Shared {
     /// Stops retrying on a full disk, which from now on fails the log like any other error.
     pub(super) fn fail_on_full_disk(&self) {
         self.lock().fail_when_full = true;
-        self.wake.notify_one();
+        self.wake_writer.notify_one();
     }
 
     /// Resets [`Self::write_age`] between the fsyncs of one operation, so that a slow disk is not mistaken for a hung
@@ -206,8 +206,8 @@ impl Shared {
         self.lock().metrics.bytes
     }
 
-    pub(super) fn last_fsync(&self) -> Duration {
-        self.lock().last_fsync
+    pub(super) fn last_fsync_duration(&self) -> Duration {
+        self.lock().last_fsync_duration
     }
 
     pub(super) fn metrics(&self) -> LogMetrics {
@@ -228,28 +228,28 @@ impl Shared {
         max_bytes: Option<u64>,
     ) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
         loop {
-            let plan = self.lock().plan_read(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
+            let plan = self.lock().locate_entries(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
             let first = plan.first().map(|(index, _)| *index);
-            match read_planned(plan) {
-                // A concurrent purge may have deleted a segment of the plan, so plan the read again.
+            match read_located_entries(plan) {
+                // A concurrent purge may have deleted a segment after the entries were located, so locate them again.
                 Err(_) if first.is_some_and(|first| first < self.lock().tail.state.first) => {}
                 read => return read,
             }
         }
     }
 
-    /// Like [`Self::read`], but returns `None` unless all of the entries are in memory.
+    /// Reads the existing entries of a range from the cache. Returns `None` unless all of them are cached.
     pub(super) fn read_cached(
         &self,
         from: LogIndex,
         to_exclusive: LogIndex,
         max_bytes: Option<u64>,
     ) -> Option<Vec<(LogIndex, Bytes)>> {
-        let plan = self.lock().plan_read(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
+        let plan = self.lock().locate_entries(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
         plan.into_iter()
             .map(|(index, source)| match source {
-                Source::Memory(payload) => Some((index, payload)),
-                Source::Disk(..) => None,
+                EntrySource::Memory(payload) => Some((index, payload)),
+                EntrySource::Disk(..) => None,
             })
             .collect()
     }
@@ -260,14 +260,14 @@ impl Shared {
 
     /// Asks the writer to begin a new segment.
     pub(super) fn roll(&self) {
-        self.lock().roll_requested = true;
-        self.wake.notify_one();
+        self.lock().new_segment_requested = true;
+        self.wake_writer.notify_one();
     }
 
     /// Tells the writer to exit once the queue is empty.
     pub(super) fn close(&self) {
         self.lock().closing = true;
-        self.wake.notify_one();
+        self.wake_writer.notify_one();
     }
 
     /// Waits until a callback is queued, a new segment is requested or the log closes, and takes the next batch.
@@ -275,39 +275,40 @@ impl Shared {
     pub(super) fn next_batch(&self, bytes_max: usize, wait_max: Duration) -> Option<Batch> {
         let is_idle = |state: &mut State| {
             state.writing_since = None;
-            state.queued_callbacks == 0 && !state.roll_requested && !state.closing
+            state.queued_callbacks == 0 && !state.new_segment_requested && !state.closing
         };
-        let waited = self.wake.wait_timeout_while(self.lock(), wait_max, is_idle);
+        let waited = self.wake_writer.wait_timeout_while(self.lock(), wait_max, is_idle);
         let (mut state, waited) = waited.expect("nothing panics while holding the lock");
         state.writing_since = Some(Instant::now());
         if waited.timed_out() {
             return Some(Batch::default());
         }
 
-        let mut batch = Batch { roll_requested: std::mem::take(&mut state.roll_requested), ..Batch::default() };
+        let mut batch =
+            Batch { new_segment_requested: std::mem::take(&mut state.new_segment_requested), ..Batch::default() };
         let mut bytes = 0;
         while let Some(work) = state.queue.pop_front() {
             match work {
-                Work::Write(record) if bytes > 0 && bytes + record.encoded_bytes() > bytes_max => {
-                    state.queue.push_front(Work::Write(record));
+                QueuedWork::Write(record) if bytes > 0 && bytes + record.encoded_bytes() > bytes_max => {
+                    state.queue.push_front(QueuedWork::Write(record));
                     break;
                 }
-                Work::Write(record) => {
+                QueuedWork::Write(record) => {
                     bytes += record.encoded_bytes();
                     batch.records.push(record);
                 }
-                Work::Notify(done) => {
+                QueuedWork::Notify(done) => {
                     state.queued_callbacks -= 1;
                     batch.callbacks.push_back(done);
                 }
             }
         }
 
-        let is_empty = batch.records.is_empty() && batch.callbacks.is_empty() && !batch.roll_requested;
+        let is_empty = batch.records.is_empty() && batch.callbacks.is_empty() && !batch.new_segment_requested;
         if is_empty { None } else { Some(batch) }
     }
 
-    pub(super) fn record_written(&self, written: &Written<'_>) {
+    pub(super) fn record_written(&self, written: &WrittenBatch<'_>) {
         let mut state = self.lock();
         let state = &mut *state;
         for (record, location) in written.records.iter().zip(written.locations) {
@@ -324,9 +325,9 @@ impl Shared {
 
         if let Some(took) = written.fsync {
             state.metrics.fsyncs.record(took);
-            state.last_fsync = took;
+            state.last_fsync_duration = took;
             state.writing_since = Some(Instant::now());
-            // An fsync covers all that was written before it.
+            // The fsync has made all written entries durable, so they may now be evicted from the cache.
             state.tail.evict(state.records_written, self.cache_bytes);
         }
     }
@@ -340,7 +341,7 @@ impl Shared {
         let mut state = self.lock();
         state.metrics.disk_bytes += bytes;
         state.first_record_at = None;
-        state.roll_requested = false;
+        state.new_segment_requested = false;
         state.segments.insert(segment.number, segment);
     }
 
@@ -348,7 +349,8 @@ impl Shared {
     pub(super) fn purged_segment(&self) -> Option<Arc<Segment>> {
         let state = self.lock();
         let (newest, _) = state.segments.last_key_value()?;
-        // Later entries are in later segments, even after a truncation.
+        // Entries are stored in index order, even after a truncation, so no segment before that of the oldest entry is
+        // needed.
         let needed = state.written.entries.front().map_or(newest, |oldest| &oldest.segment);
         let (oldest, segment) = state.segments.first_key_value()?;
         (oldest < needed).then(|| Arc::clone(segment))
@@ -365,7 +367,7 @@ impl Shared {
                 return state.last_index_up_to(segment);
             }
 
-            // The open segment counts as full.
+            // The segment that is still being written has no final length, and counts as full.
             let bytes = segment.closed.get().map_or(self.segment_bytes, |closed| closed.bytes);
             bytes_to_keep = bytes_to_keep.saturating_sub(bytes.min(self.segment_bytes));
         }
@@ -390,7 +392,7 @@ impl Shared {
     }
 
     /// Marks the log as failed, so that it rejects further records, and calls all pending callbacks with the error.
-    pub(super) fn fail(&self, error: io::Error, callbacks: VecDeque<Done>) {
+    pub(super) fn fail(&self, error: io::Error, callbacks: VecDeque<DurableCallback>) {
         error!(error = &error as &dyn std::error::Error, "the log has failed");
         let failure = LogFailure::new(error);
         let queue = {
@@ -402,8 +404,8 @@ impl Shared {
         };
 
         let queued = queue.into_iter().filter_map(|work| match work {
-            Work::Notify(done) => Some(done),
-            Work::Write(_) => None,
+            QueuedWork::Notify(done) => Some(done),
+            QueuedWork::Write(_) => None,
         });
         for done in callbacks.into_iter().chain(queued) {
             done(Err(failure.to_io()));
@@ -411,12 +413,12 @@ impl Shared {
     }
 }
 
-/// Reads the entries of a plan from memory or from disk. At most one file is open at a time.
-fn read_planned(plan: Vec<(LogIndex, Source)>) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
+/// Reads each listed entry from memory or from its location on disk. At most one file is open at a time.
+fn read_located_entries(plan: Vec<(LogIndex, EntrySource)>) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
     let mut open: Option<(u64, File)> = None;
     let read = |(index, source)| match source {
-        Source::Memory(payload) => Ok((index, payload)),
-        Source::Disk(segment, location) => {
+        EntrySource::Memory(payload) => Ok((index, payload)),
+        EntrySource::Disk(segment, location) => {
             let same = open.take().filter(|(number, _)| *number == segment.number);
             let file = same.map_or_else(|| segment.open(), |(_, file)| Ok(file))?;
             let (_, file) = open.insert((segment.number, file));
@@ -455,7 +457,7 @@ impl State {
     }
 
     /// Locates the existing entries of a range: at least one, and otherwise at most `max_bytes` of payload.
-    fn plan_read(&self, from: LogIndex, to_exclusive: LogIndex, max_bytes: u64) -> Vec<(LogIndex, Source)> {
+    fn locate_entries(&self, from: LogIndex, to_exclusive: LogIndex, max_bytes: u64) -> Vec<(LogIndex, EntrySource)> {
         let from = from.max(self.tail.state.first);
         let to_exclusive = to_exclusive.min(self.tail.state.next);
 
@@ -473,13 +475,13 @@ impl State {
     }
 
     /// Returns where to read an entry from, and the length of its payload.
-    fn source(&self, index: LogIndex) -> (Source, usize) {
+    fn source(&self, index: LogIndex) -> (EntrySource, usize) {
         if let Some(cached) = self.tail.get(index) {
-            return (Source::Memory(cached.payload.clone()), cached.payload.len());
+            return (EntrySource::Memory(cached.payload.clone()), cached.payload.len());
         }
 
         let location = *self.written.get(index).expect("entries leave the tail only after they are written");
         let segment = self.segments.get(&location.segment).expect("segments with entries are not deleted");
-        (Source::Disk(Arc::clone(segment), location), location.bytes - Record::ENTRY_OVERHEAD_BYTES)
+        (EntrySource::Disk(Arc::clone(segment), location), location.bytes - Record::ENTRY_OVERHEAD_BYTES)
     }
 }

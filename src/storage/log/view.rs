@@ -68,7 +68,7 @@ impl LogState {
 #[derive(Debug)]
 pub(super) struct LogView<E> {
     pub(super) state: LogState,
-    /// The items of consecutive entries. They end just before `state.next`, and may begin after `state.first`.
+    /// The cached payloads or the disk locations of the newest entries, in index order. Older entries may be absent.
     pub(super) entries: VecDeque<E>,
 }
 
@@ -77,7 +77,7 @@ impl<E> LogView<E> {
         Self { state, entries: VecDeque::new() }
     }
 
-    /// The index of the first item in `entries`, or `state.next` if it is empty.
+    /// The log index of the oldest entry in `entries`, or of the next entry if `entries` is empty.
     pub(super) fn first_index(&self) -> LogIndex {
         LogIndex::new(self.state.next.get() - self.entries.len() as u64)
     }
@@ -87,7 +87,8 @@ impl<E> LogView<E> {
         self.entries.get(usize::try_from(slot).ok()?)
     }
 
-    /// Applies the next record, which must be [valid](LogState::validation_error). `to_item` builds an entry's `E`.
+    /// Updates the view with a [valid](LogState::validation_error) log record. If the record is an entry, `to_item`
+    /// turns its payload into the value that the view keeps.
     pub(super) fn apply(&mut self, record: &Record, to_item: impl FnOnce(&Bytes) -> E) {
         match record {
             Record::Entry { index, payload } => {
@@ -134,7 +135,7 @@ impl<E> LogView<E> {
 
 /// An entry in memory.
 #[derive(Debug)]
-pub(super) struct Cached {
+pub(super) struct CachedEntry {
     pub(super) payload: Bytes,
     /// The sequence number of the entry's record, counted since the log was opened. Unlike a log index, it is not
     /// reused after a truncation, so it can show whether *this* entry is durable.
@@ -144,12 +145,12 @@ pub(super) struct Cached {
 }
 
 /// The log as callers see it, including records that are not written yet. Caches the newest payloads.
-pub(super) type TailCache = LogView<Cached>;
+pub(super) type TailCache = LogView<CachedEntry>;
 
 impl TailCache {
     pub(super) fn apply_and_cache(&mut self, record: &Record, seq: u64) {
         let before = self.entries.back().map_or(0, |entry| entry.total_bytes);
-        self.apply(record, |payload| Cached {
+        self.apply(record, |payload| CachedEntry {
             payload: payload.clone(),
             seq,
             total_bytes: before + payload.len() as u64,
@@ -165,9 +166,10 @@ impl TailCache {
     }
 
     /// Evicts the oldest payloads until at most `limit_bytes` are left. Entries with a sequence number greater than
-    /// `durable` are not synced yet, and are always kept.
-    pub(super) fn evict(&mut self, durable: u64, limit_bytes: u64) {
-        while self.cached_bytes() > limit_bytes && self.entries.front().is_some_and(|oldest| oldest.seq <= durable) {
+    /// `durable_seq` are not synced yet, and are always kept.
+    pub(super) fn evict(&mut self, durable_seq: u64, limit_bytes: u64) {
+        while self.cached_bytes() > limit_bytes && self.entries.front().is_some_and(|oldest| oldest.seq <= durable_seq)
+        {
             self.entries.pop_front();
         }
     }

@@ -46,7 +46,7 @@ impl LogOffset {
 pub(super) struct WatermarkFile {
     file: File,
     path: PathBuf,
-    /// The line to overwrite next: 0 or 1.
+    /// Which of the file's two lines to overwrite next: 0 or 1. They alternate, so that a crash can damage only one.
     next: usize,
 }
 
@@ -91,7 +91,7 @@ impl WatermarkFile {
         Ok(())
     }
 
-    /// Like [`Self::record`], but also syncs the file.
+    /// Records that the log is on disk up to this offset, and fsyncs that information too.
     pub(super) fn record_durably(&mut self, offset: LogOffset) -> Result<(), LogError> {
         self.record(offset)?;
         self.file.sync_data().map_err(LogError::io("sync", &self.path))

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use super::LogOptions;
 use super::error::LogError;
 use super::record::Record;
-use super::segment::{self, Closed, Location, Segment};
-use super::shared::{Batch, Done, Shared, Written};
+use super::segment::{self, ClosedSegment, Location, Segment};
+use super::shared::{Batch, DurableCallback, Shared, WrittenBatch};
 use super::watermark::{LogOffset, WatermarkFile};
 
 /// Writes to the end of the newest segment.
@@ -26,19 +26,19 @@ pub(super) struct Writer {
     pub(super) end: u64,
     pub(super) synced_len: u64,
     /// The length of the file. After `end` it consists of preallocated zeros.
-    pub(super) allocated: u64,
-    /// The file that stores `synced_len` for recovery.
+    pub(super) allocated_len: u64,
+    /// The file that stores the last fsynced offset, with which recovery detects a truncated log.
     pub(super) watermark: WatermarkFile,
     /// The buffer in which records are encoded. It is reused for each write.
     pub(super) buffer: Vec<u8>,
-    /// The callbacks of the current write.
-    pub(super) callbacks: VecDeque<Done>,
+    /// The callbacks to call once the current write is durable, or has failed.
+    pub(super) callbacks: VecDeque<DurableCallback>,
     /// When the writer last checked that the segment's file still exists at its path.
-    pub(super) last_link_check: Instant,
+    pub(super) last_existence_check: Instant,
 }
 
-/// How often the writer [checks](Segment::check_still_linked) that its file still exists, even while it is idle.
-const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the writer [checks](Segment::check_file_still_exists) that its file still exists, even while it is idle.
+const FILE_EXISTENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The zeros that one preallocation writes. The amount is small, because they are synced together with records that
 /// callers are waiting for.
@@ -49,14 +49,14 @@ static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 const PREALLOCATE_AFTER_BYTES_MAX: usize = ZEROS.len() / 4;
 
 impl Writer {
-    /// The maximum length of a write, unless a single record is longer. Disks reach their full throughput with less (measured:
-    /// 256 KiB), and larger writes delay their first records.
+    /// The maximum length of a write, unless a single record is longer. Disks reach their full throughput with less
+    /// (measured: 256 KiB), and larger writes delay their first records.
     const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-    /// Runs until the log is closed or fails. Everything that was queued during a write goes into the next one, so a slower
-    /// disk gets larger batches without a timer.
+    /// Runs until the log is closed or fails. Everything that was queued during a write goes into the next one, so a
+    /// slower disk gets larger batches without a timer.
     pub(super) fn run(mut self) {
-        while let Some(batch) = self.shared.next_batch(Self::BATCH_BYTES_MAX, LINK_CHECK_INTERVAL) {
+        while let Some(batch) = self.shared.next_batch(Self::BATCH_BYTES_MAX, FILE_EXISTENCE_CHECK_INTERVAL) {
             if let Err(error) = self.process_batch(batch) {
                 return self.fail(error.into());
             }
@@ -68,15 +68,15 @@ impl Writer {
     }
 
     /// Writes a batch and calls its callbacks. Then begins a new segment if requested, and deletes purged segments.
-    fn process_batch(&mut self, Batch { records, callbacks, roll_requested }: Batch) -> Result<(), LogError> {
+    fn process_batch(&mut self, Batch { records, callbacks, new_segment_requested }: Batch) -> Result<(), LogError> {
         self.callbacks = callbacks;
 
-        if self.last_link_check.elapsed() >= LINK_CHECK_INTERVAL {
-            self.last_link_check = Instant::now();
-            self.segment.check_still_linked(&self.file)?;
+        if self.last_existence_check.elapsed() >= FILE_EXISTENCE_CHECK_INTERVAL {
+            self.last_existence_check = Instant::now();
+            self.segment.check_file_still_exists(&self.file)?;
         }
 
-        if records.is_empty() && self.callbacks.is_empty() && !roll_requested {
+        if records.is_empty() && self.callbacks.is_empty() && !new_segment_requested {
             return Ok(());
         }
         self.retry_while_disk_full(|writer| writer.write(&records))?;
@@ -84,7 +84,7 @@ impl Writer {
             done(Ok(()));
         }
 
-        if roll_requested {
+        if new_segment_requested {
             self.delete_purged()?;
             self.retry_while_disk_full(Self::roll)?;
         }
@@ -131,42 +131,42 @@ impl Writer {
 
         // Records that no callback waits for are synced with a later write.
         let fsync = if self.callbacks.is_empty() { None } else { self.sync()? };
-        self.shared.record_written(&Written { records, locations: &locations, fsync });
+        self.shared.record_written(&WrittenBatch { records, locations: &locations, fsync });
         Ok(())
     }
 
-    /// Writes zeros after the end, so that the next writes change neither the length nor the blocks of the file, and a sync
-    /// only has to write the records (measured on ext4: 130 µs instead of 250 for 6 kB, with 60% of the CPU time). Recovery
-    /// recognises zeros as the end of the log.
+    /// Writes zeros after the end, so that the next writes change neither the length nor the blocks of the file, and a
+    /// sync only has to write the records (measured on ext4: 130 µs instead of 250 for 6 kB, with 60% of the CPU time).
+    /// Recovery recognises zeros as the end of the log.
     fn preallocate(&mut self) {
-        if self.end <= self.allocated {
+        if self.end <= self.allocated_len {
             return;
         }
 
-        self.allocated = self.end;
+        self.allocated_len = self.end;
         let wanted = self.options.segment_bytes.saturating_sub(self.end);
         let zeros = ZEROS.get(..usize::try_from(wanted).unwrap_or(usize::MAX)).unwrap_or(&ZEROS);
         if zeros.is_empty() || self.buffer.len() > PREALLOCATE_AFTER_BYTES_MAX {
             return;
         }
 
-        self.allocated += zeros.len() as u64;
+        self.allocated_len += zeros.len() as u64;
         // Preallocation is only an optimization. If the disk has a real problem, the next write reports it.
         let _ = self.file.write_all_at(zeros, self.end);
     }
 
     /// Removes the preallocated zeros, durably.
     fn trim_preallocation(&mut self) -> Result<(), LogError> {
-        if self.allocated > self.end {
+        if self.allocated_len > self.end {
             self.file.set_len(self.end).map_err(LogError::io("truncate", &self.segment.path))?;
-            self.allocated = self.end;
+            self.allocated_len = self.end;
             self.file.sync_all().map_err(LogError::io("sync", &self.segment.path))?;
         }
         Ok(())
     }
 
-    /// Fsyncs the segment and advances the watermark. Returns the duration of the fsync, or `None` if there was nothing
-    /// to sync. It must not be retried after an error.
+    /// Fsyncs the segment and saves the fsynced offset. Returns the duration of the fsync, or `None` if there was
+    /// nothing to sync. It must not be retried after an error.
     fn sync(&mut self) -> Result<Option<Duration>, LogError> {
         if self.synced_len == self.end {
             return Ok(None);
@@ -178,7 +178,8 @@ impl Writer {
         let took = start.elapsed();
 
         match self.watermark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
-            // Ignore a full disk: the old watermark is still valid, and a retry would duplicate the synced records.
+            // A full disk is ignored here. The previously saved offset is still a valid lower bound, and an error would
+            // make the caller write the synced records a second time.
             Err(error) if !error.is_disk_full() => Err(error),
             Ok(()) | Err(_) => Ok(Some(took)),
         }
@@ -187,7 +188,7 @@ impl Writer {
     /// Begins a new segment. Syncs the old one first, so that only the newest can have a torn end.
     fn roll(&mut self) -> Result<(), LogError> {
         if let Some(took) = self.sync()? {
-            self.shared.record_written(&Written { records: &[], locations: &[], fsync: Some(took) });
+            self.shared.record_written(&WrittenBatch { records: &[], locations: &[], fsync: Some(took) });
         }
         self.trim_preallocation()?;
         self.shared.record_progress();
@@ -199,12 +200,12 @@ impl Writer {
         self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
         self.shared.record_progress();
 
-        self.segment.closed.get_or_init(|| Closed { bytes: self.end, at: Instant::now() });
+        self.segment.closed.get_or_init(|| ClosedSegment { bytes: self.end, at: Instant::now() });
         self.segment = Arc::new(segment);
         self.file = file;
         self.end = body_offset;
         self.synced_len = body_offset;
-        self.allocated = body_offset;
+        self.allocated_len = body_offset;
         self.shared.add_segment(Arc::clone(&self.segment), body_offset);
         Ok(())
     }

@@ -29,7 +29,7 @@ pub(super) fn read(rows: impl IntoIterator<Item = RowRef>) -> impl Iterator<Item
     batches.flat_map(|batch| read_batch(&batch))
 }
 
-/// Like [`read`], but reads all rows at once. Each segment is read in a single pass, in file order.
+/// Reads and verifies all `rows`, and returns them in the given order. Each segment is read in a single pass.
 pub(super) fn read_batch(rows: &[RowRef]) -> Vec<ReadRow> {
     let mut read: Vec<ReadRow> = rows.iter().map(|row| (row.key, Ok(Vec::new()))).collect();
 

@@ -7,7 +7,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use tracing::debug;
 
-use super::database::{BATCH_BYTES_MIN, Database, Flush, SledChanges, release_reserve};
+use super::database::{BATCH_BYTES_MIN, Database, Flush, SledChanges, release_reserved_space};
 use super::key::Key;
 use super::segments::{Edit, Update};
 use super::{Change, Store, StoreError, layout};
@@ -23,9 +23,9 @@ pub(super) struct Writer {
     /// read again.
     pub(super) database: Option<Database>,
     pub(super) flush: Flush,
-    /// The numbers of the segments that are on disk but not in the manifest. They are kept as long as any segment of
-    /// the manifest is unreadable.
-    pub(super) leftovers: Vec<u64>,
+    /// The numbers of the segments that are on disk but not in the manifest. They are deleted only once the manifest
+    /// lists no unreadable segment, since they might hold the only copy of its rows.
+    pub(super) orphan_segments: Vec<u64>,
 }
 
 /// Whether commits are possible.
@@ -42,8 +42,8 @@ impl Store {
     /// Applies the changes in order, all or nothing, durably. Readers see all of them or none.
     ///
     /// # Errors
-    /// [`StoreError::TooLarge`]: nothing has changed. [`StoreError::Replaced`]. After [`StoreError::Io`], or any error of sled,
-    /// further commits may be refused.
+    /// [`StoreError::TooLarge`]: nothing has changed. [`StoreError::Replaced`]. After [`StoreError::Io`], or any error
+    /// of sled, further commits may be refused.
     pub fn commit(&self, changes: impl IntoIterator<Item = Change>) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         let (update, rows) = self.prepare(changes)?;
@@ -88,7 +88,7 @@ impl Store {
     /// # Errors
     /// As [`Self::commit`].
     pub(crate) fn renew_database(&self) -> Result<(), StoreError> {
-        self.renew(&mut *self.lock_writer()?)
+        self.replace_database(&mut *self.lock_writer()?)
     }
 
     /// Writes new segments, and collects the changes of sled's rows.
@@ -100,7 +100,7 @@ impl Store {
         for change in changes {
             match change {
                 Change::Put { key, value } => {
-                    layout::check_row(&key, &value)?;
+                    layout::check_row_size(&key, &value)?;
                     match Key::of(&key) {
                         Some(key) => edit.put(key, &value)?,
                         None => drop(rows.insert(key, Some(value.into()))),
@@ -112,15 +112,15 @@ impl Store {
                 },
                 Change::DeleteRange { keys, keep_last } => {
                     let end = keys.end();
-                    let keys = half_open(&keys);
+                    let keys = to_half_open_range(&keys);
                     let mut in_sled: Vec<_> = contents.range_in_sled(&keys).map(|(key, _)| key).collect();
                     let mut in_segments: Vec<_> = contents.segments.index.range(&keys).collect();
 
                     // The last row of the range may be either in a segment or in sled.
                     let is_last = |(key, _): &mut (Key, _)| in_sled.last().is_none_or(|other| ***other < **key);
                     if keep_last && let Some((kept, location)) = in_segments.pop_if(is_last) {
-                        // The row is kept because it holds the record at `end`. Any records before that one are
-                        // evicted.
+                        // A packed row's key names its first message. If the kept row begins before `end`, it still
+                        // contains evicted data, which a sweep must erase later.
                         if *kept != **end {
                             edit.note_eviction(location);
                         }
@@ -155,13 +155,13 @@ impl Store {
             let database = self.database(writer)?;
             let batch = database.prepare(rows, &manifest)?;
             // Even a failed commit may reach the disk, so the new segment files must be kept from here on.
-            update.keep();
+            update.keep_files_on_drop();
             database.commit(batch).inspect_err(|_| writer.state = WriteState::Failed)
         };
 
         let in_sled = match commit(writer) {
             // sled has found damage in its file. A new database supersedes whatever the failed commit has written.
-            Err(StoreError::Damaged { .. }) => self.renew(writer).and_then(|()| commit(writer)),
+            Err(StoreError::Damaged { .. }) => self.replace_database(writer).and_then(|()| commit(writer)),
             committed => committed,
         }?;
 
@@ -178,7 +178,7 @@ impl Store {
     /// is oversized.
     pub(super) fn database<'a>(&self, writer: &'a mut Writer) -> Result<&'a mut Database, StoreError> {
         if writer.database.as_ref().is_none_or(Database::is_oversized) {
-            match self.renew(writer) {
+            match self.replace_database(writer) {
                 Err(error) if writer.database.is_some() && writer.state == WriteState::Open => {
                     debug!(error = &error as &dyn std::error::Error, "going on with the old database");
                 }
@@ -188,9 +188,9 @@ impl Store {
         Ok(writer.database.as_mut().expect("it was renewed, or there is an old one"))
     }
 
-    fn renew(&self, writer: &mut Writer) -> Result<(), StoreError> {
+    fn replace_database(&self, writer: &mut Writer) -> Result<(), StoreError> {
         if writer.database.is_none() {
-            release_reserve(&self.inner.directory.database_path(writer.generation));
+            release_reserved_space(&self.inner.directory.database_path(writer.generation));
         }
         let new = Database::create(&self.inner.directory.temporary_path(), writer.flush.clone(), &self.contents())?;
         self.install(writer, new)
@@ -227,6 +227,6 @@ impl Store {
 }
 
 /// Converts an inclusive range of keys to the equivalent half-open range.
-pub(super) fn half_open(keys: &RangeInclusive<Vec<u8>>) -> Range<Vec<u8>> {
+pub(super) fn to_half_open_range(keys: &RangeInclusive<Vec<u8>>) -> Range<Vec<u8>> {
     keys.start().clone()..layout::key_after(keys.end())
 }

@@ -12,7 +12,7 @@ use super::{Row, StoreError, bulk};
 /// A row's key, with either its verified value or the read error.
 pub(super) type ReadRow = (Vec<u8>, Result<Vec<u8>, StoreError>);
 
-/// The rows that aren't in segments.
+/// The few rows that are stored in the sled database itself instead of in segment files, by key.
 pub(super) type SledRows = BTreeMap<Vec<u8>, Arc<[u8]>>;
 
 /// All rows of a store. A clone is a snapshot: its rows stay readable regardless of later commits.
@@ -53,7 +53,7 @@ impl Contents {
     }
 
     /// Adds rows one segment at a time, to bound memory use. Dropping `self` deletes the new segments' files, unless
-    /// [`Segments::keep`] was called.
+    /// [`Segments::keep_files_on_drop`] was called.
     pub(super) fn fill(
         &mut self,
         directory: &Arc<Directory>,
@@ -80,24 +80,24 @@ impl Contents {
 }
 
 impl Chunk {
-    /// Takes rows from two sorted iterators in their combined order, until the rows fill `room` bytes.
+    /// Takes rows from two sorted iterators in their combined order, until the rows fill `remaining_bytes`.
     fn merge<'a>(
         in_sled: impl Iterator<Item = (&'a Vec<u8>, &'a Arc<[u8]>)>,
         in_segments: impl Iterator<Item = RowRef>,
         reverse: bool,
-        mut room: usize,
+        mut remaining_bytes: usize,
     ) -> Self {
         let mut in_sled = in_sled.peekable();
         let mut in_segments = in_segments.peekable();
         let mut chunk = Self { in_sled: Vec::new(), in_segments: Vec::new(), reverse };
 
-        while room > 0 {
+        while remaining_bytes > 0 {
             let is_next = |row: &RowRef| in_sled.peek().is_none_or(|(key, _)| (*row.key < ***key) != reverse);
             if let Some(row) = in_segments.next_if(is_next) {
-                room = room.saturating_sub(row.memory_bytes());
+                remaining_bytes = remaining_bytes.saturating_sub(row.memory_bytes());
                 chunk.in_segments.push(row);
             } else if let Some((key, value)) = in_sled.next() {
-                room = room.saturating_sub(key.len() + value.len());
+                remaining_bytes = remaining_bytes.saturating_sub(key.len() + value.len());
                 chunk.in_sled.push((key.clone(), value.to_vec()));
             } else {
                 break;

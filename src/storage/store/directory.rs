@@ -22,11 +22,11 @@ use super::segment::BYTES_MAX;
 use crate::storage::Space;
 use crate::storage::durable::{DirectoryLock, create_directory, sync_directory};
 
-/// Releases before version 3 of the store built their databases here.
-const STAGING: &str = "building";
-const TEMPORARY: &str = "temp-";
-const STATE: &str = "state-";
-const SEGMENTS: &str = "segments";
+/// The directory in which releases before version 3 of the store built new databases. It is deleted if it is found.
+const LEGACY_STAGING_DIR: &str = "building";
+const TEMPORARY_DIR_PREFIX: &str = "temp-";
+const DATABASE_DIR_PREFIX: &str = "state-";
+const SEGMENTS_DIR: &str = "segments";
 
 /// The file name suffixes of a segment and of its copy. Only segments of metadata rows have a copy.
 const SEGMENT_SUFFIXES: [&str; 2] = [".rows", ".copy"];
@@ -41,17 +41,16 @@ pub(super) struct Directory {
     path: PathBuf,
     /// The size at which a segment is full. Rows that are stored twice count twice.
     pub(super) segment_bytes: u64,
-    last_segment: AtomicU64,
-    retired: Mutex<BTreeMap<u64, Retired>>,
+    last_segment_number: AtomicU64,
+    retired: Mutex<BTreeMap<u64, RetiredSegment>>,
     _lock: DirectoryLock,
 }
 
 /// A segment that is no longer in the manifest, but whose file is kept for a reader.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Retired {
+pub(super) struct RetiredSegment {
     pub(super) bytes: u64,
-    /// A lower bound on when the data in this segment was deleted. See
-    /// [`super::segments::SegmentUsage::unswept_since`].
+    /// A lower bound on when the data in this segment was deleted. It shows how long that data has awaited erasure.
     pub(super) unswept_since: Instant,
 }
 
@@ -78,7 +77,7 @@ impl Directory {
         Ok(Self {
             path: path.to_owned(),
             segment_bytes,
-            last_segment: AtomicU64::new(0),
+            last_segment_number: AtomicU64::new(0),
             retired: Mutex::default(),
             _lock: lock,
         })
@@ -90,38 +89,41 @@ impl Directory {
             Ok(numbers) => numbers.is_empty(),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
-        has_none(list_numbers(path, STATE, "")) && has_none(segment_numbers(&path.join(SEGMENTS)))
+        has_none(list_numbers(path, DATABASE_DIR_PREFIX, "")) && has_none(segment_numbers(&path.join(SEGMENTS_DIR)))
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The number of the current database.
-    pub(super) fn newest(&self) -> Result<Option<u64>, StoreError> {
-        Ok(list_numbers(&self.path, STATE, "").map_err(StoreError::io("cannot read", &self.path))?.into_iter().max())
+    /// The highest `n` among the `state-<n>` directories, which identifies the current sled database.
+    pub(super) fn newest_database_number(&self) -> Result<Option<u64>, StoreError> {
+        Ok(list_numbers(&self.path, DATABASE_DIR_PREFIX, "")
+            .map_err(StoreError::io("cannot read", &self.path))?
+            .into_iter()
+            .max())
     }
 
     pub(super) fn database_path(&self, number: u64) -> PathBuf {
-        self.path.join(format!("{STATE}{number}"))
+        self.path.join(format!("{DATABASE_DIR_PREFIX}{number}"))
     }
 
     /// The length of the current database's files.
     pub(super) fn database_bytes(&self) -> Result<u64, StoreError> {
-        let dir = self.database_path(self.newest()?.unwrap_or(0));
+        let dir = self.database_path(self.newest_database_number()?.unwrap_or(0));
         let sum = || -> io::Result<u64> { fs::read_dir(&dir)?.map(|entry| Ok(entry?.metadata()?.len())).sum() };
         sum().map_err(StoreError::io("cannot read", &dir))
     }
 
     /// Returns an unused path for a temporary database.
     pub(super) fn temporary_path(&self) -> PathBuf {
-        self.path.join(format!("{TEMPORARY}{}", self.next_segment()))
+        self.path.join(format!("{TEMPORARY_DIR_PREFIX}{}", self.next_segment_number()))
     }
 
     /// Removes all databases except the current one.
     pub(super) fn remove_old_databases(&self, current: u64) -> Result<(), StoreError> {
         let cannot_remove = || StoreError::io("cannot remove old databases", &self.path);
-        for number in list_numbers(&self.path, STATE, "").map_err(cannot_remove())? {
+        for number in list_numbers(&self.path, DATABASE_DIR_PREFIX, "").map_err(cannot_remove())? {
             if number != current {
                 remove(&self.database_path(number)).map_err(cannot_remove())?;
             }
@@ -132,22 +134,22 @@ impl Directory {
     /// Removes all temporary databases. It must not be called while one of them is in use.
     pub(super) fn remove_temporary(&self) -> Result<(), StoreError> {
         let cannot_remove = || StoreError::io("cannot remove old databases", &self.path);
-        for number in list_numbers(&self.path, TEMPORARY, "").map_err(cannot_remove())? {
-            remove(&self.path.join(format!("{TEMPORARY}{number}"))).map_err(cannot_remove())?;
+        for number in list_numbers(&self.path, TEMPORARY_DIR_PREFIX, "").map_err(cannot_remove())? {
+            remove(&self.path.join(format!("{TEMPORARY_DIR_PREFIX}{number}"))).map_err(cannot_remove())?;
         }
-        remove(&self.path.join(STAGING)).map_err(cannot_remove())
+        remove(&self.path.join(LEGACY_STAGING_DIR)).map_err(cannot_remove())
     }
 
     /// The paths of a segment's file and of its copy.
     pub(super) fn segment_paths(&self, number: u64) -> [PathBuf; 2] {
-        SEGMENT_SUFFIXES.map(|suffix| self.path.join(SEGMENTS).join(format!("{number:016}{suffix}")))
+        SEGMENT_SUFFIXES.map(|suffix| self.path.join(SEGMENTS_DIR).join(format!("{number:016}{suffix}")))
     }
 
     /// Returns the numbers of the segments that are on disk but not in the sorted list `in_manifest`. It must be called
     /// before any segment is created, because it also creates the segments' directory and finds the highest number in
     /// use.
     pub(super) fn scan_for_leftover_segments(&self, in_manifest: &[u64]) -> Result<Vec<u64>, StoreError> {
-        let dir = self.path.join(SEGMENTS);
+        let dir = self.path.join(SEGMENTS_DIR);
         if !in_manifest.is_empty() && !dir.exists() {
             return Err(self.damaged(format!("{} is missing", dir.display())));
         }
@@ -156,7 +158,7 @@ impl Directory {
         let found = found.map_err(StoreError::io("cannot read", &dir))?;
 
         let highest = found.iter().chain(in_manifest).copied().max().unwrap_or(0);
-        self.last_segment.fetch_max(highest, Ordering::Relaxed);
+        self.last_segment_number.fetch_max(highest, Ordering::Relaxed);
 
         Ok(found.into_iter().filter(|number| in_manifest.binary_search(number).is_err()).collect())
     }
@@ -171,19 +173,19 @@ impl Directory {
         Ok(())
     }
 
-    /// Locks the map of [retired](Retired) segments, which is keyed by segment number.
-    pub(super) fn retired(&self) -> MutexGuard<'_, BTreeMap<u64, Retired>> {
+    /// Locks the map of the segments that have left the manifest but are still being read, keyed by segment number.
+    pub(super) fn retired_segments(&self) -> MutexGuard<'_, BTreeMap<u64, RetiredSegment>> {
         self.retired.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number for a new segment.
-    pub(super) fn next_segment(&self) -> u64 {
-        self.last_segment.fetch_add(1, Ordering::Relaxed) + 1
+    pub(super) fn next_segment_number(&self) -> u64 {
+        self.last_segment_number.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Fsyncs the segments' directory, so that the directory entries of new segments are durable.
     pub(super) fn sync_segments(&self) -> Result<(), StoreError> {
-        let dir = self.path.join(SEGMENTS);
+        let dir = self.path.join(SEGMENTS_DIR);
         sync_directory(&dir).map_err(StoreError::io("cannot sync", &dir))
     }
 

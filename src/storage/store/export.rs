@@ -71,11 +71,11 @@ impl Block {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.room() == 0
+        self.remaining_bytes() == 0
     }
 
     /// The number of bytes that can be added before the block is full.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn remaining_bytes(&self) -> usize {
         (Self::HEADER_BYTES + BLOCK_BYTES).saturating_sub(self.bytes.len())
     }
 
@@ -88,7 +88,7 @@ impl Block {
         self.rows += 1;
     }
 
-    /// Fills in the header.
+    /// Completes the block by writing its length, row count and checksum into its header.
     pub(super) fn sealed(mut self) -> Self {
         let (head, payload) = self.bytes.split_at_mut(Self::HEADER_BYTES);
         let header = BlockHeader { length: length_u32(payload.len()), rows: self.rows };
@@ -140,7 +140,8 @@ pub fn verify_export(file: &Path) -> Result<(), StoreError> {
     exported_rows(file)?.try_for_each(|row| row.map(drop))
 }
 
-/// The rows of an exported file, sorted by key. Reads one block at a time. If no item is an error, the whole file is valid.
+/// The rows of an exported file, sorted by key. Reads one block at a time. If no item is an error, the whole file is
+/// valid.
 ///
 /// # Errors
 /// As [`verify_export`].

@@ -19,15 +19,15 @@ use crate::state::rows::{RESERVED_CONSENSUS, TOPIC_ROWS};
 use crate::storage::durable::write_atomically;
 
 /// How much of an export is written at once.
-const WRITE_BYTES: usize = 1024 * 1024;
+const EXPORT_WRITE_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// The rows of a store at one moment. Commits continue, but the segments that they empty stay on disk until this value
 /// is dropped. It also keeps the old versions of the index blocks that those commits change in memory.
 #[derive(Debug)]
 pub(crate) struct FrozenRows {
     contents: Contents,
-    /// Replacements for the metadata rows of topics, which mark the topics' damaged records as evicted. It is `None`
-    /// unless [`Self::leave_out_damage`] was called.
+    /// Replacements for the metadata rows of topics, which mark damaged messages and idempotency keys as evicted, so
+    /// that the export can omit them. It is `None` unless [`Self::leave_out_damage`] was called.
     topic_row_overrides: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
@@ -55,8 +55,8 @@ impl Store {
         Ok(FrozenRows { contents: self.contents().clone(), topic_row_overrides: None })
     }
 
-    /// Writes all rows to one file, durably. An existing file is replaced when the new one is complete. Commits and readers go
-    /// on meanwhile.
+    /// Writes all rows to one file, durably. An existing file is replaced when the new one is complete. Commits and
+    /// readers go on meanwhile.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Replaced`], [`StoreError::Io`].
@@ -112,8 +112,8 @@ impl FrozenRows {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub(crate) fn export(self) -> Result<VirtualExport, StoreError> {
-        // Topic rows sort before all packed rows, so a topic's eviction boundaries are known before its messages are
-        // trimmed.
+        // A topic's metadata row says which of its messages are evicted and must be omitted. It sorts before all packed
+        // rows, so a single pass is enough.
         let mut boundaries = EvictionBoundaries::default();
         let mut push = |block: &mut Block, key: &[u8], value: Result<Vec<u8>, StoreError>| {
             if let Ok(value) = &value {
@@ -126,7 +126,7 @@ impl FrozenRows {
         let mut trailer = Trailer::new();
         let mut offset = export::HEADER.len() as u64;
         let mut from = Vec::new();
-        while let Some((block, next)) = self.block(&from, &mut push)? {
+        while let Some((block, next)) = self.encode_block(&from, &mut push)? {
             trailer.add(&block);
             blocks.push((offset, std::mem::replace(&mut from, next)));
             offset += block.bytes().len() as u64;
@@ -139,7 +139,7 @@ impl FrozenRows {
 
     /// Encodes the block that begins at the key `from`, and also returns the key at which the next block begins.
     /// Returns `None` if no rows are left.
-    fn block(
+    fn encode_block(
         &self,
         from: &[u8],
         mut push: impl FnMut(&mut Block, &[u8], Result<Vec<u8>, StoreError>) -> Result<(), StoreError>,
@@ -149,7 +149,7 @@ impl FrozenRows {
 
         while !block.is_full() {
             let mut last = None;
-            for (key, value) in self.contents.chunk(&rest, false, block.room()).read() {
+            for (key, value) in self.contents.chunk(&rest, false, block.remaining_bytes()).read() {
                 let replacement = self.topic_row_overrides.as_ref().and_then(|overrides| overrides.get(&key));
                 push(&mut block, &key, replacement.cloned().map_or(value, Ok))?;
                 last = Some(key);
@@ -165,7 +165,7 @@ impl FrozenRows {
         if block.is_empty() { Ok(None) } else { Ok(Some((block.sealed(), rest.start))) }
     }
 
-    /// Adds a row to `block`, without the row's evicted records.
+    /// Adds a row to `block`, without any evicted messages or idempotency keys that the row still contains.
     fn push_retained(
         &self,
         block: &mut Block,
@@ -173,10 +173,10 @@ impl FrozenRows {
         value: Result<Vec<u8>, StoreError>,
         boundaries: &EvictionBoundaries,
     ) -> Result<(), StoreError> {
-        let key_to_trim = Key::of(key).filter(|key| boundaries.after(&key.0).is_some());
+        let key_to_trim = Key::of(key).filter(|key| boundaries.first_retained_key_after(&key.0).is_some());
         match (key_to_trim, value) {
             (None, value) => block.push(key, &value?),
-            // `leave_out_damage` has marked this row's records as evicted.
+            // The damaged row can be skipped, because `leave_out_damage` has marked its contents as evicted.
             (Some(_), Err(StoreError::Damaged { .. })) if self.topic_row_overrides.is_some() => {}
             (Some(key), value) => {
                 if let Some((key, value)) = boundaries.trim(key, value?) {
@@ -216,7 +216,7 @@ impl VirtualExport {
             match started_blocks.checked_sub(1).and_then(|index| self.blocks.get(index)) {
                 _ if at >= self.trailer_offset => append(self.trailer_offset, &self.trailer),
                 None => append(0, &export::HEADER),
-                Some((start, from)) => append(*start, self.block(from)?.bytes()),
+                Some((start, from)) => append(*start, self.encode_block(from)?.bytes()),
             }
         }
         Ok(out)
@@ -229,16 +229,17 @@ impl VirtualExport {
     pub(crate) fn write_to(&self, out: &mut impl Write) -> std::io::Result<()> {
         let mut offset = 0;
         while offset < self.bytes() {
-            let bytes = self.read(offset, WRITE_BYTES).map_err(std::io::Error::other)?;
+            let bytes = self.read(offset, EXPORT_WRITE_CHUNK_BYTES).map_err(std::io::Error::other)?;
             out.write_all(&bytes)?;
             offset += bytes.len() as u64;
         }
         Ok(())
     }
 
-    fn block(&self, from: &[u8]) -> Result<Block, StoreError> {
-        let found =
-            self.rows.block(from, |block, key, value| self.rows.push_retained(block, key, value, &self.boundaries))?;
+    fn encode_block(&self, from: &[u8]) -> Result<Block, StoreError> {
+        let found = self
+            .rows
+            .encode_block(from, |block, key, value| self.rows.push_retained(block, key, value, &self.boundaries))?;
         Ok(found.expect("rows are frozen").0)
     }
 }

@@ -36,14 +36,15 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::BadExport`], [`StoreError::Version`], [`StoreError::TooLarge`]: nothing has changed.
-    /// [`StoreError::Replaced`]. After [`StoreError::Io`] nothing has changed, unless the last step has failed: then commits
-    /// are refused, and the store has the old or the new rows when it is opened again.
+    /// [`StoreError::Replaced`]. After [`StoreError::Io`] nothing has changed, unless the last step has failed: then
+    /// commits are refused, and the store has the old or the new rows when it is opened again.
     pub fn import(&self, file: &Path) -> Result<Self, StoreError> {
         let import = self.stage(Reader::open(file)?)?;
         self.finish_import(import)
     }
 
-    /// The first step of [`Self::import`], which changes nothing and delays no commit. Frees the file's disk space as it is read.
+    /// Writes the rows of an exported file to new files, without changing the store or delaying a commit. The exported
+    /// file is destroyed, because its disk space is freed as it is read.
     ///
     /// # Errors
     /// As [`Self::import`].
@@ -51,13 +52,13 @@ impl Store {
         self.stage(Reader::open(file)?.freeing_as_read()?)
     }
 
-    /// The last step of [`Self::import`], which needs no space.
+    /// Atomically replaces the store with a staged import, and returns the new store. This needs no disk space.
     ///
     /// # Errors
     /// As [`Self::import`].
     pub(crate) fn finish_import(&self, Import { contents, database }: Import) -> Result<Self, StoreError> {
         let mut writer = self.lock_writer()?;
-        contents.segments.keep();
+        contents.segments.keep_files_on_drop();
         let new = Self::new(contents, writer.generation, Flush::Synced, Arc::clone(&self.inner.directory));
 
         // If the installation fails, a restart may find either store, so the old one must accept no more commits.

@@ -84,9 +84,14 @@ impl Index {
         eviction::same_kind_and_topic(&key.0, &wanted.0).then_some((key, location))
     }
 
-    /// Sets the locations of rows, or removes the rows whose new location is `None`, and calls `freed` with each old
-    /// location. The keys must be strictly increasing. Each block is rewritten once, however many of its rows change.
-    pub(super) fn change(&mut self, mut changes: &[(Key, Option<RowLocation>)], mut freed: impl FnMut(RowLocation)) {
+    /// Sets the locations of rows, or removes the rows whose new location is `None`, and calls `on_location_freed` with
+    /// each old location. The keys must be strictly increasing. Each block is rewritten once, however many of its rows
+    /// change.
+    pub(super) fn change(
+        &mut self,
+        mut changes: &[(Key, Option<RowLocation>)],
+        mut on_location_freed: impl FnMut(RowLocation),
+    ) {
         let mut old = Vec::new();
         let mut new = Vec::new();
 
@@ -95,8 +100,8 @@ impl Index {
             let highest = self.0.range(self.0.all()).next_back().map_or(*first, |block| key_of(&block.last));
             let start = self.0.partition_point(|block| key_of(&block.last) < highest.min(*first));
 
-            // Merge the changes with that block's slots into `new`. While `new` is too short, absorb the next block
-            // too.
+            // Merge the changes with the block's entries into `new`. If the result is below the minimum size of a
+            // block, merge the following block into it too.
             let mut end = start;
             loop {
                 old.clear();
@@ -118,7 +123,7 @@ impl Index {
                     if let Some((same, after)) = rest.split_first()
                         && key_of(same) == *key
                     {
-                        freed(decode_slot(*same).1);
+                        on_location_freed(decode_slot(*same).1);
                         rest = after;
                     }
                     new.extend(location.map(|location| encode_slot(*key, location)));
@@ -187,10 +192,10 @@ mod tests {
             for (inserts, first, more, row) in steps {
                 let keys = (first..=first + if inserts { more % 200 } else { more }).step_by(1 + usize::from(row % 4 / 3) * 50);
                 let changes: Vec<_> = keys.map(|n| (key(n), inserts.then(|| RowLocation::new(n << 20, row)))).collect();
-                let mut freed = Vec::new();
-                index.change(&changes, |location| freed.push(location));
+                let mut on_location_freed = Vec::new();
+                index.change(&changes, |location| on_location_freed.push(location));
                 let change = |(key, location)| match location { Some(location) => model.insert(key, location), None => model.remove(&key) };
-                prop_assert_eq!(freed, Vec::from_iter(changes.into_iter().filter_map(change)));
+                prop_assert_eq!(on_location_freed, Vec::from_iter(changes.into_iter().filter_map(change)));
                 let (start, end) = (first.saturating_sub(70), first + 70);
                 let expected = model.range(key(start)..key(end)).map(|(key, location)| (*key, *location));
                 prop_assert!(index.range(&(key(start).to_vec()..key(end).to_vec())).rev().eq(expected.rev()));

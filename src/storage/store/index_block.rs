@@ -15,12 +15,12 @@ pub(super) struct IndexBlock {
     pub(super) last: Slot,
     len: u16,
     /// A bit mask of the byte positions at which any slot differs from `last`.
-    varying: u32,
-    /// One column for each bit that is set in `varying`. A column holds every slot's byte at that position.
+    varying_bytes_mask: u32,
+    /// One column for each bit that is set in `varying_bytes_mask`. A column holds every slot's byte at that position.
     columns: Arc<[u8]>,
 }
 
-#[expect(clippy::indexing_slicing, reason = "`varying` has only bits for the bytes of a slot")]
+#[expect(clippy::indexing_slicing, reason = "`varying_bytes_mask` has only bits for the bytes of a slot")]
 impl IndexBlock {
     pub(super) fn of(slots: &[Slot]) -> Self {
         let last = *slots.last().expect("no block is empty");
@@ -31,14 +31,19 @@ impl IndexBlock {
                 *difference |= byte ^ last;
             }
         }
-        let varying = differences.iter().rfold(0, |bits: u32, byte| bits << 1 | u32::from(*byte != 0));
+        let varying_bytes_mask = differences.iter().rfold(0, |bits: u32, byte| bits << 1 | u32::from(*byte != 0));
 
-        let mut columns = Vec::with_capacity(slots.len() * varying.count_ones() as usize);
-        for at in set_bits(varying) {
+        let mut columns = Vec::with_capacity(slots.len() * varying_bytes_mask.count_ones() as usize);
+        for at in set_bit_positions(varying_bytes_mask) {
             columns.extend(slots.iter().map(|slot| slot[at]));
         }
 
-        Self { last, len: slots.len().try_into().expect("a block is small"), varying, columns: columns.into() }
+        Self {
+            last,
+            len: slots.len().try_into().expect("a block is small"),
+            varying_bytes_mask,
+            columns: columns.into(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -82,12 +87,12 @@ impl IndexBlock {
     }
 
     fn columns(&self) -> impl Iterator<Item = (usize, &[u8])> {
-        set_bits(self.varying).zip(self.columns.chunks(self.len()))
+        set_bit_positions(self.varying_bytes_mask).zip(self.columns.chunks(self.len()))
     }
 }
 
 /// Yields the positions of the bits that are set, lowest first.
-fn set_bits(mut bits: u32) -> impl Iterator<Item = usize> {
+fn set_bit_positions(mut bits: u32) -> impl Iterator<Item = usize> {
     iter::from_fn(move || {
         let lowest = bits.trailing_zeros();
         bits &= bits.checked_sub(1)?;

@@ -15,27 +15,27 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 pub struct Rows {
     store: Store,
     /// The range that is not read yet.
-    rest: Range<Vec<u8>>,
+    unread_keys: Range<Vec<u8>>,
     reverse: bool,
     read_ahead: vec::IntoIter<ReadRow>,
 }
 
 impl Rows {
     pub(super) fn new(store: Store, keys: Range<Vec<u8>>, reverse: bool) -> Self {
-        Self { store, rest: keys, reverse, read_ahead: Vec::new().into_iter() }
+        Self { store, unread_keys: keys, reverse, read_ahead: Vec::new().into_iter() }
     }
 
-    /// Like [`Iterator::next`], but also returns the key of an unreadable row, and can continue after that row.
+    /// Returns the next row's key, with its value or its read error. An unreadable row doesn't end the iteration.
     pub(crate) fn next_with_key(&mut self) -> Option<ReadRow> {
         if self.read_ahead.as_slice().is_empty() {
-            let chunk = self.store.contents().chunk(&self.rest, self.reverse, CHUNK_BYTES);
+            let chunk = self.store.contents().chunk(&self.unread_keys, self.reverse, CHUNK_BYTES);
             self.read_ahead = chunk.read().into_iter();
 
             let (last, _) = self.read_ahead.as_slice().last()?;
             if self.reverse {
-                self.rest.end.clone_from(last);
+                self.unread_keys.end.clone_from(last);
             } else {
-                self.rest.start = layout::key_after(last);
+                self.unread_keys.start = layout::key_after(last);
             }
         }
         self.read_ahead.next()

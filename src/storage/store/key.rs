@@ -38,7 +38,7 @@ impl Key {
     }
 
     /// The key as integers that sort like its bytes, and can be compared without calling `memcmp`.
-    fn order(&self) -> (u8, u128) {
+    fn sort_key(&self) -> (u8, u128) {
         let [kind, numbers @ ..] = self.0;
         (kind, u128::from_be_bytes(numbers))
     }
@@ -54,7 +54,7 @@ impl Deref for Key {
 
 impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.order().cmp(&other.order())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 

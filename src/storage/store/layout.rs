@@ -27,10 +27,10 @@ pub const KEY_BYTES_MAX: usize = 400;
 pub const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The key prefix of the database's internal entries, such as its version and its checksum.
-const META: u8 = 0;
-const HEADER: u8 = 1;
-const PART: u8 = 2;
-const SEGMENT: u8 = 3;
+const META_KEY_PREFIX: u8 = 0;
+const HEADER_KEY_PREFIX: u8 = 1;
+const PART_KEY_PREFIX: u8 = 2;
+const SEGMENT_KEY_PREFIX: u8 = 3;
 
 /// The checksum and length of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl RowHeader {
     /// # Errors
     /// [`StoreError::TooLarge`].
     pub(super) fn new(key: &[u8], value: &[u8]) -> Result<Self, StoreError> {
-        check_row(key, value).map(|value_len| Self { crc: crc(key, value), value_len })
+        check_row_size(key, value).map(|value_len| Self { crc: crc(key, value), value_len })
     }
 
     /// Decodes a stored header, and the first part of the value.
@@ -58,7 +58,7 @@ impl RowHeader {
         Some((header, first))
     }
 
-    /// The sled entries for `value`: the header, then the parts.
+    /// Splits a row into sled entries: one with the header and the value's first 4 KiB, and one for each further 4 KiB.
     pub(super) fn encode<'a>(self, key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + 'a {
         let (first, rest) = value.split_at(value.len().min(PART_BYTES));
         let mut stored = Vec::with_capacity(Self::BYTES + first.len());
@@ -70,20 +70,20 @@ impl RowHeader {
         std::iter::once((header_key(key), stored)).chain(parts)
     }
 
-    /// The numbers of the parts that follow the header.
+    /// The numbers of the additional sled entries that hold the value beyond its first 4 KiB.
     pub(super) fn parts(self) -> Range<u32> {
         let part_bytes = u32::try_from(PART_BYTES).expect("4 KiB");
         1..self.value_len.div_ceil(part_bytes).max(1)
     }
 
     /// Whether key and value match the checksum.
-    pub(super) fn verifies(self, key: &[u8], value: &[u8]) -> bool {
+    pub(super) fn matches_row(self, key: &[u8], value: &[u8]) -> bool {
         u32::try_from(value.len()) == Ok(self.value_len) && crc(key, value) == self.crc
     }
 }
 
-/// The number of all rows, and the sum of their checksums, updated with each commit. Since sled's recovery skips what it
-/// can't read, this is what detects missing rows, and rows with an older value.
+/// The number of all rows, and the sum of their checksums, updated with each commit. Since sled's recovery skips what
+/// it can't read, this is what detects missing rows, and rows with an older value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoreChecksum {
     pub(super) rows: u64,
@@ -120,12 +120,12 @@ impl StoreChecksum {
 
 /// sled's key for one of the database's internal entries.
 pub(super) fn meta_key(name: &str) -> Vec<u8> {
-    prefixed(META, name.as_bytes())
+    prefixed(META_KEY_PREFIX, name.as_bytes())
 }
 
 /// sled's key for the header of a row. Sorted like the rows' keys.
 pub(super) fn header_key(key: &[u8]) -> Vec<u8> {
-    prefixed(HEADER, key)
+    prefixed(HEADER_KEY_PREFIX, key)
 }
 
 /// Extracts a row's key from sled's key for its header. This is the inverse of [`header_key`].
@@ -145,12 +145,12 @@ pub(super) fn key_after(key: &[u8]) -> Vec<u8> {
 
 /// sled's key for a record of the manifest.
 pub(super) fn segment_key(number: u64) -> Vec<u8> {
-    prefixed(SEGMENT, &number.to_be_bytes())
+    prefixed(SEGMENT_KEY_PREFIX, &number.to_be_bytes())
 }
 
-/// sled's key for a part of a value.
+/// sled's key for one of the 4 KiB fragments into which a long value is split.
 pub(super) fn part_key(key: &[u8], number: u32) -> Vec<u8> {
-    let mut stored = prefixed(PART, key);
+    let mut stored = prefixed(PART_KEY_PREFIX, key);
     stored.extend_from_slice(&number.to_be_bytes());
     stored
 }
@@ -163,12 +163,12 @@ fn prefixed(prefix: u8, key: &[u8]) -> Vec<u8> {
 }
 
 /// Checks that the key and the value are within their size limits, and returns the value's length.
-pub(super) fn check_row(key: &[u8], value: &[u8]) -> Result<u32, StoreError> {
-    check("key", key, KEY_BYTES_MAX)?;
-    check("value", value, VALUE_BYTES_MAX)
+pub(super) fn check_row_size(key: &[u8], value: &[u8]) -> Result<u32, StoreError> {
+    check_length("key", key, KEY_BYTES_MAX)?;
+    check_length("value", value, VALUE_BYTES_MAX)
 }
 
-fn check(what: &'static str, bytes: &[u8], max: usize) -> Result<u32, StoreError> {
+fn check_length(what: &'static str, bytes: &[u8], max: usize) -> Result<u32, StoreError> {
     let too_large = StoreError::TooLarge { what, len_bytes: bytes.len() };
     if bytes.len() > max {
         return Err(too_large);
@@ -204,9 +204,9 @@ mod tests {
     #[test]
     fn moving_a_byte_between_key_and_value_is_detected() {
         let header = RowHeader::new(b"ab", b"c").expect("fits");
-        assert!(header.verifies(b"ab", b"c"));
-        assert!(!header.verifies(b"a", b"bc"));
-        assert!(!header.verifies(b"ab", b"d"));
+        assert!(header.matches_row(b"ab", b"c"));
+        assert!(!header.matches_row(b"a", b"bc"));
+        assert!(!header.matches_row(b"ab", b"d"));
     }
 
     #[test]

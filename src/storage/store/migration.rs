@@ -20,7 +20,7 @@ const HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The marker file with which version 2 flagged a database whose in-place conversion was unfinished.
-const INCOMPLETE: &str = "incomplete";
+const INCOMPLETE_MARKER_FILE: &str = "incomplete";
 
 impl Store {
     pub(super) fn convert(&self, mut reader: Reader) -> Result<(), StoreError> {
@@ -40,7 +40,9 @@ impl Store {
                 let why = format!("that needs {needed_mib} MiB of free space, and its disk has {free_mib}");
                 return Err(conversion_error(&old, why));
             }
-            reader = LoadedDatabase::read(&old, None)?.unconverted.ok_or_else(|| self.lacks("its earlier version"))?;
+            reader = LoadedDatabase::read(&old, None)?
+                .old_format_reader
+                .ok_or_else(|| self.missing_data_error("its earlier version"))?;
         }
 
         info!(bytes, "converting the store to version {FORMAT_VERSION}");
@@ -58,11 +60,11 @@ impl Store {
         contents.fill(directory, rows)?;
         drop(reader);
         if copied_bytes != bytes {
-            return Err(self.lacks("a row that it had a moment ago"));
+            return Err(self.missing_data_error("a row that it had a moment ago"));
         }
 
         let new = Database::create(&directory.temporary_path(), writer.flush.clone(), &contents)?;
-        contents.segments.keep();
+        contents.segments.keep_files_on_drop();
         *self.inner.contents.write() = contents;
         self.install(&mut writer, new)?;
         info!("converted the store");
@@ -71,9 +73,9 @@ impl Store {
 }
 
 /// Rejects a database that an earlier release was converting in place.
-pub(super) fn check_complete(dir: &Path) -> Result<(), StoreError> {
+pub(super) fn reject_unfinished_conversion(dir: &Path) -> Result<(), StoreError> {
     let why = "an earlier release has begun to convert it: start that one once more";
-    if dir.join(INCOMPLETE).exists() { Err(conversion_error(dir, why.to_owned())) } else { Ok(()) }
+    if dir.join(INCOMPLETE_MARKER_FILE).exists() { Err(conversion_error(dir, why.to_owned())) } else { Ok(()) }
 }
 
 fn conversion_error(dir: &Path, why: String) -> StoreError {

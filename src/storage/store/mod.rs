@@ -55,7 +55,7 @@ use std::sync::{Arc, Mutex};
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 
-use self::commit::{WriteState, Writer, half_open};
+use self::commit::{WriteState, Writer, to_half_open_range};
 use self::contents::Contents;
 use self::database::Flush;
 use self::directory::Directory;
@@ -114,7 +114,7 @@ struct Inner {
     /// The rows as of the last commit. Only the holder of the `writer` lock changes them.
     contents: RwLock<Contents>,
     writer: Mutex<Writer>,
-    /// This field is declared last, so that the directory is unlocked after the database is closed.
+    /// The store's locked directory. It is declared last, so that it is unlocked after the database is closed.
     directory: Arc<Directory>,
 }
 
@@ -146,7 +146,7 @@ impl Store {
     }
 
     fn new(contents: Contents, generation: u64, flush: Flush, directory: Arc<Directory>) -> Self {
-        let writer = Writer { state: WriteState::Open, generation, database: None, flush, leftovers: Vec::new() };
+        let writer = Writer { state: WriteState::Open, generation, database: None, flush, orphan_segments: Vec::new() };
         Self { inner: Arc::new(Inner { contents: contents.into(), writer: writer.into(), directory }) }
     }
 
@@ -162,7 +162,7 @@ impl Store {
     }
 
     /// The damaged stores and logs that were set aside next to this store.
-    pub(crate) fn predecessors(&self) -> SetAside {
+    pub(crate) fn set_aside_dirs(&self) -> SetAside {
         SetAside::of(self.inner.directory.path())
     }
 
@@ -181,7 +181,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn last(&self, keys: &RangeInclusive<Vec<u8>>) -> Result<Option<Row>, StoreError> {
-        let chunk = self.contents().chunk(&half_open(keys), true, 1);
+        let chunk = self.contents().chunk(&to_half_open_range(keys), true, 1);
         chunk.read().into_iter().next().map(|(key, value)| Ok((key, value?))).transpose()
     }
 
@@ -199,7 +199,7 @@ impl Store {
     }
 
     /// Builds the error that reports `what` as missing from the store.
-    pub(crate) fn lacks(&self, what: &str) -> StoreError {
+    pub(crate) fn missing_data_error(&self, what: &str) -> StoreError {
         self.inner.directory.damaged(format!("{what} is missing"))
     }
 
@@ -216,7 +216,7 @@ impl Store {
         Rows::new(self.clone(), from.to_vec()..to_exclusive.to_vec(), reverse)
     }
 
-    /// All rows, as in [`Self::range`].
+    /// Iterates over all rows in ascending key order, and verifies each row.
     #[must_use]
     pub fn all(&self) -> Rows {
         Rows::new(self.clone(), layout::all_keys(), false)

@@ -43,8 +43,8 @@ impl Store {
         Directory::is_blank(dir)
     }
 
-    /// As [`Self::open`], but `check` decides whether the store is used. It may have [damage](Self::damage) in its segments.
-    /// `check` can read the rows that are in sled.
+    /// Opens a store if `check` accepts it, even if its segments have [damage](Self::damage). `check` runs before any
+    /// cleanup or conversion, and can read the rows that are in sled.
     ///
     /// # Errors
     /// As [`Self::open`], or the error of `check`. If `check` fails, no file has changed.
@@ -68,10 +68,10 @@ impl Store {
     pub(crate) fn forget_unreadable(&self) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         let update = self.segments().without_unreadable();
-        writer.leftovers.extend(&update.forgotten);
+        writer.orphan_segments.extend(&update.dropped_unreadable_segments);
         self.commit_update(&mut writer, update, &SledChanges::new())?;
 
-        for number in writer.leftovers.drain(..) {
+        for number in writer.orphan_segments.drain(..) {
             self.inner.directory.remove_segment(number)?;
         }
         Ok(())
@@ -107,38 +107,39 @@ impl Store {
     }
 
     fn read(directory: Arc<Directory>, flush: Flush) -> Result<(StoreRemains, LoadedDatabase), StoreError> {
-        let Some(generation) = directory.newest()? else {
+        let Some(generation) = directory.newest_database_number()? else {
             return Err(directory.damaged("it has segments, but its database `state-<n>` is missing".to_owned()));
         };
         let dir = directory.database_path(generation);
-        migration::check_complete(&dir)?;
+        migration::reject_unfinished_conversion(&dir)?;
         let found = LoadedDatabase::read(&dir, Some(TemporaryDir(directory.temporary_path())))?;
 
         let committed = &found.committed;
-        let leftovers = directory.scan_for_leftover_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
+        let orphan_segments =
+            directory.scan_for_leftover_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
         let mut segments = Segments::open(&directory, &committed.manifest)?;
         let lost_segments = segments.unreadable.extract_if(.., |lost| lost.is_metadata).map(|lost| lost.why).collect();
         segments.verify_newest()?;
 
         let contents = Contents { in_sled: Arc::clone(&committed.rows), segments };
         let store = Self::new(contents, generation, flush, directory);
-        store.lock_writer()?.leftovers = leftovers;
-        Ok((StoreRemains { store, lost_segments, needs_conversion: found.unconverted.is_some() }, found))
+        store.lock_writer()?.orphan_segments = orphan_segments;
+        Ok((StoreRemains { store, lost_segments, needs_conversion: found.old_format_reader.is_some() }, found))
     }
 
     /// Removes what a crash has left, and converts a store of an earlier version.
     fn clean_up_and_convert(&self, found: LoadedDatabase) -> Result<(), StoreError> {
         self.inner.directory.remove_old_databases(self.lock_writer()?.generation)?;
         if self.unreadable().is_none() {
-            // With no unreadable segments, this only deletes leftovers. It commits nothing, so it may precede the
-            // conversion.
+            // All segments are readable, so this call only deletes the segment files that the manifest doesn't list. It
+            // commits nothing, so it is safe even if the store still has an old format.
             self.forget_unreadable()?;
         }
 
-        match found.unconverted {
+        match found.old_format_reader {
             Some(reader) => self.convert(reader)?,
             // Restore the redundancy of sled's file and its backup copy. If this fails, the first commit tries again.
-            None if !found.is_redundant => drop(self.renew_database()),
+            None if !found.has_current_backup_copy => drop(self.renew_database()),
             None => {}
         }
         Ok(())

@@ -12,12 +12,12 @@ use super::segments::{Edit, SegmentUsage, Segments, Update};
 use super::trim::EvictionBoundaries;
 use super::{Store, StoreError, bulk};
 
-/// While there is plenty of space, deleted rows may take one full segment plus the size of the live rows divided by
-/// this number. At worst, four bytes are then copied to free one.
-const DEAD_SHARE_DIVISOR: u64 = 4;
+/// Sets how much deleted data is tolerated before compaction while the disk has plenty of space: the live bytes divided
+/// by this number, plus one full segment. At worst, four bytes are then copied to free one.
+const LIVE_BYTES_PER_TOLERATED_DEAD_BYTE: u64 = 4;
 
 /// The most bytes that compaction copies for each byte that it frees, however little space is left.
-const COPIED_PER_FREED_MAX: u64 = 256;
+const BYTES_COPIED_PER_FREED_BYTE_MAX: u64 = 256;
 
 /// The number of small segments of one kind (packed or metadata) above which the smaller half is merged. Each
 /// checkpoint of a quiet node adds small segments.
@@ -30,7 +30,7 @@ const HEADROOM_BYTES: u64 = 4 * 1024 * 1024;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadBytes {
     /// The deleted bytes in segments that compaction can rewrite.
-    pub(crate) mixed: u64,
+    pub(crate) reclaimable: u64,
     /// The deleted bytes that can't be freed yet, because a backup or a snapshot is reading their segments.
     pub(crate) held: u64,
 }
@@ -45,14 +45,16 @@ impl Store {
         let mut writer = self.lock_writer()?;
 
         let segments = self.segments();
-        // Counting evicted records requires reading rows, so it is done here only when space is short.
+        // Live rows may contain evicted messages, whose space compaction could free. Measuring them requires reading
+        // the rows, so it is done here only when space is short.
         let uncounted = if spare_bytes < BYTES_MAX {
-            rewritable(&segments, free_bytes).find(|usage| usage.evicted_bytes.is_none())
+            rewritable_segments(&segments, free_bytes).find(|usage| usage.evicted_bytes.is_none())
         } else {
             None
         };
         let chosen = choose_segments(&segments, free_bytes, spare_bytes, self.inner.directory.segment_bytes);
-        // A clone makes a segment count as shared, and would have excluded it from the choice above.
+        // Clone only after choosing: `choose_segments` skips a segment that has a second reference, because it assumes
+        // that a reader is using it.
         let uncounted = uncounted.cloned();
         drop(segments);
 
@@ -61,7 +63,7 @@ impl Store {
         }
 
         let Some(usage) = uncounted else { return Ok(false) };
-        self.count_evicted(&usage)?;
+        self.measure_evicted_bytes(&usage)?;
         Ok(true)
     }
 
@@ -74,22 +76,22 @@ impl Store {
         let mut writer = self.lock_writer()?;
         let segments = self.segments();
         let is_due = |usage: &&SegmentUsage| usage.unswept_since.is_some_and(|since| since < before);
-        let mut due: Vec<_> = rewritable(&segments, free_bytes).filter(is_due).collect();
+        let mut due: Vec<_> = rewritable_segments(&segments, free_bytes).filter(is_due).collect();
         due.sort_by_key(|usage| usage.unswept_since);
 
-        // A segment without deleted rows needs a rewrite only if its rows contain evicted records, so count those
-        // first.
+        // A segment without deleted rows needs a rewrite only if its live rows contain evicted messages or idempotency
+        // keys, so measure those first.
         if let Some(&oldest) = due.first()
             && oldest.dead_bytes() == 0
         {
             let usage = oldest.clone();
             drop(segments);
-            self.count_evicted(&usage)?;
+            self.measure_evicted_bytes(&usage)?;
             return Ok(Some(usage.live_disk_bytes() - usage.live_bytes));
         }
 
         due.retain(|usage| usage.dead_bytes() > 0);
-        let chosen = take_one_step(&due, write_budget(free_bytes).min(self.inner.directory.segment_bytes));
+        let chosen = take_segments_that_fit(&due, write_budget(free_bytes).min(self.inner.directory.segment_bytes));
         drop(segments);
         if chosen.is_empty() {
             return Ok(None);
@@ -105,25 +107,25 @@ impl Store {
     pub(crate) fn unswept_since(&self) -> Option<Instant> {
         // The segments are locked first, so that a commit can't retire a segment between the two reads.
         let segments = self.segments();
-        let retired = self.inner.directory.retired().values().map(|retired| retired.unswept_since).min();
+        let retired = self.inner.directory.retired_segments().values().map(|retired| retired.unswept_since).min();
         let unreadable = segments.unreadable.iter().map(|segment| segment.since);
         segments.all().filter_map(|usage| usage.unswept_since).chain(unreadable).chain(retired).min()
     }
 
     /// Whether a backup or a snapshot is keeping any segment from being rewritten or deleted.
-    pub(crate) fn is_exported(&self) -> bool {
-        let has_retired = !self.inner.directory.retired().is_empty();
+    pub(crate) fn is_pinned_by_export(&self) -> bool {
+        let has_retired = !self.inner.directory.retired_segments().is_empty();
         has_retired || self.segments().all().any(SegmentUsage::is_shared)
     }
 
     /// Sums the disk space that deleted data still occupies. Does no I/O.
     pub(crate) fn dead_bytes(&self) -> DeadBytes {
-        let retired: u64 = self.inner.directory.retired().values().map(|retired| retired.bytes).sum();
+        let retired: u64 = self.inner.directory.retired_segments().values().map(|retired| retired.bytes).sum();
         let segments = self.segments();
         let dead = |is_shared| -> u64 {
             segments.all().filter(|usage| usage.is_shared() == is_shared).map(SegmentUsage::dead_bytes).sum()
         };
-        DeadBytes { mixed: dead(false), held: retired + dead(true) }
+        DeadBytes { reclaimable: dead(false), held: retired + dead(true) }
     }
 
     /// Moves the retained data of the `chosen` segments to new segments. Returns `false` if the disk is too full.
@@ -136,7 +138,7 @@ impl Store {
             committed => committed?,
         }
 
-        for usage in chosen.iter().filter(|usage| usage.segment.damage().is_masked()) {
+        for usage in chosen.iter().filter(|usage| usage.segment.damage().is_hidden_by_redundancy()) {
             info!(error = &usage.segment.damaged("was damaged") as &dyn std::error::Error, "repaired the store");
         }
         Ok(true)
@@ -153,7 +155,8 @@ impl Store {
         let boundaries = EvictionBoundaries::of(&rows, &segments)?;
         let mut edit = Edit::new(&segments, &self.inner.directory);
         for (old, value) in bulk::read(rows) {
-            // Trimming may remove a row or change its key. In both cases, the old key must be deleted.
+            // Removing a row's evicted messages may empty the row or change its key. In both cases, the old key must be
+            // deleted.
             let retained = boundaries.trim(old, value?);
             if retained.as_ref().is_none_or(|(key, _)| *key != old) {
                 edit.delete(old);
@@ -165,14 +168,14 @@ impl Store {
         edit.finish()
     }
 
-    /// Measures and saves the size of the evicted records in a segment's live rows. It reads only the packed rows that
-    /// have such records. The caller must hold the writer lock.
-    fn count_evicted(&self, usage: &SegmentUsage) -> Result<(), StoreError> {
+    /// Measures and saves the size of the evicted messages and idempotency keys that a segment's live rows still
+    /// contain. It skips the packed rows that have none. The caller must hold the writer lock.
+    fn measure_evicted_bytes(&self, usage: &SegmentUsage) -> Result<(), StoreError> {
         let rows = self.segments().live_rows(usage)?;
         let boundaries = EvictionBoundaries::of(&rows, &self.segments())?;
 
         let mut bytes = 0;
-        for row in rows.iter().filter(|row| boundaries.after(&row.key.0).is_some()) {
+        for row in rows.iter().filter(|row| boundaries.first_retained_key_after(&row.key.0).is_some()) {
             let retained = boundaries.trim(row.key, row.read()?);
             bytes += row.bytes().saturating_sub(retained.map_or(0, |(_, value)| value.len() as u64));
         }
@@ -187,14 +190,15 @@ impl Store {
 fn choose_segments(segments: &Segments, free_bytes: u64, spare_bytes: u64, segment_bytes: u64) -> Vec<SegmentUsage> {
     let live: u64 = segments.all().map(SegmentUsage::live_disk_bytes).sum();
     let dead: u64 = segments.all().map(SegmentUsage::dead_bytes).sum();
-    let candidates = || rewritable(segments, free_bytes);
+    let candidates = || rewritable_segments(segments, free_bytes);
 
     let mut wanted: Vec<_> = candidates().filter(|usage| usage.segment.damage().is_any()).collect();
 
-    let tolerated = (BYTES_MAX + live / DEAD_SHARE_DIVISOR).min(spare_bytes / 2);
+    let tolerated = (BYTES_MAX + live / LIVE_BYTES_PER_TOLERATED_DEAD_BYTE).min(spare_bytes / 2);
     if dead > tolerated && wanted.is_empty() {
         // Take the segments whose own ratio of deleted to live bytes exceeds the tolerated ratio, worst first.
-        let divisor = (live / tolerated.max(1)).clamp(DEAD_SHARE_DIVISOR, COPIED_PER_FREED_MAX);
+        let divisor =
+            (live / tolerated.max(1)).clamp(LIVE_BYTES_PER_TOLERATED_DEAD_BYTE, BYTES_COPIED_PER_FREED_BYTE_MAX);
         wanted.extend(candidates().filter(|usage| usage.dead_bytes() > usage.live_disk_bytes() / divisor));
         wanted.sort_by_key(|usage| {
             std::cmp::Reverse(usage.dead_bytes() * 1_000 / (usage.dead_bytes() + usage.live_disk_bytes()))
@@ -208,7 +212,7 @@ fn choose_segments(segments: &Segments, free_bytes: u64, spare_bytes: u64, segme
         let mut small: Vec<_> =
             candidates().filter(is_small).filter(|usage| usage.segment.is_metadata() == is_metadata).collect();
         small.sort_by_key(|usage| usage.live_bytes);
-        let fit = count_fitting(&small, step_bytes).min(small.len() / 2);
+        let fit = count_segments_that_fit(&small, step_bytes).min(small.len() / 2);
         if small.len() <= SMALL_SEGMENTS_MAX || fit <= 1 {
             return None;
         }
@@ -219,12 +223,12 @@ fn choose_segments(segments: &Segments, free_bytes: u64, spare_bytes: u64, segme
         wanted = mergeable(false).or_else(|| mergeable(true)).unwrap_or_default();
     }
 
-    take_one_step(&wanted, step_bytes)
+    take_segments_that_fit(&wanted, step_bytes)
 }
 
 /// The segments that can be rewritten now: a copy of their live rows fits on the disk, none of those rows is damaged,
 /// and no reader such as an export would keep the old file.
-fn rewritable(segments: &Segments, free_bytes: u64) -> impl Iterator<Item = &SegmentUsage> {
+fn rewritable_segments(segments: &Segments, free_bytes: u64) -> impl Iterator<Item = &SegmentUsage> {
     let fits = move |usage: &SegmentUsage| usage.live_disk_bytes() <= write_budget(free_bytes);
     segments.all().filter(move |usage| fits(usage) && !usage.is_shared() && !usage.has_damaged_rows())
 }
@@ -234,13 +238,14 @@ fn write_budget(free_bytes: u64) -> u64 {
     free_bytes - (free_bytes / 2).min(HEADROOM_BYTES)
 }
 
-/// Takes as many segments from the start of `wanted` as fit into one step of `bytes`, but at least one.
-fn take_one_step(wanted: &[&SegmentUsage], bytes: u64) -> Vec<SegmentUsage> {
-    wanted.iter().take(count_fitting(wanted, bytes).max(1)).copied().cloned().collect()
+/// Selects the segments to compact together: as many from the start of `wanted` as fit into a new segment of `bytes`,
+/// but at least one.
+fn take_segments_that_fit(wanted: &[&SegmentUsage], bytes: u64) -> Vec<SegmentUsage> {
+    wanted.iter().take(count_segments_that_fit(wanted, bytes).max(1)).copied().cloned().collect()
 }
 
 /// Counts how many of the leading `segments` have live rows that together fit into one new segment of `bytes_max`.
-fn count_fitting(segments: &[&SegmentUsage], bytes_max: u64) -> usize {
+fn count_segments_that_fit(segments: &[&SegmentUsage], bytes_max: u64) -> usize {
     let mut bytes = 0;
     let mut rows = 0;
     for (count, usage) in segments.iter().enumerate() {

@@ -10,10 +10,10 @@ use crate::state::rows::PackedKey;
 /// the segments that a crash is most likely to have damaged.
 const VERIFIED_AT_OPEN_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The result of one step of a scrub.
+/// The result of checking one segment for damage.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Scrubbed {
-    /// The number of the segment that was read. The next step continues after it.
+pub(crate) struct ScrubbedSegment {
+    /// The number of the segment that was checked. The scrub continues with the following segment.
     pub(crate) segment: u64,
     pub(crate) bytes: u64,
 }
@@ -22,7 +22,7 @@ pub(crate) struct Scrubbed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DamagedRow {
     pub(crate) key: PackedKey,
-    /// The key of the next packed row.
+    /// The key of the next packed row, which bounds the range of messages that the damaged row can have held.
     pub(crate) next: Option<PackedKey>,
     pub(crate) bytes: u64,
 }
@@ -33,10 +33,10 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Io`].
-    pub(crate) fn scrub(&self, after: u64) -> Result<Option<Scrubbed>, StoreError> {
+    pub(crate) fn scrub(&self, after: u64) -> Result<Option<ScrubbedSegment>, StoreError> {
         let Some(usage) = self.segments().after(after).cloned() else { return Ok(None) };
         self.scan_segment(&usage)?;
-        Ok(Some(Scrubbed { segment: usage.segment.number(), bytes: usage.live_disk_bytes() }))
+        Ok(Some(ScrubbedSegment { segment: usage.segment.number(), bytes: usage.live_disk_bytes() }))
     }
 
     /// Rescans each segment in which a reader has found new damage, or whose damage seems to have disappeared, so that
@@ -76,7 +76,7 @@ impl Store {
             bytes = bytes.saturating_sub(usage.segment.file_bytes());
 
             self.scan_segment(&usage)?;
-            if usage.segment.damage().is_masked() && !usage.has_damaged_rows() {
+            if usage.segment.damage().is_hidden_by_redundancy() && !usage.has_damaged_rows() {
                 self.rewrite(&mut writer, &[usage])?;
             }
         }

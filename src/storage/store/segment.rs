@@ -25,7 +25,7 @@ use std::time::Instant;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use super::directory::{Directory, Retired};
+use super::directory::{Directory, RetiredSegment};
 use super::error::StoreError;
 use super::index::RowLocation;
 use super::key::Key;
@@ -47,11 +47,11 @@ const CRC_BYTES: usize = 4;
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The largest gap between two rows that are read together. Reading such a gap is cheaper than another system call.
-const GAP_BYTES_MAX: u32 = 2048;
+const COALESCED_READ_GAP_BYTES_MAX: u32 = 2048;
 
 /// The location and checksum of a segment's table of contents.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct TableRef {
+pub(super) struct TableLocation {
     offset: u32,
     len: u32,
     crc: u32,
@@ -63,7 +63,8 @@ pub(super) struct TableEntry<'a> {
     pub(super) key: Key,
     /// The length of the stored row, including its checksum.
     len: u32,
-    /// The [summary](rows::encode_message_index) of a packed row. It is empty for a metadata row.
+    /// A [summary](rows::encode_message_index) of the messages in a packed row, which can be read at startup without
+    /// reading the row. It is empty for a metadata row.
     pub(super) summary: &'a [u8],
 }
 
@@ -89,7 +90,7 @@ pub(super) struct Segment {
     file: SegmentFile,
     /// Where each row begins, and where the last one ends.
     offsets: Vec<u32>,
-    pub(super) table: TableRef,
+    pub(super) table: TableLocation,
     damage: Mutex<Damage>,
 }
 
@@ -106,11 +107,11 @@ pub(super) struct Damage {
 
 impl Damage {
     pub(super) fn is_any(&self) -> bool {
-        self.is_masked() || !self.rows.is_empty()
+        self.is_hidden_by_redundancy() || !self.rows.is_empty()
     }
 
     /// Whether there is damage that redundancy hides from readers: in the table of contents, or in one of two files.
-    pub(super) fn is_masked(&self) -> bool {
+    pub(super) fn is_hidden_by_redundancy(&self) -> bool {
         self.table || self.copy
     }
 }
@@ -132,7 +133,7 @@ impl Drop for SegmentFile {
             for path in &self.paths {
                 let _ = fs::remove_file(path);
             }
-            self.directory.retired().remove(&self.number);
+            self.directory.retired_segments().remove(&self.number);
         }
     }
 }
@@ -150,13 +151,13 @@ impl SegmentFile {
 
     /// Reads a range of bytes from the first file in which it is intact, and also returns whether any damage was found.
     ///
-    /// `difference` returns the XOR of the actual and the expected checksum. If no file is intact and `may_correct_bit`
+    /// `crc_xor` returns the XOR of the actual and the expected checksum. If no file is intact and `may_correct_bit`
     /// is set, a single flipped bit is corrected. `describe_mismatch` provides the error text for a wrong checksum.
     fn read(
         &self,
         (offset, len): (u32, u32),
         may_correct_bit: bool,
-        difference: impl Fn(&[u8]) -> u32,
+        crc_xor: impl Fn(&[u8]) -> u32,
         describe_mismatch: impl Fn() -> String,
     ) -> Result<(Vec<u8>, bool), StoreError> {
         let mut corrected = None;
@@ -165,11 +166,11 @@ impl SegmentFile {
         for path in &self.paths {
             let mut bytes = vec![0; len as usize];
             let problem = match File::open(path).and_then(|file| file.read_exact_at(&mut bytes, offset.into())) {
-                Ok(()) if difference(&bytes) == 0 => return Ok((bytes, !problems.is_empty())),
+                Ok(()) if crc_xor(&bytes) == 0 => return Ok((bytes, !problems.is_empty())),
                 Ok(()) => {
                     if may_correct_bit
-                        && correct_bit_flip(difference(&bytes), &mut bytes).is_some()
-                        && difference(&bytes) == 0
+                        && correct_bit_flip(crc_xor(&bytes), &mut bytes).is_some()
+                        && crc_xor(&bytes) == 0
                     {
                         corrected.get_or_insert(bytes);
                     }
@@ -192,7 +193,7 @@ impl SegmentFile {
     /// Reads the table of contents, and corrects a single flipped bit, which would otherwise make all of the segment's
     /// rows unreachable. A wrong correction can't go unnoticed: rows have their own checksums, and summaries must add
     /// up to the digests of their topics.
-    fn read_table(&self, TableRef { offset, len, crc }: TableRef) -> Result<Table, StoreError> {
+    fn read_table(&self, TableLocation { offset, len, crc }: TableLocation) -> Result<Table, StoreError> {
         let read = self.read((offset, len), true, |bytes| crc32c::crc32c(bytes) ^ crc, || "has a damaged table".into());
         read.map(|(bytes, was_damaged)| Table { bytes, was_damaged })
     }
@@ -202,8 +203,8 @@ impl SegmentFile {
     }
 }
 
-/// Corrects the one bit that changes the CRC-32C of these bytes by `difference`, if there is one.
-fn correct_bit_flip(difference: u32, bytes: &mut [u8]) -> Option<()> {
+/// Corrects the one bit that changes the CRC-32C of these bytes by `crc_xor`, if there is one.
+fn correct_bit_flip(crc_xor: u32, bytes: &mut [u8]) -> Option<()> {
     const POLYNOMIAL: u32 = 0x82f6_3b78;
 
     // `change` is the effect on the CRC of flipping `bit`. Each step of the CRC's shift register moves it one bit
@@ -211,7 +212,7 @@ fn correct_bit_flip(difference: u32, bytes: &mut [u8]) -> Option<()> {
     let mut change = 1_u32;
     for bit in (0..8 * bytes.len()).rev() {
         change = (change >> 1) ^ ((change & 1) * POLYNOMIAL);
-        if change == difference {
+        if change == crc_xor {
             *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
             return Some(());
         }
@@ -244,7 +245,7 @@ impl Segment {
     pub(super) fn open(
         directory: &Arc<Directory>,
         number: u64,
-        at: TableRef,
+        at: TableLocation,
         is_metadata: bool,
     ) -> Result<(Self, Table), StoreError> {
         let file = SegmentFile::new(directory, number, is_metadata, true);
@@ -264,7 +265,7 @@ impl Segment {
         Ok((segment, table))
     }
 
-    fn new(file: SegmentFile, mut offsets: Vec<u32>, table: TableRef) -> Self {
+    fn new(file: SegmentFile, mut offsets: Vec<u32>, table: TableLocation) -> Self {
         offsets.shrink_to_fit();
         Self { file, offsets, table, damage: Mutex::default() }
     }
@@ -287,7 +288,7 @@ impl Segment {
         self.offsets.len() - 1
     }
 
-    /// The length of all rows.
+    /// The total length of the segment's rows in bytes, without the table of contents.
     pub(super) fn rows_bytes(&self) -> u64 {
         self.table.offset.into()
     }
@@ -298,7 +299,7 @@ impl Segment {
     }
 
     pub(super) fn row_bytes(&self, row: u16) -> u64 {
-        self.span(row).1.into()
+        self.row_offset_and_len(row).1.into()
     }
 
     /// When the segment's file was written.
@@ -310,23 +311,26 @@ impl Segment {
 
     /// Keeps the files when the segment is dropped. This must be called before any manifest that lists the segment can
     /// reach the disk.
-    pub(super) fn keep(&self) {
+    pub(super) fn keep_files_on_drop(&self) {
         self.file.keep_on_drop.store(true, Ordering::Relaxed);
     }
 
     /// Marks the files for deletion, which happens when the last reader drops the segment.
     pub(super) fn retire(&self, unswept_since: Instant) {
         self.file.keep_on_drop.store(false, Ordering::Relaxed);
-        self.file.directory.retired().insert(self.number(), Retired { bytes: self.file_bytes(), unswept_since });
+        self.file
+            .directory
+            .retired_segments()
+            .insert(self.number(), RetiredSegment { bytes: self.file_bytes(), unswept_since });
     }
 
     /// Reads and verifies the value of a row, and records whether the row is damaged.
     pub(super) fn read(&self, row: u16, key: Key) -> Result<Vec<u8>, StoreError> {
-        let span = self.span(row);
-        let difference = |bytes: &[u8]| crc_difference(key, bytes);
+        let span = self.row_offset_and_len(row);
+        let crc_xor = |bytes: &[u8]| crc_difference(key, bytes);
         let describe_mismatch = || format!("has a damaged row at offset {}", span.0);
 
-        match self.file.read(span, self.is_metadata(), difference, describe_mismatch) {
+        match self.file.read(span, self.is_metadata(), crc_xor, describe_mismatch) {
             Ok((mut bytes, was_damaged)) => {
                 bytes.drain(..CRC_BYTES.min(bytes.len()));
 
@@ -344,12 +348,14 @@ impl Segment {
         }
     }
 
-    /// Like [`Self::read`] for each of `rows`, which must be in file order. Rows that are close together are read with
+    /// Reads and verifies the values of `rows`, which must be in file order. Rows that are close together are read with
     /// one system call.
     pub(super) fn read_many(&self, rows: &[(u16, Key)]) -> Vec<Result<Vec<u8>, StoreError>> {
         let file = File::open(self.file.path()).ok();
         let mut values = Vec::with_capacity(rows.len());
-        for run in rows.chunk_by(|(one, _), (next, _)| self.span(*next).0 <= self.end(*one) + GAP_BYTES_MAX) {
+        for run in rows.chunk_by(|(one, _), (next, _)| {
+            self.row_offset_and_len(*next).0 <= self.row_end_offset(*one) + COALESCED_READ_GAP_BYTES_MAX
+        }) {
             match file.as_ref().and_then(|file| self.read_intact(file, run)) {
                 Some(intact) => values.extend(intact.into_iter().map(Ok)),
                 // Read the rows one by one, to find out which of them fail and why.
@@ -359,8 +365,8 @@ impl Segment {
         values
     }
 
-    /// Reads a run of nearby rows with one system call. Returns `None` if the read fails, or if any row in the run is
-    /// damaged or was damaged when it was last read.
+    /// Reads nearby rows with one system call. Returns `None` if the read fails, if a requested row is damaged, or if
+    /// any row from the first to the last, requested or not, was damaged when it was last read.
     fn read_intact(&self, file: &File, run: &[(u16, Key)]) -> Option<Vec<Vec<u8>>> {
         let first = run.first()?.0;
         let last = run.last()?.0;
@@ -368,12 +374,12 @@ impl Segment {
             return None;
         }
 
-        let (start, _) = self.span(first);
-        let mut bytes = vec![0; (self.end(last) - start) as usize];
+        let (start, _) = self.row_offset_and_len(first);
+        let mut bytes = vec![0; (self.row_end_offset(last) - start) as usize];
         file.read_exact_at(&mut bytes, start.into()).ok()?;
 
         let verified = |(row, key): &(u16, Key)| {
-            let (offset, len) = self.span(*row);
+            let (offset, len) = self.row_offset_and_len(*row);
             let bytes = bytes.get((offset - start) as usize..)?.get(..len as usize)?;
             if crc_difference(*key, bytes) != 0 {
                 return None;
@@ -420,7 +426,7 @@ impl Segment {
     /// Returns the corrupt value of a damaged row from each readable file. The result is empty if any file has the row
     /// intact.
     pub(super) fn corrupt_values(&self, row: u16, key: Key) -> Vec<Vec<u8>> {
-        let (offset, len) = self.span(row);
+        let (offset, len) = self.row_offset_and_len(row);
         let read = |file: File| {
             let mut bytes = vec![0; len as usize];
             file.read_exact_at(&mut bytes, offset.into()).ok().map(|()| bytes)
@@ -434,15 +440,15 @@ impl Segment {
     }
 
     /// The offset and the length of a row.
-    fn span(&self, row: u16) -> (u32, u32) {
+    fn row_offset_and_len(&self, row: u16) -> (u32, u32) {
         let rest = self.offsets.get(row.into()..).unwrap_or_default();
         let [start, end] = rest.first_chunk().expect("row numbers refer to existing rows");
         (*start, end - start)
     }
 
     /// The offset after a row.
-    fn end(&self, row: u16) -> u32 {
-        let (offset, len) = self.span(row);
+    fn row_end_offset(&self, row: u16) -> u32 {
+        let (offset, len) = self.row_offset_and_len(row);
         offset + len
     }
 }
@@ -459,7 +465,7 @@ pub(super) struct SegmentWriter {
 
 impl SegmentWriter {
     pub(super) fn create(directory: &Arc<Directory>, is_metadata: bool) -> Result<Self, StoreError> {
-        let file = SegmentFile::new(directory, directory.next_segment(), is_metadata, false);
+        let file = SegmentFile::new(directory, directory.next_segment_number(), is_metadata, false);
         let create = |path: &PathBuf| {
             let out = descriptors::retry_while_exhausted(|| File::create_new(path));
             Ok(BufWriter::with_capacity(WRITE_BUFFER_BYTES, out.map_err(StoreError::io("cannot create", path))?))
@@ -500,7 +506,7 @@ impl SegmentWriter {
         }
 
         let len = u32::try_from(self.table.len()).expect("a table is a few times as long as its rows at most");
-        let table = TableRef { offset: self.end, len, crc: crc32c::crc32c(&self.table) };
+        let table = TableLocation { offset: self.end, len, crc: crc32c::crc32c(&self.table) };
         Ok(Segment::new(self.file, self.offsets, table))
     }
 }

@@ -174,7 +174,7 @@ fn the_less_space_is_left_the_fewer_dead_bytes_are_tolerated() {
     store.commit([delete_topic(0)]).expect("commits");
     let dead_after = |spare: u64| {
         while store.reclaim(PLENTY, spare).expect("works") {}
-        store.dead_bytes().mixed >> 20
+        store.dead_bytes().reclaimable >> 20
     };
     assert_eq!([PLENTY, 20 << 20, 0].map(dead_after), [16, 8, 0]);
 }

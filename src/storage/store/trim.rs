@@ -10,13 +10,13 @@ use super::{StoreError, bulk};
 use crate::state::eviction;
 use crate::state::rows::PackedKey;
 
-/// The [eviction boundaries](eviction::boundaries) of the topics that still have evicted records in the store. There is
-/// one sorted list for messages, and one for idempotency keys.
+/// For each topic that still has evicted data in the store, the [key at which its retained data
+/// begins](eviction::boundaries). There is one sorted list for messages, and one for idempotency keys.
 #[derive(Debug, Default)]
 pub(super) struct EvictionBoundaries([Vec<PackedKey>; 2]);
 
 impl EvictionBoundaries {
-    /// Reads the boundaries of the topics to which `rows` belong.
+    /// Reads where the retained data begins in each topic to which `rows` belong.
     pub(super) fn of(rows: &[RowRef], segments: &Segments) -> Result<Self, StoreError> {
         let topic = |row: &RowRef| Key::of(&eviction::topic_key(row.key.packed()?));
         let mut topics: Vec<_> = rows.iter().filter_map(topic).collect();
@@ -30,7 +30,8 @@ impl EvictionBoundaries {
         Ok(boundaries)
     }
 
-    /// Adds a topic's boundaries if the given row is a topic's metadata row. Rows must be passed in key order.
+    /// If the given row is a topic's metadata row, notes where that topic's retained data begins. Rows must be passed
+    /// in key order.
     pub(super) fn collect(&mut self, key: &[u8], value: &[u8], index: &Index) {
         for (sorted, boundary) in self.0.iter_mut().zip(eviction::boundaries(key, value).into_iter().flatten()) {
             if eviction::key_before(&boundary).is_some_and(|evicted| index.at_or_before(Key(evicted)).is_some()) {
@@ -39,17 +40,17 @@ impl EvictionBoundaries {
         }
     }
 
-    /// If the row with this key begins with evicted records, returns the key at which its topic's retained records
-    /// begin.
-    pub(super) fn after(&self, key: &PackedKey) -> Option<&PackedKey> {
+    /// If the packed row with this key begins with evicted data, returns the key at which its topic's retained data
+    /// begins.
+    pub(super) fn first_retained_key_after(&self, key: &PackedKey) -> Option<&PackedKey> {
         let mut next = self.0.iter().filter_map(|sorted| sorted.get(sorted.partition_point(|other| other <= key)));
         next.find(|boundary| eviction::same_kind_and_topic(boundary, key))
     }
 
-    /// Removes the evicted records from a row, which may give it a later key. Returns `None` if all of its records are
-    /// evicted.
+    /// Removes the evicted messages or idempotency keys from a packed row, which may give it a later key. Returns
+    /// `None` if nothing is left.
     pub(super) fn trim(&self, key: Key, value: Vec<u8>) -> Option<(Key, Vec<u8>)> {
-        match self.after(&key.0) {
+        match self.first_retained_key_after(&key.0) {
             Some(boundary) => eviction::trim(key.0, value, boundary).map(|(key, value)| (Key(key), value)),
             None => Some((key, value)),
         }

@@ -10,7 +10,7 @@
 //! - *Explicit fsync.* sled's own flush is not durable: see [`Flush::Synced`].
 //! - *Small values.* Larger ones are [split](layout), because sled never syncs what it stores in separate files.
 //! - *A backup copy.* sled discards everything after a damaged part of its file. Each commit therefore also writes a
-//!   [copy](Committed) of all rows to a plain file.
+//!   [copy](CommittedContents) of all rows to a plain file.
 
 mod committed;
 mod reading;
@@ -27,7 +27,7 @@ use std::{fmt, io};
 
 use rustix::io::Errno;
 
-use self::committed::Committed;
+use self::committed::CommittedContents;
 pub(super) use self::reading::{LoadedDatabase, Reader};
 use super::FORMAT_VERSION;
 use super::contents::{Contents, SledRows};
@@ -51,13 +51,13 @@ pub(super) const BYTES_MIN: u64 = BATCH_BYTES_MIN + 1024 * 1024;
 
 /// sled reuses its file, but promises no bound. A database is replaced once the file exceeds both this length and
 /// [`GROWTH_FACTOR_MAX`] times its initial length.
-const OVERSIZED_BYTES_MIN: u64 = 4 * 1024 * 1024;
+const OVERSIZED_FILE_BYTES_MIN: u64 = 4 * 1024 * 1024;
 const GROWTH_FACTOR_MAX: u64 = 4;
 
 /// The names of the internal entries, which describe the database itself.
-const VERSION: &str = "version";
-const CHECKSUM: &str = "tally";
-const COMMITS: &str = "commits";
+const VERSION_KEY: &str = "version";
+const CHECKSUM_KEY: &str = "tally";
+const COMMIT_COUNT_KEY: &str = "commits";
 
 /// The rows to write to sled, by key. A value of `None` deletes the row.
 pub(super) type SledChanges = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
@@ -65,12 +65,12 @@ pub(super) type SledChanges = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
 /// How a commit is flushed to disk.
 #[derive(Clone)]
 pub(super) enum Flush {
-    /// Makes the data durable. sled 0.34 only calls `sync_file_range` on Linux, which neither flushes the disk's cache nor
-    /// syncs the length of the file. Simulated power cuts then lost acknowledged commits nearly every time.
+    /// Makes the data durable. sled 0.34 only calls `sync_file_range` on Linux, which neither flushes the disk's cache
+    /// nor syncs the length of the file. Simulated power cuts then lost acknowledged commits nearly every time.
     Synced,
     /// Calls only sled's own flush. Tests use this to show that they detect a missing sync.
     SledOnly,
-    /// Like `Synced`, but then calls the function. Tests use this to cut the power between syncs.
+    /// Makes the data durable, and then calls the function. Tests use this to cut the power between syncs.
     Notify(Arc<dyn Fn() + Send + Sync>),
 }
 
@@ -85,7 +85,7 @@ impl fmt::Debug for Flush {
 pub(super) struct Database {
     sled: Sled,
     flush: Flush,
-    committed: Committed,
+    committed: CommittedContents,
     checksum: StoreChecksum,
     /// The length of sled's file after the first commit.
     initial_bytes: u64,
@@ -97,7 +97,7 @@ pub(super) struct Database {
 pub(super) struct Batch {
     changes: sled::Batch,
     /// The database's contents after these changes.
-    committed: Committed,
+    committed: CommittedContents,
     /// The database's checksum after these changes.
     checksum: StoreChecksum,
 }
@@ -115,7 +115,7 @@ impl Database {
         let mut database = Self {
             sled: Sled::start(dir)?,
             flush,
-            committed: Committed::default(),
+            committed: CommittedContents::default(),
             checksum: StoreChecksum::default(),
             initial_bytes: 0,
             _temporary: temporary,
@@ -137,7 +137,7 @@ impl Database {
 
     /// Whether sled's file has grown so much that a new database should replace this one.
     pub(super) fn is_oversized(&self) -> bool {
-        self.sled.file_bytes() > OVERSIZED_BYTES_MIN.max(GROWTH_FACTOR_MAX * self.initial_bytes)
+        self.sled.file_bytes() > OVERSIZED_FILE_BYTES_MIN.max(GROWTH_FACTOR_MAX * self.initial_bytes)
     }
 
     /// Encodes changes, and reserves the disk space for them.
@@ -181,7 +181,9 @@ impl Database {
         committed.commits += 1;
         let version = FORMAT_VERSION.to_le_bytes();
         let commits = committed.commits.to_le_bytes();
-        for (name, payload) in [(VERSION, version.as_slice()), (CHECKSUM, &checksum.encode()), (COMMITS, &commits)] {
+        for (name, payload) in
+            [(VERSION_KEY, version.as_slice()), (CHECKSUM_KEY, &checksum.encode()), (COMMIT_COUNT_KEY, &commits)]
+        {
             changes.insert(layout::meta_key(name), add_crc(name, payload));
         }
 
@@ -193,9 +195,9 @@ impl Database {
         Ok(Batch { changes, committed, checksum })
     }
 
-    /// Applies a batch, atomically and durably. Returns all rows.
+    /// Applies a batch, atomically and durably. Returns the rows that the database holds afterwards.
     pub(super) fn commit(&mut self, batch: Batch) -> Result<Arc<SledRows>, StoreError> {
-        self.sled.call_guarded(|db| db.apply_batch(batch.changes).and_then(|()| db.flush()))?;
+        self.sled.call_catching_panics(|db| db.apply_batch(batch.changes).and_then(|()| db.flush()))?;
         self.committed = batch.committed;
         self.checksum = batch.checksum;
 
@@ -210,8 +212,8 @@ impl Database {
         Ok(Arc::clone(&self.committed.rows))
     }
 
-    /// Reserves disk blocks after the end of sled's file. If the file system can't do that, only checks the free space. Unused
-    /// blocks stay reserved.
+    /// Reserves disk blocks after the end of sled's file. If the file system can't do that, only checks the free space.
+    /// Unused blocks stay reserved.
     pub(super) fn reserve(&self, bytes: u64) -> Result<(), StoreError> {
         let reserve = || {
             let metadata = self.sled.file.metadata()?;
@@ -245,9 +247,9 @@ impl Sled {
             .path(dir)
             .mode(sled::Mode::LowSpace)
             .cache_capacity(CACHE_BYTES)
-            // Each commit flushes; there is nothing to flush in between.
+            // sled's periodic flush is disabled, because each commit flushes explicitly.
             .flush_every_ms(None);
-        let db = call_guarded(dir, || config.open())?;
+        let db = call_catching_panics(dir, || config.open())?;
 
         let path = dir.join("db");
         let file = OpenOptions::new().write(true).open(&path).map_err(StoreError::io("cannot open", &path))?;
@@ -270,19 +272,19 @@ impl Sled {
         Ok(reopened)
     }
 
-    /// Returns zero if the file can't be inspected. The next commit reports that error.
+    /// The length of sled's data file, or zero if the file can't be inspected.
     fn file_bytes(&self) -> u64 {
         self.file.metadata().map_or(0, |metadata| metadata.len())
     }
 
     /// Fsyncs all of sled's files and their directory.
     fn sync_all(&self) -> Result<(), StoreError> {
-        self.call_guarded(|db| db.flush())?;
+        self.call_catching_panics(|db| db.flush())?;
         sync_files(&self.dir).map_err(StoreError::io("cannot sync", &self.dir))
     }
 
-    fn call_guarded<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, StoreError> {
-        call_guarded(&self.dir, || call(&self.db))
+    fn call_catching_panics<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, StoreError> {
+        call_catching_panics(&self.dir, || call(&self.db))
     }
 }
 
@@ -305,7 +307,7 @@ impl fmt::Debug for Sled {
 
 /// Releases the disk blocks that an earlier process has [reserved](Database::reserve) for a database. Errors are
 /// harmless, and ignored.
-pub(super) fn release_reserve(dir: &Path) {
+pub(super) fn release_reserved_space(dir: &Path) {
     let _ = OpenOptions::new().write(true).open(dir.join("db")).and_then(|file| file.set_len(file.metadata()?.len()));
 }
 
@@ -316,12 +318,12 @@ fn sync_files(dir: &Path) -> io::Result<()> {
     sync_directory(dir)
 }
 
-/// Calls sled, and returns its panics as [`StoreError::Damaged`]: it panics on some damaged files. This is unwind safe: a
-/// database that has failed is not used again.
-fn call_guarded<T>(dir: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
+/// Calls sled, and returns its panics as [`StoreError::Damaged`]: it panics on some damaged files. This is unwind safe:
+/// a database that has failed is not used again.
+fn call_catching_panics<T>(dir: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
-        // The file is truncated.
+        // An unexpected end means that sled's file is truncated, which counts as damage.
         Ok(Err(sled::Error::Io(error))) if error.kind() == io::ErrorKind::UnexpectedEof => {
             Err(damaged(dir, error.to_string()))
         }

@@ -8,7 +8,7 @@ use std::{io, iter, thread};
 
 use tracing::warn;
 
-use super::{CHECKSUM, COMMITS, Committed, Sled, VERSION, damaged, strip_crc, sync_files};
+use super::{CHECKSUM_KEY, COMMIT_COUNT_KEY, CommittedContents, Sled, VERSION_KEY, damaged, strip_crc, sync_files};
 use crate::storage::Space;
 use crate::storage::durable::{parent, sync_directory};
 use crate::storage::store::directory::TemporaryDir;
@@ -24,17 +24,17 @@ const HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The largest database that is copied before it is read. A database of an earlier version can be too large to copy in
 /// a few seconds.
-const COPIED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+const SCRATCH_COPY_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
 
 /// The result of reading a database at startup.
 #[derive(Debug)]
 pub(in crate::storage::store) struct LoadedDatabase {
     /// The database's contents, excluding rows that belong in segments.
-    pub(in crate::storage::store) committed: Committed,
+    pub(in crate::storage::store) committed: CommittedContents,
     /// The open database, if it has an earlier format version and must be converted.
-    pub(in crate::storage::store) unconverted: Option<Reader>,
+    pub(in crate::storage::store) old_format_reader: Option<Reader>,
     /// Whether both sled's file and the backup copy contain the last commit.
-    pub(in crate::storage::store) is_redundant: bool,
+    pub(in crate::storage::store) has_current_backup_copy: bool,
 }
 
 /// A database that is open for reading.
@@ -70,17 +70,17 @@ impl LoadedDatabase {
         });
 
         // Fall back to the backup copy if sled's file is damaged, or older than the copy.
-        let Some(committed) = Committed::load(dir) else { return found };
+        let Some(committed) = CommittedContents::load(dir) else { return found };
         let error = match found {
             Ok(found) if found.committed.commits >= committed.commits => {
-                return Ok(Self { is_redundant: found.committed.commits == committed.commits, ..found });
+                return Ok(Self { has_current_backup_copy: found.committed.commits == committed.commits, ..found });
             }
             Ok(_) => damaged(dir, "it lacks its last commit".into()),
             Err(error @ StoreError::Damaged { .. }) => error,
             Err(error) => return Err(error),
         };
         warn!(error = &error as &dyn std::error::Error, "the store's database is damaged; using its copy");
-        Ok(Self { committed, unconverted: None, is_redundant: false })
+        Ok(Self { committed, old_format_reader: None, has_current_backup_copy: false })
     }
 }
 
@@ -103,25 +103,25 @@ impl Reader {
             let (header, first) = RowHeader::decode(&stored).ok_or_else(damaged)?;
             let mut value = first.to_vec();
             for number in header.parts() {
-                let part = self.sled.call_guarded(|db| db.get(layout::part_key(key, number)))?;
+                let part = self.sled.call_catching_panics(|db| db.get(layout::part_key(key, number)))?;
                 value.extend_from_slice(&part.ok_or_else(damaged)?);
             }
 
-            if header.verifies(key, &value) { Ok((key.to_vec(), value)) } else { Err(damaged()) }
+            if header.matches_row(key, &value) { Ok((key.to_vec(), value)) } else { Err(damaged()) }
         })
     }
 
     /// Reads all rows and compares them with the database's checksum. sled's recovery silently skips what it can't
     /// read, so nothing less proves that no row is missing.
     pub(super) fn check(mut self) -> Result<LoadedDatabase, StoreError> {
-        let version = u32::from_le_bytes(self.meta(VERSION)?);
+        let version = u32::from_le_bytes(self.read_internal_entry(VERSION_KEY)?);
         if !(1..=FORMAT_VERSION).contains(&version) {
             return Err(StoreError::Version { path: self.sled.dir.clone(), found: version, known: FORMAT_VERSION });
         }
 
         let is_current = version == FORMAT_VERSION;
-        let commits = if is_current { u64::from_le_bytes(self.meta(COMMITS)?) } else { 0 };
-        let mut committed = Committed { commits, ..Committed::default() };
+        let commits = if is_current { u64::from_le_bytes(self.read_internal_entry(COMMIT_COUNT_KEY)?) } else { 0 };
+        let mut committed = CommittedContents { commits, ..CommittedContents::default() };
         let mut checksum = StoreChecksum::default();
 
         let mut segments_bytes = 0;
@@ -142,7 +142,7 @@ impl Reader {
             }
         }
 
-        let expected = StoreChecksum::decode(self.meta(CHECKSUM)?);
+        let expected = StoreChecksum::decode(self.read_internal_entry(CHECKSUM_KEY)?);
         if checksum != expected {
             let what =
                 format!("{} rows were committed, found {}, and their checksum is wrong", expected.rows, checksum.rows);
@@ -156,8 +156,8 @@ impl Reader {
         }
 
         self.segments_bytes = segments_bytes;
-        let unconverted = if is_current { None } else { Some(self) };
-        Ok(LoadedDatabase { committed, unconverted, is_redundant: false })
+        let old_format_reader = if is_current { None } else { Some(self) };
+        Ok(LoadedDatabase { committed, old_format_reader, has_current_backup_copy: false })
     }
 
     fn entries(
@@ -166,11 +166,11 @@ impl Reader {
         to: Vec<u8>,
     ) -> impl Iterator<Item = Result<(sled::IVec, sled::IVec), StoreError>> {
         let mut entries = self.sled.db.range(from..to);
-        iter::from_fn(move || self.sled.call_guarded(|_| entries.next().transpose()).transpose())
+        iter::from_fn(move || self.sled.call_catching_panics(|_| entries.next().transpose()).transpose())
     }
 
-    fn meta<const LEN: usize>(&self, name: &str) -> Result<[u8; LEN], StoreError> {
-        let stored = self.sled.call_guarded(|db| db.get(layout::meta_key(name)))?;
+    fn read_internal_entry<const LEN: usize>(&self, name: &str) -> Result<[u8; LEN], StoreError> {
+        let stored = self.sled.call_catching_panics(|db| db.get(layout::meta_key(name)))?;
         let payload = stored.and_then(|stored| strip_crc(name, &stored)?.try_into().ok());
         payload.ok_or_else(|| damaged(&self.sled.dir, format!("its row `{name}` is missing or damaged")))
     }
@@ -181,7 +181,7 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     let mut files = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
     files.retain(|entry| entry.path().is_file());
     let bytes: u64 = files.iter().map(|file| file.metadata().map_or(0, |metadata| metadata.len())).sum();
-    if bytes > COPIED_BYTES_MAX || Space::of(from)?.free < 2 * bytes + HEADROOM_BYTES {
+    if bytes > SCRATCH_COPY_BYTES_MAX || Space::of(from)?.free < 2 * bytes + HEADROOM_BYTES {
         return Err(io::ErrorKind::StorageFull.into());
     }
 
@@ -209,7 +209,7 @@ fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
 pub(super) fn wait_until_closed(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join("db");
     let file = match File::open(&path) {
-        // sled would silently create an empty database.
+        // A missing file must be reported here, because sled would silently create an empty database in its place.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(damaged(dir, "its file `db` is missing".into()));
         }

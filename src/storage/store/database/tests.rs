@@ -101,8 +101,8 @@ fn missing_and_outdated_rows_are_detected_when_the_store_is_opened() {
 
 #[test]
 fn another_version_is_refused() {
-    let version = add_crc(VERSION, &7_u32.to_le_bytes());
-    let refused = refusal(|db| drop(db.insert(layout::meta_key(VERSION), version).expect("writes")));
+    let version = add_crc(VERSION_KEY, &7_u32.to_le_bytes());
+    let refused = refusal(|db| drop(db.insert(layout::meta_key(VERSION_KEY), version).expect("writes")));
     assert!(matches!(refused, StoreError::Version { found: 7, known: FORMAT_VERSION, .. }));
 }
 
@@ -110,6 +110,6 @@ fn another_version_is_refused() {
 fn fuzz_copies_of_databases() {
     let copy = postcard::to_stdvec(&(3_u64, vec![(vec![1_u8], vec![2_u8; 9])], vec![(7_u64, vec![0_u8; 12])]));
     let copy = copy.expect("encodes");
-    assert!(Committed::decode(&copy).is_some());
-    Target::new("copies of databases", vec![copy]).run(|input| drop(Committed::decode(input)));
+    assert!(CommittedContents::decode(&copy).is_some());
+    Target::new("copies of databases", vec![copy]).run(|input| drop(CommittedContents::decode(input)));
 }

@@ -12,12 +12,13 @@ use crate::storage::store::index::RowLocation;
 use crate::storage::store::key::Key;
 use crate::storage::store::segment::SegmentWriter;
 
-/// Builds an [`Update`], and writes the new rows as they come.
+/// A commit in preparation. It writes new rows to segment files, and collects the changes to the index and the manifest
+/// in an [`Update`].
 #[derive(Debug)]
 pub(in crate::storage::store) struct Edit<'a> {
-    before: &'a Segments,
+    old_segments: &'a Segments,
     directory: &'a Arc<Directory>,
-    changed: BTreeMap<u64, SegmentUsage>,
+    changed_segments: BTreeMap<u64, SegmentUsage>,
     /// The new location of each changed row, in the order of the changes. A location of `None` deletes the row.
     locations: Vec<(Key, Option<RowLocation>)>,
     /// The segments that are being written: one for metadata rows (key `true`), and one for packed rows (key `false`).
@@ -25,8 +26,14 @@ pub(in crate::storage::store) struct Edit<'a> {
 }
 
 impl<'a> Edit<'a> {
-    pub(in crate::storage::store) fn new(before: &'a Segments, directory: &'a Arc<Directory>) -> Self {
-        Self { before, directory, changed: BTreeMap::new(), locations: Vec::new(), writers: BTreeMap::new() }
+    pub(in crate::storage::store) fn new(old_segments: &'a Segments, directory: &'a Arc<Directory>) -> Self {
+        Self {
+            old_segments,
+            directory,
+            changed_segments: BTreeMap::new(),
+            locations: Vec::new(),
+            writers: BTreeMap::new(),
+        }
     }
 
     pub(in crate::storage::store) fn put(&mut self, key: Key, value: &[u8]) -> Result<(), StoreError> {
@@ -46,7 +53,7 @@ impl<'a> Edit<'a> {
         self.locations.push((key, None));
     }
 
-    /// Notes that some of the records of a row are evicted.
+    /// Notes that a live row now contains evicted messages or idempotency keys, so that a sweep erases them later.
     pub(in crate::storage::store) fn note_eviction(&mut self, location: RowLocation) {
         self.usage(location).note_deletion();
     }
@@ -77,15 +84,15 @@ impl<'a> Edit<'a> {
             true
         });
 
-        let mut index = self.before.index.clone();
+        let mut index = self.old_segments.index.clone();
         index.change(&locations, |old| self.mark_dead(old));
-        Ok(Update { index, changed: self.changed, forgotten: Vec::new() })
+        Ok(Update { index, changed_segments: self.changed_segments, dropped_unreadable_segments: Vec::new() })
     }
 
     fn close_segment(&mut self, is_metadata: bool) -> Result<(), StoreError> {
         if let Some(writer) = self.writers.remove(&is_metadata) {
             let segment = writer.finish()?;
-            self.changed.insert(segment.number(), SegmentUsage::new(segment, Instant::now()));
+            self.changed_segments.insert(segment.number(), SegmentUsage::new(segment, Instant::now()));
         }
         Ok(())
     }
@@ -95,6 +102,6 @@ impl<'a> Edit<'a> {
     }
 
     fn usage(&mut self, location: RowLocation) -> &mut SegmentUsage {
-        self.changed.entry(location.segment()).or_insert_with(|| self.before.usage(location).clone())
+        self.changed_segments.entry(location.segment()).or_insert_with(|| self.old_segments.usage(location).clone())
     }
 }

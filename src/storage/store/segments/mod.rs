@@ -18,7 +18,7 @@ use super::directory::Directory;
 use super::error::StoreError;
 use super::index::{Index, RowLocation};
 use super::key::Key;
-use super::segment::{Segment, TableRef};
+use super::segment::{Segment, TableLocation};
 
 /// Changed records of the manifest, by segment number. A value of `None` removes the record.
 pub(super) type ManifestChanges = Vec<(u64, Option<Arc<[u8]>>)>;
@@ -26,8 +26,8 @@ pub(super) type ManifestChanges = Vec<(u64, Option<Arc<[u8]>>)>;
 /// A segment's record in the manifest. For a segment of metadata rows, one marker byte follows the encoded record.
 #[derive(Serialize, Deserialize)]
 struct ManifestRecord<'a> {
-    table: TableRef,
-    dead: &'a [u8],
+    table: TableLocation,
+    dead_rows_bitmap: &'a [u8],
 }
 
 /// All segments of a store, and the index of their rows. A clone is a snapshot: its rows stay readable regardless of
@@ -36,15 +36,15 @@ struct ManifestRecord<'a> {
 pub(super) struct Segments {
     pub(super) index: Index,
     by_number: BTreeMap<u64, SegmentUsage>,
-    pub(super) unreadable: Vec<Unreadable>,
+    pub(super) unreadable: Vec<UnreadableSegment>,
 }
 
 /// A segment whose table of contents could not be read when the store was opened. Its rows are not in the index. Its
 /// manifest record is kept, so that the rows return if the file is readable at the next start.
 #[derive(Clone, Debug)]
-pub(super) struct Unreadable {
+pub(super) struct UnreadableSegment {
     number: u64,
-    record: Arc<[u8]>,
+    manifest_record: Arc<[u8]>,
     /// Whether the segment holds metadata rows. If so, the store can be opened only for salvage.
     pub(super) is_metadata: bool,
     pub(super) why: String,
@@ -56,10 +56,11 @@ pub(super) struct Unreadable {
 pub(super) struct SegmentUsage {
     pub(super) segment: Arc<Segment>,
     /// A bitmap of the rows that were deleted or replaced.
-    dead: Vec<u8>,
+    dead_rows_bitmap: Vec<u8>,
     pub(super) live_rows: usize,
     pub(super) live_bytes: u64,
-    /// The size of the evicted records that the live rows still contain, or `None` until it is measured.
+    /// The size of the evicted messages and idempotency keys that the live rows still contain, or `None` until it is
+    /// measured.
     pub(super) evicted_bytes: Option<u64>,
     /// A lower bound on the deletion time of any deleted data in the segment, or `None` if the segment is known to hold
     /// no deleted data.
@@ -93,7 +94,7 @@ impl RowRef {
 impl SegmentUsage {
     fn new(segment: Segment, written_at: Instant) -> Self {
         Self {
-            dead: vec![0; segment.rows().div_ceil(8)],
+            dead_rows_bitmap: vec![0; segment.rows().div_ceil(8)],
             live_rows: segment.rows(),
             live_bytes: segment.rows_bytes(),
             segment: Arc::new(segment),
@@ -107,13 +108,14 @@ impl SegmentUsage {
         self.segment.file_bytes() * self.live_bytes / self.segment.rows_bytes().max(1)
     }
 
-    /// The disk space that a rewrite would free. Evicted records count only once they are measured.
+    /// The disk space that compacting the segment would free. Evicted messages inside live rows count only once they
+    /// are measured.
     pub(super) fn dead_bytes(&self) -> u64 {
         self.segment.file_bytes() - self.live_disk_bytes() + self.evicted_bytes.unwrap_or(0)
     }
 
     pub(super) fn is_live(&self, row: u16) -> bool {
-        !is_set(&self.dead, row)
+        !is_set(&self.dead_rows_bitmap, row)
     }
 
     pub(super) fn row(&self, key: Key, row: u16) -> RowRef {
@@ -141,7 +143,8 @@ impl SegmentUsage {
     }
 
     fn note_deletion(&mut self) {
-        // Packed rows must be measured again. Metadata rows never contain evicted records.
+        // A deletion invalidates the measured size of the evicted messages in packed rows. Metadata rows hold no
+        // messages, so their size is always zero.
         self.evicted_bytes = if self.segment.is_metadata() { Some(0) } else { None };
         self.unswept_since.get_or_insert_with(Instant::now);
     }
@@ -149,7 +152,7 @@ impl SegmentUsage {
     fn mark_dead(&mut self, row: u16) {
         self.note_deletion();
         if self.is_live(row)
-            && let Some(byte) = self.dead.get_mut(usize::from(row / 8))
+            && let Some(byte) = self.dead_rows_bitmap.get_mut(usize::from(row / 8))
         {
             *byte |= 1 << (row % 8);
             self.live_rows -= 1;
@@ -158,17 +161,17 @@ impl SegmentUsage {
     }
 
     /// Encodes the segment's manifest record. Returns `None` if the segment has no live rows.
-    fn record(&self) -> Option<Arc<[u8]>> {
+    fn manifest_record(&self) -> Option<Arc<[u8]>> {
         if self.live_rows == 0 {
             return None;
         }
 
-        let record = ManifestRecord { table: self.segment.table, dead: &self.dead };
-        let mut record = postcard::to_stdvec(&record).expect("a vector can grow");
+        let manifest_record = ManifestRecord { table: self.segment.table, dead_rows_bitmap: &self.dead_rows_bitmap };
+        let mut manifest_record = postcard::to_stdvec(&manifest_record).expect("a vector can grow");
         if self.segment.is_metadata() {
-            record.push(1);
+            manifest_record.push(1);
         }
-        Some(record.into())
+        Some(manifest_record.into())
     }
 }
 
@@ -177,22 +180,22 @@ fn is_set(bits: &[u8], row: u16) -> bool {
 }
 
 impl Segments {
-    /// Reads the table of each segment in the manifest.
+    /// Opens the segments that the manifest lists, and builds the index from their tables of contents.
     pub(super) fn open(directory: &Arc<Directory>, manifest: &BTreeMap<u64, Arc<[u8]>>) -> Result<Self, StoreError> {
         // A manifest record has a bit for each row, so its length bounds the number of rows.
-        let mut rows = Vec::with_capacity(manifest.values().map(|record| 8 * record.len()).sum());
+        let mut rows = Vec::with_capacity(manifest.values().map(|manifest_record| 8 * manifest_record.len()).sum());
         let mut segments = Self::default();
 
-        for (number, record) in manifest {
-            let (ManifestRecord { table, dead }, rest) = postcard::take_from_bytes(record)
+        for (number, manifest_record) in manifest {
+            let (ManifestRecord { table, dead_rows_bitmap }, rest) = postcard::take_from_bytes(manifest_record)
                 .map_err(|_| directory.damaged(format!("the record of segment {number} can't be read")))?;
             let is_metadata = !rest.is_empty();
 
             let (segment, table) = match Segment::open(directory, *number, table, is_metadata) {
                 Err(StoreError::Damaged { what: why, .. }) => {
-                    segments.unreadable.push(Unreadable {
+                    segments.unreadable.push(UnreadableSegment {
                         number: *number,
-                        record: Arc::clone(record),
+                        manifest_record: Arc::clone(manifest_record),
                         is_metadata,
                         why,
                         since: Instant::now(),
@@ -205,7 +208,7 @@ impl Segments {
             let written_at = segment.written_at()?;
             let mut usage = SegmentUsage::new(segment, written_at);
             for (row, entry) in table.entries() {
-                if is_set(dead, row) {
+                if is_set(dead_rows_bitmap, row) {
                     usage.mark_dead(row);
                 } else {
                     rows.push((entry.key, RowLocation::new(*number, row)));
@@ -235,20 +238,21 @@ impl Segments {
         self.all().map(|usage| usage.segment.file_bytes()).sum()
     }
 
-    /// Calls [`Segment::keep`] on all segments, so that dropping them doesn't delete their files.
-    pub(super) fn keep(&self) {
+    /// Calls [`Segment::keep_files_on_drop`] on all segments, so that dropping them doesn't delete their files.
+    pub(super) fn keep_files_on_drop(&self) {
         for usage in self.all() {
-            usage.segment.keep();
+            usage.segment.keep_files_on_drop();
         }
     }
 
     pub(super) fn manifest(&self) -> ManifestChanges {
-        let unreadable = self.unreadable.iter().map(|segment| (segment.number, Some(Arc::clone(&segment.record))));
+        let unreadable =
+            self.unreadable.iter().map(|segment| (segment.number, Some(Arc::clone(&segment.manifest_record))));
         manifest(&self.by_number).into_iter().chain(unreadable).collect()
     }
 
-    /// Saves the size of the evicted records in a segment's live rows. There must have been no commit since the size
-    /// was measured.
+    /// Saves the size of the evicted data in a segment's live rows. There must have been no commit since the size was
+    /// measured.
     pub(super) fn set_evicted_bytes(&mut self, number: u64, bytes: u64) {
         if let Some(usage) = self.by_number.get_mut(&number) {
             usage.evicted_bytes = Some(bytes);
@@ -260,8 +264,8 @@ impl Segments {
 
     /// The update that removes the unreadable segments from the manifest.
     pub(super) fn without_unreadable(&self) -> Update {
-        let forgotten = self.unreadable.iter().map(|segment| segment.number).collect();
-        Update { index: self.index.clone(), changed: BTreeMap::new(), forgotten }
+        let dropped_unreadable_segments = self.unreadable.iter().map(|segment| segment.number).collect();
+        Update { index: self.index.clone(), changed_segments: BTreeMap::new(), dropped_unreadable_segments }
     }
 
     /// The rows in a range, sorted by key.
@@ -280,11 +284,14 @@ impl Segments {
 
     /// Applies a committed update. Returns the old index and the emptied segments, so that the caller can drop them
     /// after releasing its lock, since dropping them is slow.
-    pub(super) fn apply(&mut self, Update { index, changed, forgotten }: Update) -> (Index, Vec<Arc<Segment>>) {
-        self.unreadable.retain(|segment| !forgotten.contains(&segment.number));
+    pub(super) fn apply(
+        &mut self,
+        Update { index, changed_segments, dropped_unreadable_segments }: Update,
+    ) -> (Index, Vec<Arc<Segment>>) {
+        self.unreadable.retain(|segment| !dropped_unreadable_segments.contains(&segment.number));
 
         let mut emptied = Vec::new();
-        for (number, usage) in changed {
+        for (number, usage) in changed_segments {
             if usage.live_rows == 0 {
                 self.by_number.remove(&number);
                 usage.retire();
@@ -303,29 +310,32 @@ impl Segments {
 }
 
 fn manifest(segments: &BTreeMap<u64, SegmentUsage>) -> ManifestChanges {
-    segments.iter().map(|(number, usage)| (*number, usage.record())).collect()
+    segments.iter().map(|(number, usage)| (*number, usage.manifest_record())).collect()
 }
 
 /// The changes that one commit makes to [`Segments`]. The new segment files are complete, but dropping the update
-/// deletes them unless [`Self::keep`] was called.
+/// deletes them unless [`Self::keep_files_on_drop`] was called.
 #[derive(Debug)]
 pub(super) struct Update {
     /// The complete new index, which shares its unchanged blocks with the old index.
     index: Index,
     /// The new segments, and the updated usage of the segments that lose data, by segment number.
-    changed: BTreeMap<u64, SegmentUsage>,
-    /// The numbers of [`Unreadable`] segments that are no longer needed.
-    pub(super) forgotten: Vec<u64>,
+    changed_segments: BTreeMap<u64, SegmentUsage>,
+    /// The numbers of the unreadable segments that this update removes from the manifest.
+    pub(super) dropped_unreadable_segments: Vec<u64>,
 }
 
 impl Update {
     pub(super) fn manifest(&self) -> ManifestChanges {
-        manifest(&self.changed).into_iter().chain(self.forgotten.iter().map(|number| (*number, None))).collect()
+        manifest(&self.changed_segments)
+            .into_iter()
+            .chain(self.dropped_unreadable_segments.iter().map(|number| (*number, None)))
+            .collect()
     }
 
-    pub(super) fn keep(&self) {
-        for usage in self.changed.values() {
-            usage.segment.keep();
+    pub(super) fn keep_files_on_drop(&self) {
+        for usage in self.changed_segments.values() {
+            usage.segment.keep_files_on_drop();
         }
     }
 }
