@@ -62,7 +62,7 @@ impl Cut {
     }
 
     /// The offset at which the first error event in `events` ends, if there is one.
-    pub(crate) fn end_in(events: &[u8]) -> Option<usize> {
+    pub(crate) fn error_event_end_offset(events: &[u8]) -> Option<usize> {
         let mut lines = events.split_inclusive(|byte| *byte == b'\n').scan(0, |end, line| {
             *end += line.len();
             Some((*end, line))

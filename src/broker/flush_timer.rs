@@ -17,9 +17,9 @@ use super::{BrokerShared, wake_all};
 /// Work for the broker's background task. The queue needs no explicit limit: a subscription's waker is in at most one
 /// job, and a topic log schedules at most a timeout and a delay between two flushes.
 #[derive(Debug)]
-pub(super) enum Job {
+pub(super) enum FlushTimerJob {
     Wake(Vec<Waker>),
-    /// Releases the pending events of `log` to its subscribers after the delay `within`, unless another flush has ended
+    /// Flushes the pending events of `log` to its subscribers after the delay `within`, unless another flush has ended
     /// `flush_round` by then. The delay counts from when the task receives the job, because if this task runs late, so
     /// do the subscribers' tasks.
     FlushAfter {
@@ -31,12 +31,12 @@ pub(super) enum Job {
     TrimToBudget,
 }
 
-/// The broker's background task. It releases events that have waited too long for slow subscribers, wakes subscribers
+/// The broker's background task. It flushes events that have waited too long for slow subscribers, wakes subscribers
 /// in bulk, and enforces the memory budget.
 pub struct FlushTimer {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
-    jobs: mpsc::UnboundedReceiver<Job>,
+    jobs: mpsc::UnboundedReceiver<FlushTimerJob>,
     /// The scheduled flushes, each with its topic log and the number of the round (the interval between two flushes)
     /// that it ends. The key is the due time, with a timer id to break ties.
     timers: BTreeMap<(Instant, u64), (Arc<TopicLog>, u64)>,
@@ -44,7 +44,11 @@ pub struct FlushTimer {
 }
 
 impl FlushTimer {
-    pub(super) fn new(shared: Arc<BrokerShared>, registry: Arc<Registry>, jobs: mpsc::UnboundedReceiver<Job>) -> Self {
+    pub(super) fn new(
+        shared: Arc<BrokerShared>,
+        registry: Arc<Registry>,
+        jobs: mpsc::UnboundedReceiver<FlushTimerJob>,
+    ) -> Self {
         Self { shared, registry, jobs, timers: BTreeMap::new(), last_timer_id: 0 }
     }
 
@@ -70,15 +74,15 @@ impl FlushTimer {
         }
     }
 
-    fn handle(&mut self, job: Job) {
+    fn handle(&mut self, job: FlushTimerJob) {
         match job {
-            Job::Wake(wakers) => wake_all(wakers),
-            Job::FlushAfter { log, flush_round, within } => {
+            FlushTimerJob::Wake(wakers) => wake_all(wakers),
+            FlushTimerJob::FlushAfter { log, flush_round, within } => {
                 let due = Instant::now() + within;
                 self.last_timer_id += 1;
                 self.timers.insert((due, self.last_timer_id), (log, flush_round));
             }
-            Job::TrimToBudget => self.trim_to_budget(),
+            FlushTimerJob::TrimToBudget => self.trim_to_budget(),
         }
     }
 

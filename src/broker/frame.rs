@@ -492,7 +492,7 @@ mod tests {
             let kind = sent.kind.as_ref().map_or("message", EventType::as_str).to_owned();
             let data = text.replace("\r\n", "\n").replace('\r', "\n");
             prop_assert_eq!(parse(&stream), [ParsedEvent { kind, id: at(sent.position.get()).to_string(), data }]);
-            prop_assert_eq!(Cut::end_in(stream.as_bytes()), None);
+            prop_assert_eq!(Cut::error_event_end_offset(stream.as_bytes()), None);
         }
     }
 

@@ -12,7 +12,7 @@ use super::batch::{BatchSlice, MergedFrames, Serial};
 use super::frame::Encoding;
 use super::ready_list::{ReadyList, SubscribedLog};
 use super::registry::{Registry, StartPoint};
-use super::topic_log::{ParkResult, Polled, Subject};
+use super::topic_log::{LogPollResult, LogSelector, ParkResult};
 
 /// The maximum number of bytes that a merge copies at a time. A stalled connection holds on to its copy, so the limit
 /// is lower than for a shared batch. 16 KiB hold about 50 frames, so a write costs only 0.1 µs per frame.
@@ -21,11 +21,11 @@ const MERGED_BYTES_MAX: usize = 16 * 1024;
 /// Reads several logs in event order (by serial number). An event that several of them have is read once. The cost of a
 /// poll depends on the number of logs that changed, not on their total.
 ///
-/// When a flush wakes the merge, it reads up to the last sealed (flushed) frame of any log. Earlier frames that are
+/// When a flush wakes the merge, it reads up to the last flushed frame of any log. Earlier frames that are
 /// still pending in other logs are read too, to keep the order. Later pending frames wait for their flush, since a busy
 /// log would otherwise be read frame by frame.
 #[derive(Debug)]
-pub(super) struct Merge {
+pub(super) struct LogMerge {
     /// The queue to which a topic log adds itself when it has new events for this subscription.
     ready_list: Arc<ReadyList>,
     subscribed_logs: Box<[SubscribedLog]>,
@@ -33,31 +33,31 @@ pub(super) struct Merge {
     ready_logs: Vec<SubscribedLog>,
 }
 
-impl Merge {
+impl LogMerge {
     /// The capacity to which the vector of logs to poll shrinks while the subscription waits, to save memory.
     const IDLE_READY_LOGS_CAPACITY: usize = 8;
 
-    pub(super) fn new(registry: &Registry, subjects: &[Subject], format: Encoding) -> (StartPoint, Self) {
+    pub(super) fn new(registry: &Registry, subjects: &[LogSelector], format: Encoding) -> (StartPoint, Self) {
         let ready_list = Arc::default();
-        let (start, subscribed_logs) = registry.add_multi_topic_reader(subjects, format, &ready_list);
+        let (start, subscribed_logs) = registry.add_multi_topic_subscriber(subjects, format, &ready_list);
         (start, Self { ready_list, ready_logs: subscribed_logs.to_vec(), subscribed_logs })
     }
 
     pub(super) fn remove_from(&self, registry: &Registry, wakers: &mut Vec<Waker>) {
-        registry.remove_multi_topic_reader(&self.subscribed_logs, &self.ready_list, wakers);
+        registry.remove_multi_topic_subscriber(&self.subscribed_logs, &self.ready_list, wakers);
     }
 
     /// Returns the next frames after the serial number `after`. If there are none yet, registers `waker` to be woken by
     /// the next flush.
-    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wakers: &mut Vec<Waker>) -> Polled<BatchSlice> {
+    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wakers: &mut Vec<Waker>) -> LogPollResult<BatchSlice> {
         loop {
             self.collect_ready_logs();
             let mut until = None;
             for (log, _) in &self.ready_logs {
                 match log.peek(after) {
-                    Polled::Behind => return Polled::Behind,
-                    Polled::Ready(sealed) => until = until.max(Some(sealed)),
-                    Polled::Pending => {}
+                    LogPollResult::Behind => return LogPollResult::Behind,
+                    LogPollResult::Ready(flushed) => until = until.max(Some(flushed)),
+                    LogPollResult::Pending => {}
                 }
             }
             if let Some(until) = until {
@@ -67,7 +67,7 @@ impl Merge {
             // There is nothing to read, so wait. The waker is registered before the subscription becomes a waiter on
             // its logs, so that a wake-up in between is not missed.
             if self.ready_list.register(waker) && self.park(after, wakers) {
-                return Polled::Pending;
+                return LogPollResult::Pending;
             }
         }
     }
@@ -83,7 +83,7 @@ impl Merge {
     }
 
     /// Merges the next frames of all topic logs, with serial numbers greater than `after` and at most `until`.
-    fn read(&mut self, after: Serial, until: Serial) -> Polled<BatchSlice> {
+    fn read(&mut self, after: Serial, until: Serial) -> LogPollResult<BatchSlice> {
         // Frames are appended in order, so by now every log with an unread frame up to `until` is either on the ready
         // list or already in `self.ready_logs`.
         self.collect_ready_logs();
@@ -95,9 +95,9 @@ impl Merge {
         let mut heads = BinaryHeap::new();
         for (at, (log, _)) in self.ready_logs.iter().enumerate() {
             match log.first_serial_after(after) {
-                Polled::Behind => return Polled::Behind,
-                Polled::Ready(first) => heads.extend(head(at, Some(first))),
-                Polled::Pending => {}
+                LogPollResult::Behind => return LogPollResult::Behind,
+                LogPollResult::Ready(first) => heads.extend(head(at, Some(first))),
+                LogPollResult::Pending => {}
             }
         }
 
@@ -106,7 +106,7 @@ impl Merge {
             && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready_logs.get(*at))
             && let Some(slice) = log.batch_after(after).filter(|slice| slice.serial <= until)
         {
-            return Polled::Ready(slice);
+            return LogPollResult::Ready(slice);
         }
 
         let mut merged = MergedFrames::after(after);
@@ -119,7 +119,7 @@ impl Merge {
             let ControlFlow::Continue(next) = log.copy(stop, MERGED_BYTES_MAX, &mut merged) else { break };
             heads.extend(head(at, next));
         }
-        merged.finish().map_or(Polled::Behind, Polled::Ready)
+        merged.finish().map_or(LogPollResult::Behind, LogPollResult::Ready)
     }
 
     /// Registers the subscription as a waiter on each topic log that it has polled. Returns `false` if one of the logs
@@ -154,17 +154,17 @@ mod tests {
 
     #[test]
     fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
-        // Every publish forces a flush, so that `a` seals although no subscriber waits there.
+        // Every publish forces a flush, so that `a` flushes although no subscriber waits there.
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
         let (StartPoint { serial, .. }, mut merge) =
-            Merge::new(&fixture.broker.inner.registry, &Subject::all_of(select("a x:*")), Encoding::Full);
+            LogMerge::new(&fixture.broker.inner.registry, &LogSelector::all_of(select("a x:*")), Encoding::Full);
         // Only `x:*` goes idle.
         let (pattern, id) = merge.ready_logs.pop().expect("patterns come last");
         assert_eq!(pattern.park(id, serial, &mut Vec::new()), ParkResult::Idle);
         fixture.publish(&["x:1", "a"]);
         let [(a, _)] = merge.ready_logs.as_slice() else { panic!("only `a` is ready") };
-        let Polled::Ready(until) = a.peek(serial) else { panic!("`a` has been sealed") };
-        let Polled::Ready(slice) = merge.read(serial, until) else { panic!("frames") };
+        let LogPollResult::Ready(until) = a.peek(serial) else { panic!("`a` has been flushed") };
+        let LogPollResult::Ready(slice) = merge.read(serial, until) else { panic!("frames") };
         assert_eq!((slice.frames, slice.serial), (2, until));
     }
 
@@ -172,14 +172,14 @@ mod tests {
     fn frames_that_are_evicted_after_their_log_was_polled_are_not_skipped() {
         let mut fixture = Fixture::with(without_delays());
         let (StartPoint { serial, .. }, mut merge) =
-            Merge::new(&fixture.broker.inner.registry, &Subject::all_of(select("a b")), Encoding::Full);
-        assert!(matches!(merge.take(serial, Waker::noop(), &mut Vec::new()), Polled::Pending));
+            LogMerge::new(&fixture.broker.inner.registry, &LogSelector::all_of(select("a b")), Encoding::Full);
+        assert!(matches!(merge.take(serial, Waker::noop(), &mut Vec::new()), LogPollResult::Pending));
         fixture.publish(&["a", "b"]);
         let [(a, _), (b, _)] = &*merge.subscribed_logs else { panic!("two logs") };
-        let (Polled::Ready(_), Polled::Ready(until)) = (a.peek(serial), b.peek(serial)) else {
-            panic!("both have been sealed")
+        let (LogPollResult::Ready(_), LogPollResult::Ready(until)) = (a.peek(serial), b.peek(serial)) else {
+            panic!("both have been flushed")
         };
         a.drop_batches();
-        assert!(matches!(merge.read(serial, until), Polled::Behind));
+        assert!(matches!(merge.read(serial, until), LogPollResult::Behind));
     }
 }

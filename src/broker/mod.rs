@@ -3,12 +3,12 @@
 //! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. Throughput therefore depends on
 //! the number of writes, so the broker batches. Each topic name and each pattern with subscribers on this node has one
 //! shared in-memory *log* per [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added
-//! to the pending frames of its topic's log, and of the log of each pattern that matches. A *flush* seals the pending
+//! to the pending frames of its topic's log, and of the log of each pattern that matches. A *flush* turns the pending
 //! frames into an immutable batch, and every subscriber writes the same bytes.
 //!
 //! A subscription is a cursor into one or several logs. The caller has already narrowed its patterns to the
-//! subscriber's permissions, so a reader of a log may read all of it. The topic of the Mercure hub instead has one log
-//! per stream filter (topic selectors plus read permissions).
+//! subscriber's permissions, so a subscriber of a log may read all of it. The topic of the Mercure hub instead has one
+//! log per stream filter (topic selectors plus read permissions).
 //!
 //! Subscribers set the pace: a log flushes when all subscribers that took the last batch are ready for more. The time
 //! from one flush to the next is a *round*.
@@ -79,7 +79,7 @@ pub use subscription::{Delivery, Subscription};
 pub(crate) use write_group::SUBSCRIBERS_MIN;
 pub(crate) use write_group::Sink;
 
-use self::flush_timer::Job;
+use self::flush_timer::FlushTimerJob;
 use self::registry::Registry;
 use self::stats::Counters;
 pub use crate::compat::broker::*;
@@ -132,7 +132,7 @@ struct Inner {
     shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     /// Sends work to the background task. All other senders are weak, so the task ends when this one is dropped.
-    jobs: mpsc::UnboundedSender<Job>,
+    jobs: mpsc::UnboundedSender<FlushTimerJob>,
 }
 
 /// State shared with the topic logs.
@@ -142,7 +142,7 @@ struct BrokerShared {
     epoch: Epoch,
     options: BrokerOptions,
     counters: Counters,
-    jobs: mpsc::WeakUnboundedSender<Job>,
+    jobs: mpsc::WeakUnboundedSender<FlushTimerJob>,
     /// The position up to which all events have been appended to the in-memory topic logs.
     position: AtomicU64,
     /// The position of the newest final message: one that closes its topic.

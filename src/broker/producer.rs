@@ -9,7 +9,7 @@ use tokio::sync::mpsc::error::SendError;
 
 use super::batch::{FrameBytes, FrameInfo, SHARED_FRAME_BYTES_MIN};
 use super::cut::Cut;
-use super::flush_timer::Job;
+use super::flush_timer::FlushTimerJob;
 use super::frame::{self, Control, Encoding};
 use super::registry::{PendingAppend, RoutedEvents, topic_of};
 use super::{BrokerShared, Chunk, Inner, wake_all};
@@ -88,18 +88,18 @@ impl Producer {
         self.advance_position(position);
 
         for PendingAppend { log, .. } in appends {
-            // Release the new events to the subscribers. A topic log occurs once per event in this loop, but flushing
+            // Flush the new events to the subscribers. A topic log occurs once per event in this loop, but flushing
             // it again is harmless.
             if let Some(flush_round) = log.flush(&mut wakers) {
                 // The flush is deferred until the subscribers are ready for another batch. Force it if that takes too
                 // long.
                 let flush_timeout = self.inner.shared.options.round_max;
-                self.send(Job::FlushAfter { log, flush_round, within: flush_timeout });
+                self.send(FlushTimerJob::FlushAfter { log, flush_round, within: flush_timeout });
             }
         }
 
         if self.inner.shared.is_over_budget() {
-            self.send(Job::TrimToBudget);
+            self.send(FlushTimerJob::TrimToBudget);
         }
 
         if wakers.is_empty() { None } else { Some(DeferredWakeups { producer: self, wakers }) }
@@ -161,13 +161,13 @@ impl Producer {
         if wakers.len() <= 1 {
             wake_all(wakers);
         } else {
-            self.send(Job::Wake(wakers));
+            self.send(FlushTimerJob::Wake(wakers));
         }
     }
 
     /// Sends a job to the background task. If that task is gone, a job's wakers are woken here instead.
-    fn send(&self, job: Job) {
-        if let Err(SendError(Job::Wake(wakers))) = self.inner.jobs.send(job) {
+    fn send(&self, job: FlushTimerJob) {
+        if let Err(SendError(FlushTimerJob::Wake(wakers))) = self.inner.jobs.send(job) {
             wake_all(wakers);
         }
     }

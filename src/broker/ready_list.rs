@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Wake, Waker};
 
-use super::subscriber_set::ReaderId;
+use super::subscriber_set::SubscriberId;
 use super::topic_log::TopicLog;
 
-/// One of the logs that a subscription reads, and the subscription's reader id in that log.
-pub(super) type SubscribedLog = (Arc<TopicLog>, ReaderId);
+/// One of the logs that a subscription reads, and the subscription's subscriber id in that log.
+pub(super) type SubscribedLog = (Arc<TopicLog>, SubscriberId);
 
 /// The logs that have new events for a subscription. A log adds itself at its first event after the subscription has
 /// caught up with it. Each log is therefore in the list at most once, and a poll visits only the logs that have
@@ -24,7 +24,7 @@ struct State {
 }
 
 impl ReadyList {
-    pub(super) fn push(&self, log: Arc<TopicLog>, id: ReaderId) {
+    pub(super) fn push(&self, log: Arc<TopicLog>, id: SubscriberId) {
         self.lock().ready_logs.push((log, id));
     }
 

@@ -9,9 +9,9 @@ use super::BrokerShared;
 use super::batch::{SHARED_FRAME_BYTES_MIN, Serial};
 use super::frame::Encoding;
 use super::ready_list::{ReadyList, SubscribedLog};
-use super::subscriber_set::ReaderId;
+use super::subscriber_set::SubscriberId;
 use super::subscription_index::SubscriptionIndex;
-use super::topic_log::{Subject, TopicLog};
+use super::topic_log::{LogSelector, TopicLog};
 use crate::domain::{Position, TopicName};
 use crate::mercure::{Envelope, FilterIndex, StreamFilter};
 use crate::state::Event;
@@ -81,34 +81,35 @@ impl Registry {
     }
 
     /// Adds a subscription to one name or pattern.
-    pub(super) fn add_single_topic_reader(
+    pub(super) fn add_single_topic_subscriber(
         &self,
-        subject: &Subject,
+        subject: &LogSelector,
         format: Encoding,
-    ) -> (StartPoint, Arc<TopicLog>, ReaderId) {
+    ) -> (StartPoint, Arc<TopicLog>, SubscriberId) {
         let mut state = self.lock();
         let index = state.index(format);
         let log = index.add(&index.substitute_if_index_full(subject), None);
-        let id = log.add_single_topic_reader();
+        let id = log.add_single_topic_subscriber();
         (state.head, log, id)
     }
 
     /// Adds a subscription to the Mercure hub. Streams with equal filters share one in-memory log of events.
-    pub(super) fn add_filtered_reader(
+    pub(super) fn add_filtered_subscriber(
         &self,
         filter: StreamFilter,
         shared: &Arc<BrokerShared>,
-    ) -> (StartPoint, Arc<StreamFilter>, Arc<TopicLog>, ReaderId) {
+    ) -> (StartPoint, Arc<StreamFilter>, Arc<TopicLog>, SubscriberId) {
         let State { head, filters, .. } = &mut *self.lock();
-        let new_log = || Arc::new(TopicLog::new(Subject::Topic(TopicName::hub()), Encoding::Value, Arc::clone(shared)));
+        let new_log =
+            || Arc::new(TopicLog::new(LogSelector::Topic(TopicName::hub()), Encoding::Value, Arc::clone(shared)));
         let (filter, log) = filters.acquire(filter, new_log);
-        (*head, filter, Arc::clone(log), log.add_single_topic_reader())
+        (*head, filter, Arc::clone(log), log.add_single_topic_subscriber())
     }
 
     /// Adds a subscription to several names and patterns. `ready_list` is its queue of logs with new events.
-    pub(super) fn add_multi_topic_reader(
+    pub(super) fn add_multi_topic_subscriber(
         &self,
-        subjects: &[Subject],
+        subjects: &[LogSelector],
         format: Encoding,
         ready_list: &Arc<ReadyList>,
     ) -> (StartPoint, Box<[SubscribedLog]>) {
@@ -123,7 +124,7 @@ impl Registry {
             // The subscription must read that log only once.
             if seen.insert(subject.clone()) {
                 let log = index.add(&subject, Some(ready_list));
-                let id = log.add_multi_topic_reader(Arc::clone(ready_list));
+                let id = log.add_multi_topic_subscriber(Arc::clone(ready_list));
                 subscribed.push((log, id));
             }
         }
@@ -131,10 +132,10 @@ impl Registry {
         (state.head, subscribed.into_boxed_slice())
     }
 
-    pub(super) fn remove_single_topic_reader(
+    pub(super) fn remove_single_topic_subscriber(
         &self,
         log: &Arc<TopicLog>,
-        id: ReaderId,
+        id: SubscriberId,
         filter: Option<&StreamFilter>,
         wakers: &mut Vec<Waker>,
     ) {
@@ -146,7 +147,7 @@ impl Registry {
         log.remove(id, wakers);
     }
 
-    pub(super) fn remove_multi_topic_reader(
+    pub(super) fn remove_multi_topic_subscriber(
         &self,
         subscribed: &[SubscribedLog],
         ready_list: &ReadyList,

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use super::batch::{Batch, BatchSlice, FrameBytes, FrameInfo, MergedFrames, OpenBatch, Serial};
 use crate::domain::TopicName;
 
-/// Frames by node-local serial number: sealed batches (immutable, flushed to subscribers), then pending frames.
+/// Frames by node-local serial number: flushed batches (immutable, visible to subscribers), then pending frames.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    sealed: VecDeque<Batch>,
-    sealed_bytes: usize,
-    /// The part of `sealed_bytes` that belongs to large events whose memory is shared with other topic logs.
+    flushed: VecDeque<Batch>,
+    flushed_bytes: usize,
+    /// The part of `flushed_bytes` that belongs to large events whose memory is shared with other topic logs.
     shared_bytes: usize,
     pending: Vec<OpenBatch>,
     pending_bytes: usize,
@@ -18,9 +18,9 @@ pub(super) struct Ring {
     last_evicted_serial: Serial,
 }
 
-/// The number of batches and frames that [`Ring::seal`] has sealed.
+/// The number of batches and frames that [`Ring::flush`] has flushed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SealedCounts {
+pub(super) struct FlushedCounts {
     pub(super) batches: usize,
     pub(super) frames: usize,
 }
@@ -42,28 +42,28 @@ impl Ring {
     }
 
     /// Turns the pending frames into immutable batches for subscribers to read. Older batches are first trimmed to
-    /// `keep_bytes_max`.
-    pub(super) fn seal(&mut self, keep_bytes_max: usize) -> SealedCounts {
-        self.evict(keep_bytes_max);
+    /// `retained_bytes_max`.
+    pub(super) fn flush(&mut self, retained_bytes_max: usize) -> FlushedCounts {
+        self.evict(retained_bytes_max);
 
-        let sealed = SealedCounts { batches: self.pending.len(), frames: self.pending_frames() };
+        let flushed = FlushedCounts { batches: self.pending.len(), frames: self.pending_frames() };
         for batch in std::mem::take(&mut self.pending) {
             let batch = batch.seal();
-            self.sealed_bytes += batch.memory_bytes();
+            self.flushed_bytes += batch.memory_bytes();
             self.shared_bytes += batch.shared_bytes();
-            self.sealed.push_back(batch);
+            self.flushed.push_back(batch);
         }
         self.pending_bytes = 0;
 
-        sealed
+        flushed
     }
 
-    /// Drops the oldest batches until at most `keep_bytes_max` are left. Subscribers that haven't read them must catch
-    /// up from history.
-    pub(super) fn evict(&mut self, keep_bytes_max: usize) {
-        while self.sealed_bytes > keep_bytes_max {
-            let Some(batch) = self.sealed.pop_front() else { break };
-            self.sealed_bytes -= batch.memory_bytes();
+    /// Drops the oldest batches until at most `retained_bytes_max` are left. Subscribers that haven't read them must
+    /// catch up from history.
+    pub(super) fn evict(&mut self, retained_bytes_max: usize) {
+        while self.flushed_bytes > retained_bytes_max {
+            let Some(batch) = self.flushed.pop_front() else { break };
+            self.flushed_bytes -= batch.memory_bytes();
             self.shared_bytes -= batch.shared_bytes();
             self.last_evicted_serial = batch.last();
         }
@@ -71,8 +71,8 @@ impl Ring {
 
     /// Drops every batch, once all subscribers have taken them.
     pub(super) fn clear(&mut self) {
-        self.sealed = VecDeque::new();
-        self.sealed_bytes = 0;
+        self.flushed = VecDeque::new();
+        self.flushed_bytes = 0;
         self.shared_bytes = 0;
     }
 
@@ -84,7 +84,7 @@ impl Ring {
 
     /// The memory of the flushed batches, excluding frames that are shared with other topic logs.
     pub(super) fn buffered_bytes(&self) -> usize {
-        self.sealed_bytes - self.shared_bytes
+        self.flushed_bytes - self.shared_bytes
     }
 
     pub(super) fn pending_bytes(&self) -> usize {
@@ -110,37 +110,37 @@ impl Ring {
     }
 
     pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
-        self.sealed.back().map(Batch::last)
+        self.flushed.back().map(Batch::last)
     }
 
-    /// The serial number of the last frame that was released to subscribers, if it is greater than `after`.
-    pub(super) fn last_sealed_serial_after(&self, after: Serial) -> Option<Serial> {
-        self.last_flushed_serial().filter(|sealed| *sealed > after)
+    /// The serial number of the last frame that was flushed to subscribers, if it is greater than `after`.
+    pub(super) fn last_flushed_serial_after(&self, after: Serial) -> Option<Serial> {
+        self.last_flushed_serial().filter(|flushed| *flushed > after)
     }
 
-    /// The serial number of the first frame after `after`, whether that frame is sealed or pending.
+    /// The serial number of the first frame after `after`, whether that frame is flushed or pending.
     pub(super) fn first_serial_after(&self, after: Serial) -> Option<Serial> {
-        match self.sealed.get(self.count_batches_up_to(after)) {
+        match self.flushed.get(self.count_batches_up_to(after)) {
             Some(batch) => batch.first_serial_after(after),
             None => self.pending.iter().find_map(|batch| batch.first_serial_after(after)),
         }
     }
 
-    /// The next sealed frames after the serial number `after`, up to the end of their batch.
+    /// The next flushed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
-        self.sealed.get(self.count_batches_up_to(after))?.after(after)
+        self.flushed.get(self.count_batches_up_to(after))?.after(after)
     }
 
     /// Appends the next frames of one batch to `out`, up to the serial number `until` and the size `bytes_max`. Returns
     /// the serial number of that batch's next frame, or `None` if nothing was copied or no frame is left.
     pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
-        match self.sealed.get(self.count_batches_up_to(out.serial())) {
+        match self.flushed.get(self.count_batches_up_to(out.serial())) {
             Some(batch) => batch.copy(until, bytes_max, out),
             None => self.pending.iter().find(|batch| batch.last() > out.serial())?.copy(until, bytes_max, out),
         }
     }
 
     fn count_batches_up_to(&self, serial: Serial) -> usize {
-        self.sealed.partition_point(|batch| batch.last() <= serial)
+        self.flushed.partition_point(|batch| batch.last() <= serial)
     }
 }

@@ -17,7 +17,7 @@ pub struct BrokerStats {
     pub kept_bytes: u64,
     /// Batches flushed (released to subscribers).
     pub batches: u64,
-    /// The number of SSE events released to subscribers. An event counts once for each name or pattern and payload
+    /// The number of SSE events flushed to subscribers. An event counts once for each name or pattern and payload
     /// format, however many subscriptions read it.
     pub frames: u64,
     /// Flushes forced by a timeout or the size limit while some subscribers were still writing.

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use super::batch::Serial;
 use super::chunk::Chunk;
 use super::frame::Encoding;
-use super::merge::Merge;
+use super::merge::LogMerge;
 use super::registry::StartPoint;
-use super::subscriber_set::ReaderId;
-use super::topic_log::{Polled, Subject, TopicLog};
-use super::write_group::{GroupMember, GroupMembership, SUBSCRIBERS_MIN, SentBatch, Sink, is_single_small_frame};
+use super::subscriber_set::SubscriberId;
+use super::topic_log::{LogPollResult, LogSelector, TopicLog};
+use super::write_group::{GroupMembership, GroupedSubscriber, SUBSCRIBERS_MIN, SentBatch, Sink, is_single_small_frame};
 use super::{Inner, wake_all};
 use crate::domain::{Position, Selection};
 use crate::mercure::StreamFilter;
@@ -43,7 +43,7 @@ pub enum Delivery {
 /// published, or to how many topics.
 pub struct Subscription {
     inner: Arc<Inner>,
-    source: Source,
+    source: EventSource,
     /// The node-local number of the event after which the next delivery begins.
     serial: Serial,
     position: Position,
@@ -54,38 +54,38 @@ pub struct Subscription {
     may_join_write_group: bool,
 }
 
-enum Source {
+enum EventSource {
     /// A subscription to a single topic log, whose batches need no merging.
     Topic {
         log: Arc<TopicLog>,
-        id: ReaderId,
+        id: SubscriberId,
         /// Mercure hub only: the topic selectors and read permissions that filter this log.
         filter: Option<Arc<StreamFilter>>,
     },
-    Merge(Box<Merge>),
+    Merge(Box<LogMerge>),
 }
 
 impl Subscription {
     pub(super) fn new(inner: Arc<Inner>, selection: Selection, format: Encoding) -> Self {
-        let (start, source) = match Subject::all_of(selection).as_slice() {
+        let (start, source) = match LogSelector::all_of(selection).as_slice() {
             [subject] => {
-                let (start, log, id) = inner.registry.add_single_topic_reader(subject, format);
-                (start, Source::Topic { log, id, filter: None })
+                let (start, log, id) = inner.registry.add_single_topic_subscriber(subject, format);
+                (start, EventSource::Topic { log, id, filter: None })
             }
             subjects => {
-                let (start, merge) = Merge::new(&inner.registry, subjects, format);
-                (start, Source::Merge(Box::new(merge)))
+                let (start, merge) = LogMerge::new(&inner.registry, subjects, format);
+                (start, EventSource::Merge(Box::new(merge)))
             }
         };
         Self::starting_at(inner, start, source)
     }
 
     pub(super) fn filtered(inner: Arc<Inner>, filter: StreamFilter) -> (Self, Arc<StreamFilter>) {
-        let (start, filter, log, id) = inner.registry.add_filtered_reader(filter, &inner.shared);
-        (Self::starting_at(inner, start, Source::Topic { log, id, filter: Some(Arc::clone(&filter)) }), filter)
+        let (start, filter, log, id) = inner.registry.add_filtered_subscriber(filter, &inner.shared);
+        (Self::starting_at(inner, start, EventSource::Topic { log, id, filter: Some(Arc::clone(&filter)) }), filter)
     }
 
-    fn starting_at(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: Source) -> Self {
+    fn starting_at(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: EventSource) -> Self {
         inner.shared.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
         Self {
             inner,
@@ -130,19 +130,19 @@ impl Subscription {
 
         let mut wakers = Vec::new();
         let polled = match &mut self.source {
-            Source::Topic { log, id, .. } => log.take(*id, self.serial, context.waker(), &mut wakers),
-            Source::Merge(merge) => merge.take(self.serial, context.waker(), &mut wakers),
+            EventSource::Topic { log, id, .. } => log.take(*id, self.serial, context.waker(), &mut wakers),
+            EventSource::Merge(merge) => merge.take(self.serial, context.waker(), &mut wakers),
         };
         wake_all(wakers);
 
         match polled {
-            Polled::Pending => Poll::Pending,
-            Polled::Behind => {
+            LogPollResult::Pending => Poll::Pending,
+            LogPollResult::Behind => {
                 self.is_behind = true;
                 self.inner.shared.counters.count_fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
-            Polled::Ready(batch) => {
+            LogPollResult::Ready(batch) => {
                 self.serial = batch.serial;
                 self.position = batch.position;
                 self.may_join_write_group = is_single_small_frame(&batch);
@@ -158,8 +158,8 @@ impl Subscription {
         // The position is read before the logs are checked. A frame that arrives in between can then never be skipped.
         let arrived = self.inner.shared.position();
         let has_more = match &mut self.source {
-            Source::Topic { log, .. } => log.has_frame_after(self.serial),
-            Source::Merge(merge) => merge.has_frame_after(self.serial),
+            EventSource::Topic { log, .. } => log.has_frame_after(self.serial),
+            EventSource::Merge(merge) => merge.has_frame_after(self.serial),
         };
 
         if self.is_behind || has_more { None } else { Some(arrived.max(self.position)) }
@@ -200,12 +200,12 @@ impl PendingDelivery<'_> {
         let Subscription { inner, source, serial, may_join_write_group, .. } = &*self.subscription;
         if polled.is_pending()
             && *may_join_write_group
-            && let Source::Topic { log, id, .. } = source
-            && log.single_topic_reader_count() >= SUBSCRIBERS_MIN
+            && let EventSource::Topic { log, id, .. } = source
+            && log.single_topic_subscriber_count() >= SUBSCRIBERS_MIN
             && let sink @ Some(_) = sink()
         {
-            let member = GroupMember {
-                reader: *id,
+            let member = GroupedSubscriber {
+                subscriber: *id,
                 joined_after_serial: *serial,
                 sent: None,
                 sink,
@@ -237,10 +237,10 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut wakers = Vec::new();
         match &mut self.source {
-            Source::Topic { log, id, filter } => {
-                self.inner.registry.remove_single_topic_reader(log, *id, filter.as_deref(), &mut wakers);
+            EventSource::Topic { log, id, filter } => {
+                self.inner.registry.remove_single_topic_subscriber(log, *id, filter.as_deref(), &mut wakers);
             }
-            Source::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wakers),
+            EventSource::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wakers),
         }
         wake_all(wakers);
         self.inner.shared.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
@@ -250,8 +250,8 @@ impl Drop for Subscription {
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let logs = match &self.source {
-            Source::Topic { .. } => 1,
-            Source::Merge(merge) => merge.log_count(),
+            EventSource::Topic { .. } => 1,
+            EventSource::Merge(merge) => merge.log_count(),
         };
         f.debug_struct("Subscription")
             .field("logs", &logs)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::BrokerShared;
 use super::frame::Encoding;
 use super::ready_list::ReadyList;
-use super::topic_log::{Subject, TopicLog};
+use super::topic_log::{LogSelector, TopicLog};
 use crate::domain::{PatternIndex, TopicName};
 
 /// The topic names and patterns that have subscribers on this node in one payload format, each with its log. The index
@@ -25,10 +25,10 @@ pub(super) struct SubscriptionIndex {
 struct Entry {
     log: Arc<TopicLog>,
     /// The number of subscriptions that read only this log.
-    single_log_readers: usize,
+    single_log_subscribers: usize,
     /// The subscriptions that also read other topic logs. Each is identified by the address of its [`ReadyList`], so
     /// that it counts as one subscriber even if several of its patterns match a topic.
-    multi_log_readers: BTreeSet<usize>,
+    multi_log_subscribers: BTreeSet<usize>,
 }
 
 impl SubscriptionIndex {
@@ -43,51 +43,52 @@ impl SubscriptionIndex {
     }
 
     /// Returns the topic or pattern under which to register `subject`: `subject` itself, or a [broader
-    /// pattern](Subject::Substitute) if the index has no room for it.
-    pub(super) fn substitute_if_index_full(&self, subject: &Subject) -> Subject {
-        let substitute = if let Subject::Pattern(pattern) = subject { self.patterns.substitute(pattern) } else { None };
-        substitute.map_or_else(|| subject.clone(), Subject::Substitute)
+    /// pattern](LogSelector::Substitute) if the index has no room for it.
+    pub(super) fn substitute_if_index_full(&self, subject: &LogSelector) -> LogSelector {
+        let substitute =
+            if let LogSelector::Pattern(pattern) = subject { self.patterns.substitute(pattern) } else { None };
+        substitute.map_or_else(|| subject.clone(), LogSelector::Substitute)
     }
 
     /// Registers a subscription and returns the subject's log, which is created if necessary. `ready_list` is given if
     /// the subscription reads several logs.
-    pub(super) fn add(&mut self, subject: &Subject, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
+    pub(super) fn add(&mut self, subject: &LogSelector, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
         let new = || {
             let log = Arc::new(TopicLog::new(subject.clone(), self.format, Arc::clone(&self.shared)));
-            Entry { log, single_log_readers: 0, multi_log_readers: BTreeSet::new() }
+            Entry { log, single_log_subscribers: 0, multi_log_subscribers: BTreeSet::new() }
         };
         let entry = match subject {
-            Subject::Topic(name) => self.topics.entry(name.clone()).or_insert_with(new),
-            Subject::Pattern(pattern) => self.patterns.get_or_insert_with(pattern, new),
-            Subject::Substitute(pattern) => self.substitutes.get_or_insert_with(pattern, new),
+            LogSelector::Topic(name) => self.topics.entry(name.clone()).or_insert_with(new),
+            LogSelector::Pattern(pattern) => self.patterns.get_or_insert_with(pattern, new),
+            LogSelector::Substitute(pattern) => self.substitutes.get_or_insert_with(pattern, new),
         };
 
         match ready_list {
-            Some(ready_list) => _ = entry.multi_log_readers.insert(address(ready_list)),
-            None => entry.single_log_readers += 1,
+            Some(ready_list) => _ = entry.multi_log_subscribers.insert(address(ready_list)),
+            None => entry.single_log_subscribers += 1,
         }
         Arc::clone(&entry.log)
     }
 
     /// Undoes [`Self::add`]. A log is removed when its last subscription is removed.
-    pub(super) fn remove(&mut self, subject: &Subject, ready_list: Option<&ReadyList>) {
-        let remove_reader = |entry: &mut Entry| {
+    pub(super) fn remove(&mut self, subject: &LogSelector, ready_list: Option<&ReadyList>) {
+        let remove_subscriber = |entry: &mut Entry| {
             match ready_list {
-                Some(ready_list) => _ = entry.multi_log_readers.remove(&address(ready_list)),
-                None => entry.single_log_readers -= 1,
+                Some(ready_list) => _ = entry.multi_log_subscribers.remove(&address(ready_list)),
+                None => entry.single_log_subscribers -= 1,
             }
-            entry.single_log_readers == 0 && entry.multi_log_readers.is_empty()
+            entry.single_log_subscribers == 0 && entry.multi_log_subscribers.is_empty()
         };
 
         match subject {
-            Subject::Topic(name) => {
-                let is_unused = self.topics.get_mut(name).is_some_and(remove_reader);
+            LogSelector::Topic(name) => {
+                let is_unused = self.topics.get_mut(name).is_some_and(remove_subscriber);
                 if is_unused {
                     self.topics.remove(name);
                 }
             }
-            Subject::Pattern(pattern) => self.patterns.remove_if(pattern, remove_reader),
-            Subject::Substitute(pattern) => self.substitutes.remove_if(pattern, remove_reader),
+            LogSelector::Pattern(pattern) => self.patterns.remove_if(pattern, remove_subscriber),
+            LogSelector::Substitute(pattern) => self.substitutes.remove_if(pattern, remove_subscriber),
         }
     }
 
@@ -128,14 +129,14 @@ impl SubscriptionIndex {
     /// Counts the subscriptions to a topic. A subscription counts once, however many of its patterns match.
     pub(super) fn subscribers(&self, name: &TopicName) -> usize {
         let mut entries: Vec<_> = self.entries(name, usize::MAX).collect();
-        let single_log_readers: usize = entries.iter().map(|entry| entry.single_log_readers).sum();
+        let single_log_subscribers: usize = entries.iter().map(|entry| entry.single_log_subscribers).sum();
 
         // Count the union of the sets, without copying the largest set.
-        entries.sort_unstable_by_key(|entry| entry.multi_log_readers.len());
-        let Some(Entry { multi_log_readers: largest, .. }) = entries.pop() else { return 0 };
+        entries.sort_unstable_by_key(|entry| entry.multi_log_subscribers.len());
+        let Some(Entry { multi_log_subscribers: largest, .. }) = entries.pop() else { return 0 };
         let others: BTreeSet<_> =
-            entries.iter().flat_map(|entry| entry.multi_log_readers.difference(largest)).collect();
-        single_log_readers + largest.len() + others.len()
+            entries.iter().flat_map(|entry| entry.multi_log_subscribers.difference(largest)).collect();
+        single_log_subscribers + largest.len() + others.len()
     }
 
     fn entries(&self, name: &TopicName, shapes_max: usize) -> impl Iterator<Item = &Entry> {

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::batch::{BatchSlice, FrameBytes, FrameInfo, MergedFrames, Serial};
-use super::flush_timer::Job;
+use super::flush_timer::FlushTimerJob;
 use super::frame::Encoding;
 use super::ready_list::ReadyList;
 use super::ring::Ring;
-use super::subscriber_set::{ReaderId, ReaderState, SubscriberSet};
+use super::subscriber_set::{SubscriberId, SubscriberSet, SubscriberState};
 use super::write_group::JoinableGroup;
 use super::{BrokerOptions, BrokerShared};
 use crate::domain::{Pattern, Position, Selection, TopicName, lookup_hash};
@@ -28,7 +28,7 @@ const COALESCING_FRAMES_MIN: usize = 8;
 
 /// The topic or pattern whose events a log holds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Subject {
+pub(super) enum LogSelector {
     Topic(TopicName),
     /// The log holds the events of all topics that match the pattern.
     Pattern(Pattern),
@@ -37,7 +37,7 @@ pub(super) enum Subject {
     Substitute(Pattern),
 }
 
-impl Subject {
+impl LogSelector {
     /// The subjects of the logs that a selection reads. A topic name is omitted if one of the selection's patterns
     /// already matches it.
     pub(super) fn all_of(Selection { topics, patterns }: Selection) -> Vec<Self> {
@@ -46,9 +46,9 @@ impl Subject {
     }
 }
 
-/// The frames of a [`Subject`], and the subscriptions that read them.
+/// The frames of a [`LogSelector`], and the subscriptions that read them.
 ///
-/// A *round* begins when a flush seals the pending frames into immutable batches and wakes all waiting subscribers. It
+/// A *round* begins when a flush turns the pending frames into immutable batches and wakes all waiting subscribers. It
 /// ends when they are all ready for more, which means that they have written what they got. Frames that arrive in the
 /// meantime stay pending. So batches grow with the load, and need no configured size. If no subscriber is writing, a
 /// frame is flushed at once.
@@ -57,14 +57,14 @@ impl Subject {
 /// round. So a round in which much was published is followed by a coalescing delay, unless it took so long that
 /// batches are large anyway.
 ///
-/// Two things that look harmless would undo this. If a subscriber could seal the pending frames while others are
+/// Two things that look harmless would undo this. If a subscriber could flush the pending frames while others are
 /// writing, it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would
 /// wait for one stalled connection; so [`super::FlushTimer`] forces a flush after a timeout.
 ///
 /// Lock order: the broker's map of topic logs, this log, then a subscription's ready list (its queue of logs with new
 /// frames). Methods return wakers instead of waking.
 pub(super) struct TopicLog {
-    subject: Subject,
+    subject: LogSelector,
     format: Encoding,
     shared: Arc<BrokerShared>,
     state: Mutex<State>,
@@ -78,7 +78,7 @@ struct State {
     /// Estimates how many topics a pattern's log holds. Each topic that has had a frame since the ring was last empty
     /// sets one bit, chosen by its hash.
     topic_hash_bitmap: u64,
-    readers: SubscriberSet,
+    subscribers: SubscriberSet,
     /// The number of the current round (the interval between two flushes). Timers carry it, so that a stale timer can
     /// be ignored.
     flush_round: u64,
@@ -93,7 +93,7 @@ struct State {
 
 /// The result of polling a log.
 #[derive(Debug)]
-pub(super) enum Polled<T> {
+pub(super) enum LogPollResult<T> {
     Ready(T),
     /// No new events are available to the subscriber yet.
     Pending,
@@ -107,18 +107,18 @@ pub(super) enum ParkResult {
     /// The subscription has caught up. At the next event, the log adds itself to the subscription's queue of logs to
     /// poll.
     Idle,
-    /// The log has new events that it hasn't released yet. It wakes the subscription when it releases them.
+    /// The log has new events that it hasn't flushed yet. It wakes the subscription when it flushes them.
     AwaitingFlush,
     /// The subscription was not parked, and must poll the log again.
     HasData,
 }
 
 impl TopicLog {
-    pub(super) fn new(subject: Subject, format: Encoding, shared: Arc<BrokerShared>) -> Self {
+    pub(super) fn new(subject: LogSelector, format: Encoding, shared: Arc<BrokerShared>) -> Self {
         Self { subject, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
     }
 
-    pub(super) fn subject(&self) -> &Subject {
+    pub(super) fn subject(&self) -> &LogSelector {
         &self.subject
     }
 
@@ -130,13 +130,13 @@ impl TopicLog {
     /// topic logs: a subscription that merges several logs assumes that it was notified of all earlier events.
     pub(super) fn append(self: &Arc<Self>, info: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) {
         let mut state = self.lock();
-        if state.readers.is_empty() || info.serial <= state.ring.last_evicted_serial() {
+        if state.subscribers.is_empty() || info.serial <= state.ring.last_evicted_serial() {
             return;
         }
 
         let topic = match &self.subject {
-            Subject::Topic(name) => Some(name),
-            Subject::Pattern(_) | Subject::Substitute(_) => {
+            LogSelector::Topic(name) => Some(name),
+            LogSelector::Pattern(_) | LogSelector::Substitute(_) => {
                 if let Some(name) = topic {
                     state.topic_hash_bitmap |= 1 << (lookup_hash(name) % 64);
                 }
@@ -145,10 +145,10 @@ impl TopicLog {
         };
 
         state.ring.push(info, topic, frame, self.shared.options.batch_bytes_max);
-        state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
+        state.subscribers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
     }
 
-    /// Releases the pending events to the subscribers, or defers that until they are ready for more. The first deferral
+    /// Flushes the pending events to the subscribers, or defers that until they are ready for more. The first deferral
     /// since the last flush returns the current round's number. The caller must then schedule [`Self::force_flush`]
     /// with it after [`BrokerOptions::round_max`].
     pub(super) fn flush(self: &Arc<Self>, wakers: &mut Vec<Waker>) -> Option<u64> {
@@ -160,8 +160,8 @@ impl TopicLog {
                 state.force_flush(shared, wakers);
                 return None;
             }
-            if state.readers.has_waiting() && !state.readers.has_writing() && state.coalescing_delay.is_none() {
-                state.seal_and_wake_readers(shared, wakers);
+            if state.subscribers.has_waiting() && !state.subscribers.has_writing() && state.coalescing_delay.is_none() {
+                state.flush_and_wake_subscribers(shared, wakers);
                 return None;
             }
 
@@ -175,7 +175,7 @@ impl TopicLog {
         })
     }
 
-    /// Releases the pending events without waiting for slow subscribers. It does nothing if `flush_round` is stale,
+    /// Flushes the pending events without waiting for slow subscribers. It does nothing if `flush_round` is stale,
     /// which means that the log was flushed or reset after the timer was set.
     pub(super) fn force_flush(self: &Arc<Self>, flush_round: u64, wakers: &mut Vec<Waker>) {
         self.update_state(|state, shared| {
@@ -185,13 +185,13 @@ impl TopicLog {
         });
     }
 
-    pub(super) fn add_single_topic_reader(&self) -> ReaderId {
-        self.lock().readers.add_single_topic_reader()
+    pub(super) fn add_single_topic_subscriber(&self) -> SubscriberId {
+        self.lock().subscribers.add_single_topic_subscriber()
     }
 
     /// Adds a subscription that reads several logs. It polls this log once it has read its history.
-    pub(super) fn add_multi_topic_reader(&self, ready_list: Arc<ReadyList>) -> ReaderId {
-        self.lock().readers.add_multi_topic_reader(ready_list)
+    pub(super) fn add_multi_topic_subscriber(&self, ready_list: Arc<ReadyList>) -> SubscriberId {
+        self.lock().subscribers.add_multi_topic_subscriber(ready_list)
     }
 
     /// Records the position of a message that closes its topic. It must be called before that message is appended.
@@ -204,79 +204,81 @@ impl TopicLog {
         self.lock().final_message_position >= Some(position)
     }
 
-    pub(super) fn single_topic_reader_count(&self) -> usize {
-        self.lock().readers.single_topic_reader_count()
+    pub(super) fn single_topic_subscriber_count(&self) -> usize {
+        self.lock().subscribers.single_topic_subscriber_count()
     }
 
     pub(super) fn joinable_group(&self) -> &JoinableGroup {
         &self.joinable_group
     }
 
-    /// Suspends a reader: until [`Self::resume`], the log neither wakes it nor keeps batches for it. Returns `false`,
-    /// and does nothing, unless the reader is waiting for the next flush.
-    pub(super) fn suspend(&self, id: ReaderId) -> bool {
-        let readers = &mut self.lock().readers;
-        let is_waiting = readers.is_waiting(id);
+    /// Suspends a subscriber: until [`Self::resume`], the log neither wakes it nor keeps batches for it. Returns
+    /// `false`, and does nothing, unless the subscriber is waiting for the next flush.
+    pub(super) fn suspend(&self, id: SubscriberId) -> bool {
+        let subscribers = &mut self.lock().subscribers;
+        let is_waiting = subscribers.is_waiting(id);
         if is_waiting {
-            readers.set_state(id, ReaderState::Suspended);
+            subscribers.set_state(id, SubscriberState::Suspended);
         }
         is_waiting
     }
 
-    pub(super) fn resume(&self, id: ReaderId) {
-        self.lock().readers.set_state(id, ReaderState::CatchingUp);
+    pub(super) fn resume(&self, id: SubscriberId) {
+        self.lock().subscribers.set_state(id, SubscriberState::CatchingUp);
     }
 
-    pub(super) fn remove(self: &Arc<Self>, id: ReaderId, wakers: &mut Vec<Waker>) {
+    pub(super) fn remove(self: &Arc<Self>, id: SubscriberId, wakers: &mut Vec<Waker>) {
         self.update_state(|state, shared| state.remove(id, shared, wakers));
     }
 
     /// The next batch after `after`, for a single-log subscription. If there is none, registers `waker`.
     pub(super) fn take(
         self: &Arc<Self>,
-        id: ReaderId,
+        id: SubscriberId,
         after: Serial,
         waker: &Waker,
         wakers: &mut Vec<Waker>,
-    ) -> Polled<BatchSlice> {
+    ) -> LogPollResult<BatchSlice> {
         self.update_state(|state, shared| {
             let polled = state.poll(id, after, shared, wakers, |ring| ring.batch_after(after));
-            if let Polled::Pending = polled {
-                state.readers.set_state(id, ReaderState::Waiting);
-                state.readers.set_waker(id, waker);
+            if let LogPollResult::Pending = polled {
+                state.subscribers.set_state(id, SubscriberState::Waiting);
+                state.subscribers.set_waker(id, waker);
                 state.free_batches_if_all_read();
             }
             polled
         })
     }
 
-    /// The serial number of the last frame that was released to subscribers, if it is greater than `after`.
-    pub(super) fn peek(&self, after: Serial) -> Polled<Serial> {
+    /// The serial number of the last frame that was flushed to subscribers, if it is greater than `after`.
+    pub(super) fn peek(&self, after: Serial) -> LogPollResult<Serial> {
         let state = self.lock();
         if state.ring.last_evicted_serial() > after {
-            return Polled::Behind;
+            return LogPollResult::Behind;
         }
-        state.ring.last_sealed_serial_after(after).map_or(Polled::Pending, Polled::Ready)
+        state.ring.last_flushed_serial_after(after).map_or(LogPollResult::Pending, LogPollResult::Ready)
     }
 
-    /// The serial number of the first frame after `after`, whether that frame is sealed or pending.
-    pub(super) fn first_serial_after(&self, after: Serial) -> Polled<Serial> {
+    /// The serial number of the first frame after `after`, whether that frame is flushed or pending.
+    pub(super) fn first_serial_after(&self, after: Serial) -> LogPollResult<Serial> {
         let state = self.lock();
         if state.ring.last_evicted_serial() > after {
-            return Polled::Behind;
+            return LogPollResult::Behind;
         }
-        state.ring.first_serial_after(after).map_or(Polled::Pending, Polled::Ready)
+        state.ring.first_serial_after(after).map_or(LogPollResult::Pending, LogPollResult::Ready)
     }
 
-    /// The next sealed frames after the serial number `after`, up to the end of their batch.
+    /// The next flushed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         let state = self.lock();
         if state.ring.last_evicted_serial() > after { None } else { state.ring.batch_after(after) }
     }
 
-    /// Appends to `out` the sealed or pending frames after its last frame, up to and including `until`. Returns
-    /// `Continue` with the serial number of this log's next frame. Returns `Break` if `out` is full, or if the log has
-    /// evicted frames that `out` still needs.
+    /// Copies this log's frames into `out`, which merges several logs for one subscriber. It copies flushed and pending
+    /// frames, from where `out` ends up to and including the serial number `until`.
+    ///
+    /// Returns `Continue` with the serial number of this log's next frame, if any. Returns `Break` if the merge must
+    /// stop, because no frame fitted into `out`, or because the log has evicted frames that `out` still needs.
     pub(super) fn copy(
         &self,
         until: Serial,
@@ -302,18 +304,19 @@ impl TopicLog {
 
     /// Registers a subscription to several logs as a waiter on this log, unless there is something to read after the
     /// serial number `after`.
-    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wakers: &mut Vec<Waker>) -> ParkResult {
+    pub(super) fn park(self: &Arc<Self>, id: SubscriberId, after: Serial, wakers: &mut Vec<Waker>) -> ParkResult {
         self.update_state(|state, shared| {
-            let Polled::Pending = state.poll(id, after, shared, wakers, |ring| ring.last_sealed_serial_after(after))
+            let LogPollResult::Pending =
+                state.poll(id, after, shared, wakers, |ring| ring.last_flushed_serial_after(after))
             else {
                 return ParkResult::HasData;
             };
 
             let parked = if state.ring.last_appended_serial() > after {
-                state.readers.set_state(id, ReaderState::Waiting);
+                state.subscribers.set_state(id, SubscriberState::Waiting);
                 ParkResult::AwaitingFlush
             } else {
-                state.readers.set_state(id, ReaderState::Idle);
+                state.subscribers.set_state(id, SubscriberState::Idle);
                 ParkResult::Idle
             };
             state.free_batches_if_all_read();
@@ -330,12 +333,12 @@ impl TopicLog {
             state.has_flush_timer = false;
             state.coalescing_delay = None;
 
-            state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
-            state.readers.wake_waiting(wakers);
+            state.subscribers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
+            state.subscribers.wake_waiting(wakers);
         });
     }
 
-    /// The serial number of the last sealed frame, if the log still holds any batch.
+    /// The serial number of the last flushed frame, if the log still holds any batch.
     pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
         self.lock().ring.last_flushed_serial()
     }
@@ -360,7 +363,8 @@ impl TopicLog {
             && let Some(jobs) = self.shared.jobs.upgrade()
         {
             // Sending fails only if the `FlushTimer` was dropped.
-            let _ = jobs.send(Job::FlushAfter { log: Arc::clone(self), flush_round: state.flush_round, within });
+            let _ =
+                jobs.send(FlushTimerJob::FlushAfter { log: Arc::clone(self), flush_round: state.flush_round, within });
         }
         result
     }
@@ -381,44 +385,44 @@ impl State {
     /// only for this subscription, the call may trigger that flush.
     fn poll<T>(
         &mut self,
-        id: ReaderId,
+        id: SubscriberId,
         after: Serial,
         shared: &BrokerShared,
         wakers: &mut Vec<Waker>,
         read: impl Fn(&Ring) -> Option<T>,
-    ) -> Polled<T> {
+    ) -> LogPollResult<T> {
         if self.ring.last_evicted_serial() > after {
-            self.readers.set_state(id, ReaderState::CatchingUp);
-            self.flush_if_readers_ready(shared, wakers);
-            return Polled::Behind;
+            self.subscribers.set_state(id, SubscriberState::CatchingUp);
+            self.flush_if_subscribers_ready(shared, wakers);
+            return LogPollResult::Behind;
         }
         if let Some(found) = read(&self.ring) {
-            return Polled::Ready(found);
+            return LogPollResult::Ready(found);
         }
 
-        if !self.readers.is_waiting(id) {
-            self.readers.set_state(id, ReaderState::CatchingUp);
-            if self.flush_if_readers_ready(shared, wakers) {
-                // This poll has triggered a flush, which woke the waiting readers. This reader is already running, so
-                // it takes the new batch directly.
-                self.readers.set_state(id, ReaderState::Writing);
-                return read(&self.ring).map_or(Polled::Pending, Polled::Ready);
+        if !self.subscribers.is_waiting(id) {
+            self.subscribers.set_state(id, SubscriberState::CatchingUp);
+            if self.flush_if_subscribers_ready(shared, wakers) {
+                // This poll has triggered a flush, which woke the waiting subscribers. This subscriber is already
+                // running, so it takes the new batch directly.
+                self.subscribers.set_state(id, SubscriberState::Writing);
+                return read(&self.ring).map_or(LogPollResult::Pending, LogPollResult::Ready);
             }
         }
-        Polled::Pending
+        LogPollResult::Pending
     }
 
     /// Turns the pending events into immutable batches, and wakes all waiting subscribers to write them.
-    fn seal_and_wake_readers(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
-        let sealed = self.ring.seal(self.keep_bytes_max(shared));
-        shared.counters.count_flush(sealed.batches, sealed.frames);
+    fn flush_and_wake_subscribers(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
+        let flushed = self.ring.flush(self.retained_bytes_max(shared));
+        shared.counters.count_flush(flushed.batches, flushed.frames);
 
         self.flush_round += 1;
         self.has_flush_timer = false;
         self.last_flush_at = Some(Instant::now());
         self.coalescing_delay = None;
 
-        self.readers.wake_waiting(wakers);
+        self.subscribers.wake_waiting(wakers);
         self.free_batches_if_all_read();
     }
 
@@ -427,7 +431,7 @@ impl State {
     /// A pattern's log may keep `ring_bytes_max` for each of its topics. Beyond a single topic's allowance, it is
     /// limited to what is free in the first half of the broker's memory budget, so that stalled subscribers leave room
     /// for other logs.
-    fn keep_bytes_max(&self, shared: &BrokerShared) -> usize {
+    fn retained_bytes_max(&self, shared: &BrokerShared) -> usize {
         let BrokerOptions { ring_bytes_max, budget_bytes_max, .. } = shared.options;
         if shared.is_over_budget() {
             return 0;
@@ -447,45 +451,45 @@ impl State {
         is_worthwhile.then_some(coalescing_delay)
     }
 
-    /// Releases the pending events without waiting for the subscribers that are still writing the last batch.
+    /// Flushes the pending events without waiting for the subscribers that are still writing the last batch.
     fn force_flush(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
-        if self.readers.has_writing() {
+        if self.subscribers.has_writing() {
             shared.counters.count_forced_flush();
         }
-        self.readers.stop_waiting_for_writers();
-        self.seal_and_wake_readers(shared, wakers);
+        self.subscribers.stop_waiting_for_writing_subscribers();
+        self.flush_and_wake_subscribers(shared, wakers);
     }
 
     /// Flushes the pending events if no subscriber is still writing the last batch, or starts a delay to collect more
     /// events. Returns whether it has flushed.
-    fn flush_if_readers_ready(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) -> bool {
-        if !self.ring.has_pending() || self.readers.has_writing() || self.coalescing_delay.is_some() {
+    fn flush_if_subscribers_ready(&mut self, shared: &BrokerShared, wakers: &mut Vec<Waker>) -> bool {
+        if !self.ring.has_pending() || self.subscribers.has_writing() || self.coalescing_delay.is_some() {
             return false;
         }
 
         self.coalescing_delay = self.next_coalescing_delay(&shared.options);
         if self.coalescing_delay.is_none() {
-            self.seal_and_wake_readers(shared, wakers);
+            self.flush_and_wake_subscribers(shared, wakers);
         }
         self.coalescing_delay.is_none()
     }
 
-    fn remove(&mut self, id: ReaderId, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
-        self.readers.remove(id);
-        if self.readers.is_empty() {
+    fn remove(&mut self, id: SubscriberId, shared: &BrokerShared, wakers: &mut Vec<Waker>) {
+        self.subscribers.remove(id);
+        if self.subscribers.is_empty() {
             self.ring.reset(self.ring.last_appended_serial());
             return;
         }
 
-        if self.readers.has_waiting() {
-            self.flush_if_readers_ready(shared, wakers);
+        if self.subscribers.has_waiting() {
+            self.flush_if_subscribers_ready(shared, wakers);
         }
         self.free_batches_if_all_read();
     }
 
-    /// Frees the sealed batches if every reader has taken them.
+    /// Frees the flushed batches if every subscriber has taken them.
     fn free_batches_if_all_read(&mut self) {
-        if self.readers.have_all_caught_up() {
+        if self.subscribers.have_all_caught_up() {
             self.ring.clear();
             if !self.ring.has_pending() {
                 self.topic_hash_bitmap = 0;

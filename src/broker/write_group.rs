@@ -1,15 +1,15 @@
 //! Writes a log's batches to many subscribers from one task.
 //!
 //! Waking and polling a subscriber's own task costs a third as much as the write itself, mostly in cache misses. So a
-//! subscription that has caught up with a popular topic joins a *write group*: it suspends its reader of the topic's log, and
-//! the group reads for all its members and writes to their [`Sink`]s. A member reads for itself again as soon as its sink
-//! refuses a batch, or its task has something else to do.
+//! subscription that has caught up with a popular topic joins a *write group*: it suspends its own reading of the
+//! topic's log, and the group reads for all its members and writes to their [`Sink`]s. A member reads for itself again
+//! as soon as its sink refuses a batch, or its task has something else to do.
 //!
 //! Groups are for topics whose subscribers keep up. The scheduler gives a group as many turns as a single subscriber, so on a
 //! saturated node groups would starve the others. A group therefore dissolves when batches grow, or pile up.
 //!
-//! The in-memory log keeps a batch until all active readers have taken it. A member's reader is suspended and resumed under the group's
-//! lock, while the group's reader is not ahead of it. So no batch is dropped in between.
+//! The in-memory log keeps a batch until all active subscribers have taken it. A subscriber in a group is suspended and
+//! resumed under the group's lock, while the group's subscriber is not ahead of it. So no batch is dropped in between.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::batch::{BatchSlice, Serial};
 use super::chunk::Chunk;
-use super::subscriber_set::ReaderId;
-use super::topic_log::{Polled, TopicLog};
+use super::subscriber_set::SubscriberId;
+use super::topic_log::{LogPollResult, TopicLog};
 use super::{BrokerShared, wake_all};
 use crate::domain::Position;
 
@@ -32,7 +32,7 @@ pub(crate) const SUBSCRIBERS_MIN: usize = 8;
 
 /// The maximum size of a group, which keeps its task from occupying a thread for long. Larger groups would save little
 /// more.
-pub(super) const MEMBERS_MAX: usize = 16;
+pub(super) const SUBSCRIBERS_PER_GROUP_MAX: usize = 16;
 
 /// The largest batch that a group writes. Compared with a larger write, waking the subscriber's own task costs little.
 const BATCH_BYTES_MAX: usize = 4 * 1024;
@@ -61,8 +61,8 @@ pub(super) struct SentBatch {
 }
 
 /// A subscription to whose connection the group's task writes.
-pub(super) struct GroupMember {
-    pub(super) reader: ReaderId,
+pub(super) struct GroupedSubscriber {
+    pub(super) subscriber: SubscriberId,
     /// The serial number of the last frame that the member took before it joined. The group may not have reached that
     /// frame yet.
     pub(super) joined_after_serial: Serial,
@@ -79,14 +79,14 @@ pub(super) struct JoinableGroup(Mutex<Weak<WriteGroup>>);
 struct WriteGroup {
     log: Arc<TopicLog>,
     shared: Arc<BrokerShared>,
-    reader: ReaderId,
+    subscriber: SubscriberId,
     state: Mutex<State>,
 }
 
 struct State {
     /// The serial number up to which all frames were offered to the members.
     serial: Serial,
-    members: Slab<GroupMember>,
+    members: Slab<GroupedSubscriber>,
     /// The group's task, or `None` once the group is closed.
     task: Option<AbortHandle>,
 }
@@ -101,11 +101,11 @@ pub(super) struct GroupMembership {
 impl GroupMembership {
     /// Adds a subscriber to the newest write group of a topic log, or starts a group. Returns `None` if a batch has
     /// arrived in the meantime, which the subscriber must then read itself.
-    pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupMember) -> Option<Self> {
+    pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupedSubscriber) -> Option<Self> {
         let mut joinable = log.joinable_group().0.lock().expect(NOT_POISONED);
         if let Some(group) = joinable.upgrade() {
             let mut state = group.lock();
-            if state.task.is_some() && state.members.len() < MEMBERS_MAX {
+            if state.task.is_some() && state.members.len() < SUBSCRIBERS_PER_GROUP_MAX {
                 return group.admit(&mut state, member);
             }
         }
@@ -114,7 +114,7 @@ impl GroupMembership {
         let group = Arc::new(WriteGroup {
             log: Arc::clone(log),
             shared: Arc::clone(shared),
-            reader: log.add_single_topic_reader(),
+            subscriber: log.add_single_topic_subscriber(),
             state,
         });
         *joinable = Arc::downgrade(&group);
@@ -150,8 +150,8 @@ impl GroupMembership {
 }
 
 impl WriteGroup {
-    fn admit(self: &Arc<Self>, state: &mut State, member: GroupMember) -> Option<GroupMembership> {
-        if self.log.suspend(member.reader) {
+    fn admit(self: &Arc<Self>, state: &mut State, member: GroupedSubscriber) -> Option<GroupMembership> {
+        if self.log.suspend(member.subscriber) {
             return Some(GroupMembership { group: Arc::clone(self), key: state.members.insert(member) });
         }
         if state.members.is_empty() {
@@ -175,14 +175,14 @@ impl WriteGroup {
         }
 
         let mut wakers = Vec::new();
-        let polled = self.log.take(self.reader, state.serial, cx.waker(), &mut wakers);
-        // Wake the other readers first, so that they write in parallel with this group.
+        let polled = self.log.take(self.subscriber, state.serial, cx.waker(), &mut wakers);
+        // Wake the other subscribers first, so that they write in parallel with this group.
         wake_all(wakers.drain(..));
 
         match polled {
-            Polled::Pending => return Poll::Pending,
-            Polled::Ready(batch) if self.may_write(&batch) => self.write(&mut state, &batch, &mut wakers),
-            Polled::Ready(_) | Polled::Behind => self.close(&mut state),
+            LogPollResult::Pending => return Poll::Pending,
+            LogPollResult::Ready(batch) if self.may_write(&batch) => self.write(&mut state, &batch, &mut wakers),
+            LogPollResult::Ready(_) | LogPollResult::Behind => self.close(&mut state),
         }
 
         drop(state);
@@ -194,7 +194,7 @@ impl WriteGroup {
     /// message, since each subscriber has to end its own stream.
     fn may_write(&self, batch: &BatchSlice) -> bool {
         is_single_small_frame(batch)
-            && matches!(self.log.peek(batch.serial), Polled::Pending)
+            && matches!(self.log.peek(batch.serial), LogPollResult::Pending)
             && !self.log.may_include_final_message(batch.position)
     }
 
@@ -221,8 +221,8 @@ impl WriteGroup {
         self.shared.counters.record_delivery(batch, accepted);
     }
 
-    /// Dissolves the group, so that its members read the topic log themselves again. The group's own reader is removed
-    /// last, so that the log drops no batch in between.
+    /// Dissolves the group, so that its members read the topic log themselves again. The group's own subscriber is
+    /// removed last, so that the log drops no batch in between.
     fn close(&self, state: &mut State) {
         let Some(task) = state.task.take() else { return };
         task.abort();
@@ -233,7 +233,7 @@ impl WriteGroup {
             wakers.push(member.task.clone());
         }
 
-        self.log.remove(self.reader, &mut wakers);
+        self.log.remove(self.subscriber, &mut wakers);
         wake_all(wakers);
     }
 
@@ -242,10 +242,10 @@ impl WriteGroup {
     }
 }
 
-impl GroupMember {
+impl GroupedSubscriber {
     fn resume(&mut self, log: &TopicLog) {
         if self.sink.take().is_some() {
-            log.resume(self.reader);
+            log.resume(self.subscriber);
         }
     }
 }

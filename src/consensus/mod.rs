@@ -98,7 +98,7 @@ pub use crate::compat::consensus::*;
 use crate::domain::{LogIndex, NodeId};
 use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
-use crate::state::eviction::LeftOut;
+use crate::state::eviction::OmittedRecords;
 use crate::storage::{Log, LogFailure, LogMetrics, VirtualExport};
 use crate::task::{self, Supervisor};
 
@@ -469,7 +469,7 @@ impl Consensus {
     }
 
     /// Exports the intact data after [`Self::export`] has found damage, and lists what was left out.
-    pub(crate) async fn export_intact(&self) -> Result<(VirtualExport, Vec<LeftOut>), SnapshotError> {
+    pub(crate) async fn export_intact(&self) -> Result<(VirtualExport, Vec<OmittedRecords>), SnapshotError> {
         Ok(disk::exports::export_intact(&self.inner.replica, self.cluster()).await?)
     }
 

@@ -151,7 +151,7 @@ fn read(replica: &Replica, sources: Vec<MessageSource>) -> Result<Option<Vec<Arc
 
                 match row.remove(&position) {
                     Some(message) => messages.push(Arc::new(message)),
-                    None if replica.read(|machine| machine.loss(&name, position)).is_some() => return Ok(None),
+                    None if replica.read(|machine| machine.loss_reason(&name, position)).is_some() => return Ok(None),
                     None => return Err(store.missing_data_error(&format!("message {position} of {name}")).into()),
                 }
             }

@@ -57,7 +57,8 @@ pub(super) async fn enforce_limits(writer: Arc<Writer>) {
         ticks.tick().await;
         apply_limits(&writer).await;
         while consensus.is_leader()
-            && let Some(command) = consensus.replica().read(|machine| machine.housekeeping(settings.keys_max))
+            && let Some(command) =
+                consensus.replica().read(|machine| machine.next_maintenance_command(settings.keys_max))
             && formats.may_use_automatically(command.format()).await
             && writer.write(&command, Instant::now() + LEADER_TIMEOUT).await.is_ok()
         {}

@@ -86,7 +86,7 @@ impl Node {
         if self.revocation(&target).is_none() {
             return Ok(false);
         }
-        self.write(&Command::Lift(target), deadline).await.map(|_| true)
+        self.write(&Command::LiftRevocation(target), deadline).await.map(|_| true)
     }
 
     /// The revocations in force, oldest first.

@@ -61,7 +61,7 @@ impl Node {
                 })
             });
 
-            if work > Search::FREE_NAMES || !search.is_done() {
+            if work > Search::UNCHARGED_NAMES_MAX || !search.is_done() {
                 self.charge_cpu_time(payer, work).await;
             }
             if search.is_done() {
@@ -74,12 +74,12 @@ impl Node {
     /// The idle time after which a topic ends, and the permission that is needed to end it, from its settings or its
     /// policy.
     pub(crate) fn ending(&self, name: &TopicName) -> Ending {
-        self.inner.consensus.replica().read(|machine| machine.ending(name))
+        self.inner.consensus.replica().read(|machine| machine.topic_end_settings(name))
     }
 
     /// Whether a topic has ended and then expired, as far as this node knows.
     pub(crate) fn has_topic_ended_and_expired(&self, name: &TopicName) -> bool {
-        self.inner.consensus.replica().read(|machine| machine.is_gone(name))
+        self.inner.consensus.replica().read(|machine| machine.has_ended_and_expired(name))
     }
 
     /// Whether a topic exists. Catches up with the leader if this node doesn't know it. `None` if that isn't possible now.

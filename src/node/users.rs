@@ -171,7 +171,7 @@ impl Node {
                     .chain(likely_topic.cloned())
                     .find(|topic| has_message(machine, topic))
             };
-            machine.topic_of_recent(position).or_else(guess)
+            machine.topic_of_message_in_memory(position).or_else(guess)
         });
 
         let mut search = Search::new([Pattern::all()]);
@@ -207,7 +207,7 @@ fn look_up_newest_message(machine: &Machine, topic: &TopicName, epoch: Epoch) ->
     let last_of = |topic: &TopicName| {
         machine.topic_info(topic).map(|info| info.last_position).filter(|last| *last > Position::ZERO)
     };
-    match (last_of(topic), machine.loss(topic, Position::ZERO)) {
+    match (last_of(topic), machine.loss_reason(topic, Position::ZERO)) {
         (Some(position), _) => {
             (look_up_in_topic(machine, topic, position, Some(Premise::Newest(Cursor { epoch, position }))), position)
         }
@@ -221,7 +221,7 @@ fn look_up_newest_message(machine: &Machine, topic: &TopicName, epoch: Epoch) ->
 
 fn look_up_in_topic(machine: &Machine, topic: &TopicName, position: Position, premise: Option<Premise>) -> Lookup {
     let time = machine.published_at(topic, position);
-    let loss = machine.loss(topic, position);
+    let loss = machine.loss_reason(topic, position);
     let not_before = match (time, loss) {
         (Some(time), _) => time,
         (None, Some(Missed::Evicted { .. })) => {

@@ -14,7 +14,7 @@ use super::{AdminCommandError, Node, Payer};
 use crate::domain::{Cursor, NodeId, Position, Selection, Timestamp, TopicName};
 use crate::rpc::Channel;
 use crate::state::log::Command;
-use crate::state::{Machine, Missed, Survey, Wanted};
+use crate::state::{HistoryScan, Machine, Missed, WantedMessages};
 
 /// How long to wait for the leader's response.
 const STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -143,13 +143,13 @@ impl Node {
 
     /// Why the message that a topic had at this position is gone. `None` if it isn't.
     pub(crate) fn loss(&self, topic: &TopicName, position: Position) -> Option<Missed> {
-        self.inner.consensus.replica().read(|machine| machine.loss(topic, position))
+        self.inner.consensus.replica().read(|machine| machine.loss_reason(topic, position))
     }
 
     /// Whether an evicted message that was published at `created_at` had to make room for newer messages. Otherwise it
     /// has expired, or its topic was emptied.
-    pub(crate) fn was_displaced(&self, topic: &TopicName, created_at: Timestamp) -> bool {
-        self.inner.consensus.replica().read(|machine| machine.was_displaced(topic, created_at))
+    pub(crate) fn was_evicted_by_newer_messages(&self, topic: &TopicName, created_at: Timestamp) -> bool {
+        self.inner.consensus.replica().read(|machine| machine.was_evicted_by_newer_messages(topic, created_at))
     }
 
     /// The cursor after which the next leader's webhook would resume.
@@ -176,11 +176,12 @@ impl Node {
         }
 
         let replica = self.inner.consensus.replica();
-        let mut survey = Survey::new(Arc::new(selection.clone()), Wanted::Since(since), self.cursor().position);
+        let mut survey =
+            HistoryScan::new(Arc::new(selection.clone()), WantedMessages::Since(since), self.cursor().position);
         let start = loop {
             match replica.read(|machine| survey.step(machine)) {
                 ControlFlow::Continue(work) => self.charge_cpu_time(Payer::default(), work).await,
-                ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.after },
+                ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.start_after },
             }
         };
         self.save_webhook_cursor(start, deadline).await?;
@@ -196,6 +197,6 @@ impl Node {
         if self.webhook_cursor().is_some_and(|saved| saved.epoch == epoch && saved.position >= position) {
             return Ok(());
         }
-        self.write(&Command::Advance { epoch, to: position }, deadline).await.map(drop)
+        self.write(&Command::AdvanceWebhookCursor { epoch, to: position }, deadline).await.map(drop)
     }
 }

@@ -80,8 +80,8 @@ impl Access {
         self.revocations.expire(now);
     }
 
-    pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.tickets.next_due().into_iter().chain(self.revocations.next_due()).min()
+    pub(super) fn next_expiry_time(&self) -> Option<Timestamp> {
+        self.tickets.next_expiry_time().into_iter().chain(self.revocations.next_expiry_time()).min()
     }
 
     /// The number of key-value records that the next checkpoint will write or delete.
@@ -119,8 +119,11 @@ impl Machine {
 
         let is_new = self.access.tickets.get(&key).is_none();
         let is_full = is_new && self.access.tickets.len() >= self.limits.tickets;
-        let evicted =
-            if is_full && self.evicts_fairly() { self.access.tickets.victim_for(&ticket).copied() } else { None };
+        let evicted = if is_full && self.evicts_fairly() {
+            self.access.tickets.eviction_victim_for(&ticket).copied()
+        } else {
+            None
+        };
         if is_full && evicted.is_none() {
             return Err(Refusal::TicketsFull);
         }

@@ -28,9 +28,10 @@ impl Machine {
             match due {
                 IdleTopicAction::End(topic) => self.end_idle_topic(topic, dedup_window, events),
                 IdleTopicAction::Deletion(name) => {
-                    let is_gone = self.format >= FormatVersion::V9 && self.final_position(&name).is_some();
+                    let has_ended_and_expired =
+                        self.format >= FormatVersion::V9 && self.final_position(&name).is_some();
                     self.keep_members_of_expiring_topic(&name);
-                    let deleted = self.delete_topic(name, is_gone, dedup_window, events);
+                    let deleted = self.delete_topic(name, has_ended_and_expired, dedup_window, events);
                     debug_assert_eq!(deleted, Ok(Reply::TopicDeleted));
                 }
             }
@@ -56,7 +57,7 @@ impl Machine {
 
     /// Predicts whether a command that may raise the data format would be refused, given the limits of the last entry.
     /// Once applied, even a refused command raises the format.
-    pub(crate) fn refusal_of(&self, command: &Command) -> Option<Refusal> {
+    pub(crate) fn predict_refusal(&self, command: &Command) -> Option<Refusal> {
         match command {
             Command::CreateTopic { name, settings, .. } => self.plan_creation(name, settings).err(),
             Command::ChangeTopic { name, .. } => (!self.has_topic(name)).then_some(Refusal::TopicNotFound),
@@ -67,11 +68,11 @@ impl Machine {
             Command::PublishNumbered { topic, messages, create, first } => {
                 self.plan_publish(topic, messages, *create, Some(*first), self.window).err()
             }
-            Command::PublishItems(items) => self.first_refused(items).map(|refused| Refusal::Item(Some(refused))),
+            Command::PublishItems(items) => self.first_refused_item(items).map(|refused| Refusal::Item(Some(refused))),
             // These commands are never refused, or never raise the data format.
-            Command::Feed { .. }
-            | Command::Advance { .. }
-            | Command::Lift(_)
+            Command::PublishOutboxBatch { .. }
+            | Command::AdvanceWebhookCursor { .. }
+            | Command::LiftRevocation(_)
             | Command::Upgrade(_)
             | Command::ForgetKeys { .. }
             | Command::SetLimits(_)
@@ -84,7 +85,7 @@ impl Machine {
             | Command::ClearPresence { .. }
             | Command::AllotNode
             | Command::Tick
-            | Command::Mark => None,
+            | Command::RecordDigest => None,
         }
     }
 
@@ -102,17 +103,17 @@ impl Machine {
                 self.publish(&topic, messages, create, Some(first), window, events)
             }
             Command::PublishItems(items) => self.publish_items(items, window, events),
-            Command::Feed { after_batch, rows } => {
+            Command::PublishOutboxBatch { after_batch, rows } => {
                 self.apply_outbox_batch(after_batch, rows, window, events);
                 Ok(Reply::Done)
             }
-            Command::Advance { epoch, to } => {
+            Command::AdvanceWebhookCursor { epoch, to } => {
                 self.advance_webhook(epoch, to);
                 Ok(Reply::Done)
             }
             Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, self.quotas),
             Command::Revoke { whom: target, until } => self.revoke(target, until),
-            Command::Lift(target) => {
+            Command::LiftRevocation(target) => {
                 self.access.revocations.remove(&target);
                 Ok(Reply::Done)
             }
@@ -121,7 +122,7 @@ impl Machine {
             Command::ClearPresence { node } => self.clear_node_presence(node, window, events),
             Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
             Command::Tick | Command::Upgrade(_) => Ok(Reply::Done),
-            Command::Mark => {
+            Command::RecordDigest => {
                 self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
@@ -231,7 +232,7 @@ impl Machine {
     fn delete_topic(
         &mut self,
         name: TopicName,
-        is_gone: bool,
+        has_ended_and_expired: bool,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
@@ -254,7 +255,7 @@ impl Machine {
         topic.evict_all(&mut self.payloads);
 
         let offsets = LastOffsets { last_position, deleted_at: Some(self.position) };
-        self.tombstones.add(Tombstone { name: name.clone(), offsets, is_gone }, self.format);
+        self.tombstones.add(Tombstone { name: name.clone(), offsets, has_ended_and_expired }, self.format);
         events.push(Event::TopicDeleted { name, position: self.position });
         Ok(Reply::TopicDeleted)
     }

@@ -42,7 +42,7 @@ impl RowsByHolder {
 
     /// The holder who must lose a row to make room for `newcomer`: the one with the most rows, if they have at least
     /// two more than `newcomer`.
-    pub(super) fn victim_for(&self, newcomer: &str) -> Option<&str> {
+    pub(super) fn eviction_victim_for(&self, newcomer: &str) -> Option<&str> {
         let (most, holder) = self.holders_by_row_count.last()?;
         (*most > self.count(newcomer) + 1).then_some(&**holder)
     }
@@ -108,7 +108,7 @@ mod tests {
                 prop_assert_eq!((holders.len(), holders.largest()), (model.len(), largest));
                 prop_assert_eq!(Vec::from_iter(holders.rows(&name)), rows(&name));
                 let giving_way = largest.filter(|holder| rows(holder).len() >= rows(&name).len() + 2);
-                prop_assert_eq!(holders.victim_for(&name), giving_way);
+                prop_assert_eq!(holders.eviction_victim_for(&name), giving_way);
             }
         }
     }

@@ -134,7 +134,7 @@ impl Machine {
     /// deduplication window has shrunk. It is already due if the last entry left expiry work unfinished.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.topics.next_due().into_iter().chain(self.access.next_due()).min()
+        self.topics.next_expiry_time().into_iter().chain(self.access.next_expiry_time()).min()
     }
 
     /// Messages evicted since this state machine was created or restored.
@@ -150,7 +150,7 @@ impl Machine {
 
     /// Whether publishing these messages would grow the topics beyond `bytes_max` together. A topic that is at its own
     /// limits doesn't grow.
-    pub(crate) fn exceeds_total(&self, batch: &[TopicMessages<'_>], bytes_max: u64) -> bool {
+    pub(crate) fn would_exceed_total_bytes(&self, batch: &[TopicMessages<'_>], bytes_max: u64) -> bool {
         let sizes = || {
             batch
                 .iter()
@@ -190,7 +190,12 @@ impl Machine {
     }
 
     /// Whether the topic retains this idempotency key for a message with this content.
-    pub(crate) fn has_stored(&self, topic: &TopicName, key: &IdempotencyKey, content: Fingerprint) -> bool {
+    pub(crate) fn retains_idempotency_key(
+        &self,
+        topic: &TopicName,
+        key: &IdempotencyKey,
+        content: Fingerprint,
+    ) -> bool {
         self.topics.get(topic).and_then(|topic| topic.keys.find(key)).is_some_and(|first| first.fingerprint == content)
     }
 
@@ -201,7 +206,7 @@ impl Machine {
 
     /// The maintenance command that the leader should propose next, if any: a data format upgrade, or an eviction of
     /// idempotency keys.
-    pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<Command> {
+    pub(crate) fn next_maintenance_command(&self, keys_max: u64) -> Option<Command> {
         // Format 9 keeps summaries of dropped tombstones. Upgrade to it well before the tombstone limit is reached,
         // because one entry can delete thousands of topics.
         let may_drop_tombstones = self.topics.len() + self.tombstones.rows.len() >= TOMBSTONES_MAX / 10 * 9;
@@ -294,20 +299,20 @@ impl Machine {
     }
 
     /// The position of the final message of a topic that has ended, even if the topic has [expired
-    /// since](Self::is_gone).
+    /// since](Self::has_ended_and_expired).
     pub(crate) fn final_position(&self, name: &TopicName) -> Option<Position> {
         match self.topics.get(name) {
             Some(topic) => topic.closed.then_some(topic.last_position()),
             None => {
                 let tombstone = self.tombstones.get(name)?;
-                tombstone.is_gone.then_some(tombstone.offsets.last_position)
+                tombstone.has_ended_and_expired.then_some(tombstone.offsets.last_position)
             }
         }
     }
 
     /// Whether a topic has ended and then expired. This is known only while its tombstone is kept.
-    pub(crate) fn is_gone(&self, name: &TopicName) -> bool {
-        self.tombstones.get(name).is_some_and(|tombstone| tombstone.is_gone)
+    pub(crate) fn has_ended_and_expired(&self, name: &TopicName) -> bool {
+        self.tombstones.get(name).is_some_and(|tombstone| tombstone.has_ended_and_expired)
     }
 
     /// The topics whose names start with `prefix` and are greater than `after`, sorted by name, at most `limit`.

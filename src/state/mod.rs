@@ -27,7 +27,7 @@
 //! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
 //! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has passed.
 //! - The cost of reading by patterns depends on the topics that match, not on the number of all topics. A [`Search`] or
-//!   a [`Survey`] reads in short steps.
+//!   a [`HistoryScan`] reads in short steps.
 //!
 //! This module is *not* the log (`storage`), doesn't wake subscribers (`broker`), and knows nothing of Raft.
 
@@ -72,8 +72,8 @@ pub use presence::{
 pub use read::gap::{Gap, Missed};
 pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub(crate) use read::search::Search;
-pub(crate) use read::survey::{Found, Survey, SurveyContext, Wanted};
-pub(crate) use read::unread::Unread;
+pub(crate) use read::survey::{HistoryScan, HistoryScanContext, HistoryScanResult, WantedMessages};
+pub(crate) use read::unread::UnreadMessages;
 pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub use topics::tombstones::TOMBSTONES_MAX;

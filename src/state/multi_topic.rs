@@ -38,7 +38,7 @@ pub(crate) enum ItemRefusal {
 
 /// Whether an accepted message of a multi-topic batch is stored, or answered as a duplicate.
 #[derive(Debug)]
-pub(super) enum Decision {
+pub(super) enum ItemDecision {
     /// Store the message in this topic. The id is `None` if the topic didn't exist before the batch.
     Store(Option<TopicId>),
     /// The topic knows the item's idempotency key, so the reply describes the original message.
@@ -70,17 +70,21 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let decisions = self.decide_all(&items, window).map_err(|refused| Refusal::Item(Some(refused)))?;
+        let decisions = self.decide_whole_batch(&items, window).map_err(|refused| Refusal::Item(Some(refused)))?;
         Ok(Reply::Published(self.store_items(items.into_iter().zip(decisions), window, events)))
     }
 
     /// Predicts which message of a multi-topic batch would be refused first, and why, using the limits of the last
     /// applied entry.
-    pub(crate) fn first_refused(&self, items: &[BatchItem]) -> Option<(usize, ItemRefusal)> {
-        self.decide_all(items, self.window).err()
+    pub(crate) fn first_refused_item(&self, items: &[BatchItem]) -> Option<(usize, ItemRefusal)> {
+        self.decide_whole_batch(items, self.window).err()
     }
 
-    fn decide_all(&self, items: &[BatchItem], window: DedupWindow) -> Result<Vec<Decision>, (usize, ItemRefusal)> {
+    fn decide_whole_batch(
+        &self,
+        items: &[BatchItem],
+        window: DedupWindow,
+    ) -> Result<Vec<ItemDecision>, (usize, ItemRefusal)> {
         let decisions = self.decide_items(items.iter(), window).enumerate();
         decisions.map(|(index, decision)| decision.map_err(|refusal| (index, refusal))).collect()
     }
@@ -91,7 +95,7 @@ impl Machine {
         &'a self,
         items: impl Iterator<Item = &'a BatchItem>,
         window: DedupWindow,
-    ) -> impl Iterator<Item = Result<Decision, ItemRefusal>> {
+    ) -> impl Iterator<Item = Result<ItemDecision, ItemRefusal>> {
         let mut plan = BatchPlan::default();
         items.map(move |item| {
             let decision = plan.add(self, item, window)?;
@@ -102,14 +106,14 @@ impl Machine {
 
     pub(super) fn store_items(
         &mut self,
-        accepted: impl Iterator<Item = (BatchItem, Decision)>,
+        accepted: impl Iterator<Item = (BatchItem, ItemDecision)>,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Vec<Published> {
         let mut published: Vec<Published> = Vec::with_capacity(accepted.size_hint().0);
         for (BatchItem { topic, message, create }, decision) in accepted {
             published.push(match decision {
-                Decision::Store(id) => {
+                ItemDecision::Store(id) => {
                     // An earlier item of the batch may have created the topic.
                     let id = id.or_else(|| Some(self.topics.get(&topic)?.id)).unwrap_or_else(|| {
                         let new = self.new_topic_settings(&topic, create.expect("its topic may be created"));
@@ -117,8 +121,8 @@ impl Machine {
                     });
                     self.append(id, message, window, events)
                 }
-                Decision::Duplicate(first) => first,
-                Decision::SameAs(index) => {
+                ItemDecision::Duplicate(first) => first,
+                ItemDecision::SameAs(index) => {
                     Published { repeated: true, ..*published.get(index).expect("an earlier item") }
                 }
             });
@@ -149,15 +153,20 @@ impl Machine {
 }
 
 impl<'a> BatchPlan<'a> {
-    fn add(&mut self, machine: &Machine, item: &'a BatchItem, window: DedupWindow) -> Result<Decision, ItemRefusal> {
+    fn add(
+        &mut self,
+        machine: &Machine,
+        item: &'a BatchItem,
+        window: DedupWindow,
+    ) -> Result<ItemDecision, ItemRefusal> {
         let BatchItem { topic: name, message, create } = item;
         let topic = machine.topics.get(name);
 
         // Duplicates are detected first, so that a retry succeeds even if the topic has ended since.
         if let Some((key, fingerprint)) = &message.key {
             let stored = topic.and_then(|topic| topic.keys.get(key, window, machine.time));
-            let stored = stored.map(|record| (record.fingerprint, Decision::Duplicate(record.duplicate_reply())));
-            let planned = || self.keys.get(&(key, name)).map(|(index, first)| (*first, Decision::SameAs(*index)));
+            let stored = stored.map(|record| (record.fingerprint, ItemDecision::Duplicate(record.duplicate_reply())));
+            let planned = || self.keys.get(&(key, name)).map(|(index, first)| (*first, ItemDecision::SameAs(*index)));
             if let Some((first, decision)) = stored.or_else(planned) {
                 return if first == *fingerprint { Ok(decision) } else { Err(ItemRefusal::KeyReused) };
             }
@@ -167,7 +176,7 @@ impl<'a> BatchPlan<'a> {
             Some(topic) => (topic.settings.retention, topic.closed),
             None => {
                 let new = machine.new_topic_settings(name, create.ok_or(ItemRefusal::TopicNotFound)?);
-                (new.retention, machine.is_gone(name))
+                (new.retention, machine.has_ended_and_expired(name))
             }
         };
         if has_ended || self.ended_topics.contains(name) {
@@ -190,6 +199,6 @@ impl<'a> BatchPlan<'a> {
         if let Some((key, fingerprint)) = &message.key {
             self.keys.insert((key, name), (self.accepted_count, *fingerprint));
         }
-        Ok(Decision::Store(topic.map(|topic| topic.id)))
+        Ok(ItemDecision::Store(topic.map(|topic| topic.id)))
     }
 }

@@ -10,7 +10,7 @@ use crate::domain::topic_settings::{DefaultSettings, TopicSettings};
 use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName, WriterSeq};
 
 /// What to do with one message of a batch. The whole batch is decided before the state changes.
-pub(super) enum Decision {
+pub(super) enum MessageDecision {
     Store,
     /// The topic knows the message's idempotency key, so the reply describes the original message.
     Duplicate(Published),
@@ -18,7 +18,7 @@ pub(super) enum Decision {
     SameAs(usize),
 }
 
-impl Decision {
+impl MessageDecision {
     fn stores_message(&self) -> bool {
         matches!(self, Self::Store)
     }
@@ -44,7 +44,7 @@ impl Machine {
     ) -> Outcome {
         let (target, decisions) = self.plan_publish(name, &messages, create, first, window)?;
         let highest_writer_seq = first.and_then(|first| {
-            let last_stored = decisions.iter().rposition(Decision::stores_message)?;
+            let last_stored = decisions.iter().rposition(MessageDecision::stores_message)?;
             Some(first.plus(last_stored))
         });
         let id = match target {
@@ -56,15 +56,15 @@ impl Machine {
             let mut published: Vec<Published> = Vec::with_capacity(decisions.len());
             for (message, decision) in messages.into_iter().zip(decisions) {
                 published.push(match decision {
-                    Decision::Store => {
+                    MessageDecision::Store => {
                         self.position = self.position.next();
                         let message = topic.append(message, self.position, self.time, &mut self.payloads);
                         let published = Published::of(&message);
                         events.push(Event::Published(message));
                         published
                     }
-                    Decision::Duplicate(first) => first,
-                    Decision::SameAs(index) => {
+                    MessageDecision::Duplicate(first) => first,
+                    MessageDecision::SameAs(index) => {
                         let first = published.get(index).expect("an earlier message of the batch");
                         Published { repeated: true, ..*first }
                     }
@@ -88,10 +88,10 @@ impl Machine {
         create: Option<DefaultSettings>,
         first: Option<WriterSeq>,
         window: DedupWindow,
-    ) -> Result<(TargetTopic, Vec<Decision>), Refusal> {
+    ) -> Result<(TargetTopic, Vec<MessageDecision>), Refusal> {
         let Some(topic) = self.topics.get(name) else {
             let default = create.ok_or(Refusal::TopicNotFound)?;
-            if self.is_gone(name) {
+            if self.has_ended_and_expired(name) {
                 return Err(Refusal::TopicEnded);
             }
             self.check_topic_quota(name)?;
@@ -104,7 +104,7 @@ impl Machine {
         let decisions = find_duplicates(messages, |key| topic.keys.get(key, window, self.time))?;
         // These checks apply only if a message is new, so that retrying a stored batch succeeds even after the topic
         // has ended.
-        if let Some(line) = decisions.iter().position(Decision::stores_message) {
+        if let Some(line) = decisions.iter().position(MessageDecision::stores_message) {
             if first.is_some_and(|first| first.plus(line) <= topic.writer_seq()) {
                 return Err(Refusal::WriterSeqReused { line });
             }
@@ -120,22 +120,22 @@ impl Machine {
 fn find_duplicates<'a>(
     messages: &[NewMessage],
     find_stored_key: impl Fn(&IdempotencyKey) -> Option<&'a IdempotencyRecord>,
-) -> Result<Vec<Decision>, Refusal> {
+) -> Result<Vec<MessageDecision>, Refusal> {
     let mut earlier: BTreeMap<&IdempotencyKey, (usize, Fingerprint)> = BTreeMap::new();
     let mut decisions = Vec::with_capacity(messages.len());
     for (index, message) in messages.iter().enumerate() {
         let Some((key, fingerprint)) = &message.key else {
-            decisions.push(Decision::Store);
+            decisions.push(MessageDecision::Store);
             continue;
         };
 
         let (first, decision) = if let Some(record) = find_stored_key(key) {
-            (record.fingerprint, Decision::Duplicate(record.duplicate_reply()))
+            (record.fingerprint, MessageDecision::Duplicate(record.duplicate_reply()))
         } else if let Some((index, fingerprint)) = earlier.get(key) {
-            (*fingerprint, Decision::SameAs(*index))
+            (*fingerprint, MessageDecision::SameAs(*index))
         } else {
             earlier.insert(key, (index, *fingerprint));
-            (*fingerprint, Decision::Store)
+            (*fingerprint, MessageDecision::Store)
         };
 
         if first != *fingerprint {

@@ -92,7 +92,11 @@ impl<'a> Intake<'a> {
             (self.chunks, self.is_caught_up) = (events::after(self.node, self.selection, self.read_up_to), false);
         }
         self.queue.remove_lost(|message, position| match self.node.loss(&message.topic, position)? {
-            Missed::Evicted { .. } if !is_down && self.node.was_displaced(&message.topic, message.created_at) => None,
+            Missed::Evicted { .. }
+                if !is_down && self.node.was_evicted_by_newer_messages(&message.topic, message.created_at) =>
+            {
+                None
+            }
             Missed::Evicted { .. } => Some(Reason::Retention),
             Missed::Deleted { .. } => Some(Reason::Recreated),
         });

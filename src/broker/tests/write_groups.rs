@@ -11,7 +11,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, timeout};
 
 use super::*;
-use crate::broker::write_group::{MEMBERS_MAX, SUBSCRIBERS_MIN};
+use crate::broker::write_group::{SUBSCRIBERS_MIN, SUBSCRIBERS_PER_GROUP_MAX};
 use crate::broker::{Chunk, Sink};
 
 #[derive(Default)]
@@ -100,7 +100,7 @@ async fn after_three_messages(fixture: &mut Fixture, selection: &str, count: usi
 
 #[tokio::test]
 async fn groups_send_from_the_second_message_on_if_a_topic_has_enough_subscribers() {
-    for (count, by_group) in [(SUBSCRIBERS_MIN - 1, 0), (SUBSCRIBERS_MIN, 2), (2 * MEMBERS_MAX + 1, 2)] {
+    for (count, by_group) in [(SUBSCRIBERS_MIN - 1, 0), (SUBSCRIBERS_MIN, 2), (2 * SUBSCRIBERS_PER_GROUP_MAX + 1, 2)] {
         let mut fixture = Fixture::new();
         let subscribers = after_three_messages(&mut fixture, "a", count).await;
         assert!(subscribers.iter().all(|subscriber| subscriber.sent_by_group() == by_group), "{count}");
@@ -134,7 +134,7 @@ async fn members_of_a_group_that_falls_behind_know_where_to_resume() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "slow"]
 async fn no_message_is_missed_or_repeated_while_members_join_leave_and_apply_backpressure() {
-    for (seed, selection, count) in [(1, "a", SUBSCRIBERS_MIN), (2, "*", MEMBERS_MAX + 2)] {
+    for (seed, selection, count) in [(1, "a", SUBSCRIBERS_MIN), (2, "*", SUBSCRIBERS_PER_GROUP_MAX + 2)] {
         let mut rng = Rng::with_seed(seed);
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: usize::MAX, ..without_delays() });
         let mut subscribers = after_three_messages(&mut fixture, selection, count).await;

@@ -1,4 +1,4 @@
-//! Reads of a whole selection at once. Streams take the same [`Survey`] in steps.
+//! Reads of a whole selection at once. Streams take the same [`HistoryScan`] in steps.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -6,7 +6,9 @@ use std::iter;
 use std::sync::Arc;
 
 use crate::domain::{Pattern, Position, Selection, Timestamp, TopicName};
-use crate::state::{Found, Gap, Machine, MessageRef, Page, PageLimit, Survey, Unread, Wanted};
+use crate::state::{
+    Gap, HistoryScan, HistoryScanResult, Machine, MessageRef, Page, PageLimit, UnreadMessages, WantedMessages,
+};
 
 impl Machine {
     /// The next messages of all topics selected by name or pattern, by position: those after `after` and up to `up_to`.
@@ -54,7 +56,7 @@ impl Machine {
     /// For each selected topic, the position before its last `count` retained messages.
     #[must_use]
     pub fn tails(&self, selection: &Selection, count: u64) -> BTreeMap<TopicName, Position> {
-        let firsts = survey(self, selection, Wanted::Tail(count)).unread.next;
+        let firsts = survey(self, selection, WantedMessages::Tail(count)).unread.next;
         firsts.into_iter().map(|Reverse((first, name))| (name, Position::new(first.get().saturating_sub(1)))).collect()
     }
 
@@ -62,7 +64,7 @@ impl Machine {
     /// have been evicted, it is the position before the newest of them, so that [`Self::gaps`] reports them.
     #[must_use]
     pub fn since(&self, selection: &Selection, time: Timestamp) -> Position {
-        survey(self, selection, Wanted::Since(time)).after
+        survey(self, selection, WantedMessages::Since(time)).start_after
     }
 
     /// What a client has missed after `cursor`: the topics with gaps among the selected names and patterns, each
@@ -73,7 +75,7 @@ impl Machine {
         selection: &'a Selection,
         cursor: Position,
     ) -> impl Iterator<Item = (&'a TopicName, Gap)> {
-        let mut gaps = survey(self, selection, Wanted::After(cursor)).gaps.into_vec();
+        let mut gaps = survey(self, selection, WantedMessages::After(cursor)).gaps.into_vec();
         gaps.sort_by_key(|(name, _)| !self.has_topic(name));
         gaps.into_iter().filter_map(|(name, gap)| Some((selection.topics.get(&name).or(self.known_name(&name))?, gap)))
     }
@@ -81,7 +83,7 @@ impl Machine {
     /// The selected topics whose first messages were evicted.
     #[must_use]
     pub fn truncated_topics(&self, selection: &Selection) -> Vec<TopicName> {
-        let mut truncated = survey(self, selection, Wanted::Retained).truncated.into_vec();
+        let mut truncated = survey(self, selection, WantedMessages::Retained).truncated_topics.into_vec();
         truncated.retain(|name| self.has_topic(name));
         truncated
     }
@@ -89,33 +91,38 @@ impl Machine {
     /// Whether the names of deleted topics with messages after `cursor` have been forgotten. A pattern may have matched them.
     #[must_use]
     pub fn forgot_deletions_after(&self, cursor: Position) -> bool {
-        survey(self, &Selection::pattern(Pattern::all()), Wanted::After(cursor)).has_unnamed_gap
+        survey(self, &Selection::pattern(Pattern::all()), WantedMessages::After(cursor)).has_unnamed_gap
     }
 }
 
-fn survey(machine: &Machine, selection: &Selection, wanted: Wanted) -> Found {
-    Survey::new(Arc::new(selection.clone()), wanted, machine.position()).finish(machine)
+fn survey(machine: &Machine, selection: &Selection, wanted: WantedMessages) -> HistoryScanResult {
+    HistoryScan::new(Arc::new(selection.clone()), wanted, machine.position()).finish(machine)
 }
 
-fn unread(machine: &Machine, selection: &Selection, after: Position, up_to: Position) -> Unread {
-    Survey::new(Arc::new(selection.clone()), Wanted::After(after), up_to).finish(machine).unread
+fn unread(machine: &Machine, selection: &Selection, after: Position, up_to: Position) -> UnreadMessages {
+    HistoryScan::new(Arc::new(selection.clone()), WantedMessages::After(after), up_to).finish(machine).unread
 }
 
-fn unread_tails(machine: &Machine, tails: &BTreeMap<TopicName, Position>, after: Position, up_to: Position) -> Unread {
+fn unread_tails(
+    machine: &Machine,
+    tails: &BTreeMap<TopicName, Position>,
+    after: Position,
+    up_to: Position,
+) -> UnreadMessages {
     let of_topic = |(name, from): (&TopicName, &Position)| {
         unread(machine, &Selection::topic(name.clone()), after.max(*from), up_to).next
     };
-    let mut all = Unread::default();
+    let mut all = UnreadMessages::default();
     all.next.extend(tails.iter().flat_map(of_topic));
     all
 }
 
-fn located_ahead(machine: &Machine, unread: Unread, up_to: Position) -> VecDeque<MessageRef> {
+fn located_ahead(machine: &Machine, unread: UnreadMessages, up_to: Position) -> VecDeque<MessageRef> {
     let count = unread.next.len().clamp(256, 64 * 1024);
     located(machine, unread, up_to, count)
 }
 
-fn located(machine: &Machine, mut unread: Unread, up_to: Position, count: usize) -> VecDeque<MessageRef> {
+fn located(machine: &Machine, mut unread: UnreadMessages, up_to: Position, count: usize) -> VecDeque<MessageRef> {
     iter::repeat_with(|| unread.locate(machine, up_to))
         .take_while(|refs| !refs.is_empty())
         .flatten()
@@ -123,7 +130,7 @@ fn located(machine: &Machine, mut unread: Unread, up_to: Position, count: usize)
         .collect()
 }
 
-fn page(machine: &Machine, unread: Unread, up_to: Position, limit: PageLimit) -> Page {
+fn page(machine: &Machine, unread: UnreadMessages, up_to: Position, limit: PageLimit) -> Page {
     // Each message has a byte at least. A page has one message at least, and one more tells that it isn't the last.
     let count = limit.messages.min(usize::try_from(limit.bytes).unwrap_or(usize::MAX)).saturating_add(2);
     machine.read_refs(&located(machine, unread, up_to, count), limit)

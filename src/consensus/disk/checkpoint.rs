@@ -49,7 +49,7 @@ impl CheckpointOptions {
     pub(super) fn has_backlog(&self, machine: &Machine) -> bool {
         let bytes_max = self.bytes.saturating_mul(BACKLOG_LIMIT_FACTOR.into());
         let rows_max = self.rows.saturating_mul(usize::try_from(BACKLOG_LIMIT_FACTOR).unwrap_or(usize::MAX));
-        machine.held_bytes() >= bytes_max || machine.changed_rows() >= rows_max
+        machine.unstored_message_memory_bytes() >= bytes_max || machine.changed_rows() >= rows_max
     }
 }
 
@@ -110,7 +110,7 @@ async fn write(replica: &Replica, begun_sender: oneshot::Sender<()>) -> Result<(
         }
 
         for key in &damaged {
-            state.machine.touch_row(key);
+            state.machine.mark_row_changed(key);
         }
         Some((state.machine.changed_rows(), state.machine.begin_checkpoint(), metadata))
     });

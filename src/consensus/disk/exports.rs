@@ -14,7 +14,7 @@ use super::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, SnapshotError};
 use super::{backup_origin, repair};
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotChunk, SnapshotOffer};
 use crate::consensus::types::{LogId, SnapshotMeta};
-use crate::state::eviction::LeftOut;
+use crate::state::eviction::OmittedRecords;
 use crate::storage::{FrozenRows, StoreError, VirtualExport};
 use crate::task;
 
@@ -253,7 +253,7 @@ pub(in crate::consensus) async fn export(
 pub(in crate::consensus) async fn export_intact(
     replica: &Replica,
     cluster: Uuid,
-) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
+) -> Result<(VirtualExport, Vec<OmittedRecords>), StoreError> {
     let attempt = || async {
         let (_, mut rows) = freeze_checkpoint_rows(replica, Some(cluster)).await?;
         let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));

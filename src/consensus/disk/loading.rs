@@ -18,7 +18,7 @@ pub(super) fn open<E: From<StoreError>>(
     dir: &Path,
     check: impl FnOnce(&Store) -> Result<(), E>,
 ) -> Result<(Store, LoadResult), E> {
-    let store = Store::open_if(dir, check)?;
+    let store = Store::open_with_check(dir, check)?;
     let loaded = load(&store, UnindexedTopics::default());
     Ok((store, loaded))
 }

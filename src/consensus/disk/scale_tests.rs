@@ -170,7 +170,7 @@ async fn what_happens_to_the_store_of_many_topics_changes_nothing_that_they_hold
                 publish(&mut rng, number)
             }]);
         }
-        model.append(&[Command::Mark]);
+        model.append(&[Command::RecordDigest]);
         leader.catch_up(&model).await;
         checkpoint::take(&leader.replica).await.expect("a checkpoint");
         match round % 4 {
@@ -182,7 +182,7 @@ async fn what_happens_to_the_store_of_many_topics_changes_nothing_that_they_hold
         drop(leader);
         leader = Node::start(dirs[0].path());
     }
-    model.append(&[Command::Mark]);
+    model.append(&[Command::RecordDigest]);
     leader.catch_up(&model).await;
     follower.catch_up(&model).await;
 }

@@ -102,8 +102,9 @@ pub(super) fn all_commands() -> BTreeSet<String> {
         }};
     }
     names! {
-        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishNumbered PublishItems Feed Advance CreateTicket
-        Revoke Lift UpdatePresence JoinMissing ClearPresence AllotNode Tick Mark Upgrade ForgetKeys SetLimits
+        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishNumbered PublishItems
+        PublishOutboxBatch AdvanceWebhookCursor CreateTicket Revoke LiftRevocation UpdatePresence JoinMissing
+        ClearPresence AllotNode Tick RecordDigest Upgrade ForgetKeys SetLimits
     }
 }
 

@@ -80,7 +80,7 @@ pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
 
         // Often backwards, as a former leader would.
         let to = Position::new(client.rng.u64(..=newest_position.get()));
-        let (_, replica) = client.apply(Command::Advance { epoch: epoch(), to }).await;
+        let (_, replica) = client.apply(Command::AdvanceWebhookCursor { epoch: epoch(), to }).await;
         let cursor = replica.read(Machine::webhook_cursor).map(|cursor| cursor.position);
         (delivered, newest_position) = (delivered.max(to), replica.read(Machine::position));
         client.require(cursor == Some(delivered), "the webhook's cursor is the highest that was recorded");
@@ -102,8 +102,11 @@ pub(super) async fn finish(mut client: Client) -> LogIndex {
     sleep(SECOND).await;
     client.apply_all([Command::Tick]).await;
     sleep(SECOND).await;
-    let (outcome, replica) = client.apply(Command::Mark).await;
-    client.require(replica.read(|machine| machine.is_gone(&name(IDLE))), "an idle topic ends, and then expires");
+    let (outcome, replica) = client.apply(Command::RecordDigest).await;
+    client.require(
+        replica.read(|machine| machine.has_ended_and_expired(&name(IDLE))),
+        "an idle topic ends, and then expires",
+    );
     let Ok(Reply::Marked { entry }) = outcome else { panic!("{outcome:?}") };
     entry
 }
@@ -127,7 +130,7 @@ async fn grant_and_revoke(client: &mut Client, round: u32) {
     let is_locked_out = outcome == Err(Refusal::Revoked) && replica.read(|machine| machine.ticket(id).is_none());
     client.require(is_locked_out, "a revoked token loses its tickets, and gets no new ones");
     if client.rng.bool() || round == 0 {
-        client.apply_all([Command::Lift(whom)]).await;
+        client.apply_all([Command::LiftRevocation(whom)]).await;
     }
 }
 

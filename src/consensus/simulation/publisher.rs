@@ -86,7 +86,7 @@ impl Publisher {
                     line.message.key = None;
                     (OutboxRow { id, key: number.into() }, line)
                 };
-                Command::Feed { after_batch: number, rows: (0..).zip(lines).map(row).collect() }
+                Command::PublishOutboxBatch { after_batch: number, rows: (0..).zip(lines).map(row).collect() }
             }
             Source::Api if rng.bool() => Command::PublishItems(lines),
             Source::Api | Source::Hub => {

@@ -12,7 +12,7 @@ use super::net::SimNetwork;
 use super::world::Process;
 use crate::broker::{Delivery, PayloadFormat};
 use crate::domain::{NodeId, Position, Selection, TopicName};
-use crate::state::{MessageSource, PageLimit, Survey, Wanted};
+use crate::state::{HistoryScan, MessageSource, PageLimit, WantedMessages};
 
 /// Messages that a subscriber reads before it switches to another node.
 const MESSAGES_PER_STREAM: usize = 50;
@@ -29,7 +29,8 @@ pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -
 pub(super) fn retained(process: &Process, selection: &Selection, after: Position, up_to: Position) -> Vec<Message> {
     let limit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
     let page = process.replica.read(|machine| {
-        let mut unread = Survey::new(Arc::new(selection.clone()), Wanted::After(after), up_to).finish(machine).unread;
+        let mut unread =
+            HistoryScan::new(Arc::new(selection.clone()), WantedMessages::After(after), up_to).finish(machine).unread;
         let located = iter::repeat_with(|| unread.locate(machine, up_to)).take_while(|refs| !refs.is_empty());
         machine.read_refs(&located.flatten().collect(), limit)
     });

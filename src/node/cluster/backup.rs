@@ -16,7 +16,7 @@ use crate::domain::NodeId;
 use crate::health::Finding;
 use crate::node::{Capacity, Node, Observer};
 use crate::state::Machine;
-use crate::state::eviction::LeftOut;
+use crate::state::eviction::OmittedRecords;
 use crate::state::log::Command;
 use crate::storage::{StoreError, VirtualExport};
 use crate::task;
@@ -90,7 +90,7 @@ impl Node {
             }
             export => (export?, Vec::new()),
         };
-        for LeftOut { topic, messages, keys } in &left_out {
+        for OmittedRecords { topic, messages, keys } in &left_out {
             warn!(topic = topic.as_str(), messages, keys, "a backup lacks the oldest of a damaged topic");
         }
 

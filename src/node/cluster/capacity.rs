@@ -57,7 +57,7 @@ impl Capacity {
         let bytes: u64 =
             by_topic.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
         let no_room = if let Some(total_max) = self.total_bytes_max
-            && consensus.replica().read(|machine| machine.exceeds_total(by_topic, total_max))
+            && consensus.replica().read(|machine| machine.would_exceed_total_bytes(by_topic, total_max))
         {
             Some(NoRoom::Total(total_max))
         } else {

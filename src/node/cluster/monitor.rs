@@ -238,7 +238,7 @@ fn state_findings(
         machine.broken_presence_log(time).as_ref().map(Finding::presence_log_lost),
         topics_max.and_then(|max| Finding::topic_limit(machine.topic_count() as u64, max)),
         Finding::member_limit(usage.members, limits.members),
-        machine.full_room().map(|topic| Finding::room_full(topic, MEMBERS_PER_TOPIC_MAX)),
+        machine.topic_at_member_limit().map(|topic| Finding::room_full(topic, MEMBERS_PER_TOPIC_MAX)),
         Finding::ticket_limit(usage.tickets, limits.tickets),
         Finding::revocation_limit(usage.revocations, limits.revocations),
         Finding::subscription_limit(usage.subscriptions, limits.subscriptions),

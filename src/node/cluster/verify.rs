@@ -1,6 +1,6 @@
 //! Checks that all nodes hold the same data.
 //!
-//! A marker, [`Command::Mark`], goes through the log like a publish, so each node records a checksum (*digest*) of its
+//! A marker, [`Command::RecordDigest`], goes through the log like a publish, so each node records a checksum (*digest*) of its
 //! state at the same entry, even while other writes continue. If the digests differ, the per-topic digests are
 //! compared, then the messages of one topic, both page by page.
 
@@ -77,7 +77,7 @@ impl Verifier<'_> {
     /// # Errors
     /// The marker was not written; see [`WriteError`].
     pub(crate) async fn compare_nodes(&self, deadline: Instant) -> Result<Verification, WriteError> {
-        let entry = match self.writer.write(&Command::Mark, deadline).await? {
+        let entry = match self.writer.write(&Command::RecordDigest, deadline).await? {
             Reply::Marked { entry } => entry,
             reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
         };

@@ -159,7 +159,7 @@ pub(crate) struct CountSubscribers {
 }
 
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
-/// [`Command::Mark`](crate::state::log::Command::Mark), once it has applied that.
+/// [`Command::RecordDigest`](crate::state::log::Command::RecordDigest), once it has applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct DigestRequest {
     /// The index of the log entry at which every node has recorded its digest.

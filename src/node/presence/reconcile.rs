@@ -59,7 +59,7 @@ impl PresenceReporter {
             ticks.tick().await;
             let now = Instant::now();
             let (resets, topics, partly_left) = replica.read(|machine| {
-                let topics = compared.and_then(|(seen, _)| machine.topics_reset_since(seen));
+                let topics = compared.and_then(|(seen, _)| machine.topics_to_report_again_since(seen));
                 let seen = mem::replace(&mut partial_leaves, machine.partial_leaves());
                 (machine.presence_resets(), topics, machine.partial_leaves_since(seen))
             });

@@ -13,7 +13,7 @@ use crate::broker::Chunk;
 use crate::broker::frame::{self, GapReason};
 use crate::domain::{Message, Position, TopicName};
 use crate::node::history::{self, ReadError};
-use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit, SurveyContext};
+use crate::state::{Gap, HistoryScanContext, Machine, MessageRef, MessageSource, Missed, Page, PageLimit};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const HISTORY_PAGE_LIMIT: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
@@ -30,7 +30,7 @@ pub(super) struct Replay {
     pub(super) backlog: VecDeque<MessageRef>,
     /// The topics to read next, each with the position of its next message. `backlog` is refilled from them.
     pub(super) window: ReplayTopicWindow,
-    pub(super) surveyed: SurveyContext,
+    pub(super) scan_context: HistoryScanContext,
     /// The cost of the last search for topics with unread messages. It serves as the estimate for the next search.
     pub(super) search_cost: usize,
     /// The gaps ahead of the stream's position that the client was already told of, so that they aren't reported twice.
@@ -177,7 +177,7 @@ impl Replay {
         for MessageRef { topic, position } in covered {
             if sources.binary_search_by_key(position, MessageSource::position).is_err() {
                 gaps.entry(topic.clone()).or_insert_with(|| {
-                    let missed = machine.loss(topic, *position);
+                    let missed = machine.loss_reason(topic, *position);
                     Gap { deleted: matches!(missed, Some(Missed::Deleted { .. })), missed }
                 });
             }

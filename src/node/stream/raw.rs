@@ -82,7 +82,7 @@ impl Stream {
     pub(super) fn split_at_multipart_event_or_cut(&mut self, chunk: Chunk) -> Chunk {
         let chunk = self.split_at_multipart_event(chunk);
         let events = chunk.sse_bytes();
-        let (Kind::Raw(raw), Some(end)) = (&mut self.kind, Cut::end_in(&events)) else { return chunk };
+        let (Kind::Raw(raw), Some(end)) = (&mut self.kind, Cut::error_event_end_offset(&events)) else { return chunk };
 
         raw.is_concluded = true;
         self.pending.clear();

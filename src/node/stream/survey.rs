@@ -11,11 +11,11 @@ use super::{Phase, Start, Stream};
 use crate::broker::frame::GapReason;
 use crate::domain::{Cursor, Position};
 use crate::node::Payer;
-use crate::state::{Found, Survey, Wanted};
+use crate::state::{HistoryScan, HistoryScanResult, WantedMessages};
 
 #[derive(Debug)]
 pub(super) struct UnreadTopicSearch {
-    survey: Survey,
+    survey: HistoryScan,
     upto: Position,
     gap_reason: GapReason,
     /// The client's cursor if it is from another epoch, which is reported as a gap.
@@ -40,18 +40,18 @@ impl Stream {
                 if self.selection.topics.len() > 1 || !self.selection.patterns.is_empty() {
                     self.registration.record_retained_messages_omitted(from);
                 }
-                (Wanted::Tail(count), None)
+                (WantedMessages::Tail(count), None)
             }
-            (Start::Earliest, _) => (Wanted::Retained, None),
-            (Start::Since(time), _) => (Wanted::Since(time), None),
-            (Start::Cursor(cursor), _) if cursor.epoch != self.node.epoch() => (Wanted::Retained, Some(cursor)),
+            (Start::Earliest, _) => (WantedMessages::Retained, None),
+            (Start::Since(time), _) => (WantedMessages::Since(time), None),
+            (Start::Cursor(cursor), _) if cursor.epoch != self.node.epoch() => (WantedMessages::Retained, Some(cursor)),
             (Start::Cursor(Cursor { position, .. }), _) => {
                 self.position = position;
                 self.registration.record_start(position);
                 if position > from {
                     return self.begin_waiting();
                 }
-                (Wanted::After(position), None)
+                (WantedMessages::After(position), None)
             }
         };
 
@@ -64,14 +64,14 @@ impl Stream {
     /// Subscribes to the broker again, and reads the messages before the new subscription from history.
     pub(super) fn catch_up(&mut self, gap_reason: GapReason) {
         let upto = self.subscription.resubscribe();
-        self.begin_topic_search(self.new_topic_search(Wanted::After(self.position), upto, gap_reason));
+        self.begin_topic_search(self.new_topic_search(WantedMessages::After(self.position), upto, gap_reason));
     }
 
     /// Continues after the topics in memory have been replayed: searches for the remaining topics with unread messages,
     /// or switches to live delivery if there are none.
     pub(super) fn search_more_topics_or_go_live(&mut self, upto: Position, gap_reason: GapReason) {
         let replay = self.replay();
-        let surveyed = replay.surveyed;
+        let scan_context = replay.scan_context;
         let search_cost = std::mem::take(&mut replay.search_cost);
         let Some((after, topics)) = std::mem::take(&mut replay.window).into_next_start_and_size() else {
             self.position = self.position.max(upto);
@@ -86,12 +86,12 @@ impl Stream {
         };
         self.begin_topic_search(UnreadTopicSearch {
             pending_reservation,
-            ..self.new_topic_search(Wanted::Rest(after, surveyed), upto, gap_reason)
+            ..self.new_topic_search(WantedMessages::Rest(after, scan_context), upto, gap_reason)
         });
     }
 
-    fn new_topic_search(&self, wanted: Wanted, upto: Position, gap_reason: GapReason) -> UnreadTopicSearch {
-        let survey = Survey::new(Arc::clone(&self.selection), wanted, upto);
+    fn new_topic_search(&self, wanted: WantedMessages, upto: Position, gap_reason: GapReason) -> UnreadTopicSearch {
+        let survey = HistoryScan::new(Arc::clone(&self.selection), wanted, upto);
         UnreadTopicSearch {
             survey,
             upto,
@@ -141,11 +141,11 @@ impl Stream {
                 // Trimming the found topics to `topics_max` takes linear time, so it is done only once there are 25%
                 // too many.
                 if found.unread.next.len() > topics_max + topics_max / 4 {
-                    found.unread.keep_first(topics_max);
+                    found.unread.keep_earliest_topics(topics_max);
                 }
 
-                let after = found.after;
-                let deleted = found.keep_gaps(gaps_max);
+                let after = found.start_after;
+                let deleted = found.truncate_gaps(gaps_max);
                 if !deleted.is_empty() {
                     // Deletion events need a cursor. `after` is valid here, since deletions are found only once the
                     // start position is known.
@@ -158,16 +158,16 @@ impl Stream {
                 self.keep_alive();
             }
             ControlFlow::Break(mut found) => {
-                found.unread.keep_first(topics_max);
+                found.unread.keep_earliest_topics(topics_max);
                 let window =
                     ReplayTopicWindow::new(&self.node, std::mem::take(&mut found.unread), search.reservation.take());
                 let replay = self.replay();
                 replay.window = window;
-                replay.surveyed = found.surveyed;
-                replay.deleted = found.keep_gaps(gaps_max);
+                replay.scan_context = found.scan_context;
+                replay.deleted = found.truncate_gaps(gaps_max);
 
                 self.phase = Phase::History { upto, gap_reason };
-                self.start_after(found.after, upto);
+                self.start_after(found.start_after, upto);
                 self.announce_found_gaps(found, upto, gap_reason, other_epoch_cursor);
             }
         }
@@ -183,12 +183,12 @@ impl Stream {
 
     fn announce_found_gaps(
         &mut self,
-        found: Found,
+        found: HistoryScanResult,
         upto: Position,
         gap_reason: GapReason,
         other_epoch_cursor: Option<Cursor>,
     ) {
-        let Found { first, gaps, has_unnamed_gap, truncated, .. } = found;
+        let HistoryScanResult { first_readable: first, gaps, has_unnamed_gap, truncated_topics: truncated, .. } = found;
         let gaps = gaps.into_vec();
         let truncated = truncated.into_vec();
         let next = first.unwrap_or_else(|| self.node.cursor().position.max(upto).next());

@@ -72,7 +72,7 @@ impl PresenceWatch {
 
         let mut changes = Vec::new();
         for (time, event) in machine.presence_events_since(oldest) {
-            let is_private = || machine.is_private(event, now.since(*time));
+            let is_private = || machine.is_withheld_from_replay(event, now.since(*time));
             let is_sent = match event {
                 Event::Presence { topic, version, .. } => {
                     should_send_change(&mut of_topics, topic, *version, is_private)

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::domain::Position;
 use crate::node::{Node, Payer};
-use crate::state::{MessageRef, Search, Unread};
+use crate::state::{MessageRef, Search, UnreadMessages};
 
 /// How many topics a replaying stream may hold in memory without reserving any of the node's budget. They take 64 KiB,
 /// like a page of history.
@@ -45,7 +45,7 @@ pub(super) struct ReplayTopicWindow(Arc<Mutex<WindowContents>>);
 
 #[derive(Debug, Default)]
 struct WindowContents {
-    unread: Unread,
+    unread: UnreadMessages,
     reservation: Option<MemoryReservation>,
     /// How many messages were taken from these topics. It determines how many topics the stream may hold next.
     messages_taken: usize,
@@ -72,7 +72,7 @@ struct TopicPermitPool {
 }
 
 impl ReplayTopicWindow {
-    pub(super) fn new(node: &Node, unread: Unread, reservation: Option<MemoryReservation>) -> Self {
+    pub(super) fn new(node: &Node, unread: UnreadMessages, reservation: Option<MemoryReservation>) -> Self {
         let has_reservation = reservation.is_some();
         let contents = Arc::new(Mutex::new(WindowContents { unread, reservation, messages_taken: 0 }));
         if has_reservation {
@@ -111,7 +111,7 @@ async fn release_when_contended(window: Weak<Mutex<WindowContents>>) {
         {
             let mut contents = window.lock();
             if let Some(_share) = contents.reservation.take_if(|reservation| reservation.is_contended()) {
-                return contents.unread.keep_first(UNRESERVED_TOPICS_MAX);
+                return contents.unread.keep_earliest_topics(UNRESERVED_TOPICS_MAX);
             }
         }
         drop(window);
@@ -131,8 +131,8 @@ impl Node {
         let (mut sender, receiver) = oneshot::channel();
         let node = self.clone();
         let reservation = async move {
-            for _ in 0..search_cost.div_ceil(Search::STEP_NAMES) {
-                node.charge_cpu_time(payer, Search::STEP_NAMES).await;
+            for _ in 0..search_cost.div_ceil(Search::NAMES_PER_STEP) {
+                node.charge_cpu_time(payer, Search::NAMES_PER_STEP).await;
             }
             node.inner.replay_memory_budget.reserve(payer, topics).await
         };
@@ -204,7 +204,7 @@ mod tests {
 
     /// A window of 5,000 topics whose stream reads nothing.
     fn stalled(reservation: Option<MemoryReservation>) -> ReplayTopicWindow {
-        let mut unread = Unread::default();
+        let mut unread = UnreadMessages::default();
         (1..=5_000).for_each(|position| unread.push(Position::new(position), TopicName::hub()));
         let contents = Arc::new(Mutex::new(WindowContents { unread, reservation, messages_taken: 0 }));
         tokio::spawn(release_when_contended(Arc::downgrade(&contents)));

@@ -91,7 +91,7 @@ impl Node {
             // The leader's reply to a forwarded batch doesn't say which message was rejected, so this node checks the
             // batch against its own state. If it finds none, a later entry has removed the cause, and the batch is sent
             // again.
-            let find = || self.inner.consensus.replica().read(|machine| machine.first_refused(&items));
+            let find = || self.inner.consensus.replica().read(|machine| machine.first_refused_item(&items));
             if let Some((index, refusal)) = refused.or_else(find) {
                 let topic = items.get(index).expect("one of the items").topic.clone();
                 return Err(BatchError::Refused(index, topic, refusal));
@@ -159,7 +159,7 @@ impl Node {
         let messages: Vec<_> = items.iter().map(BatchItem::topic_messages).collect();
         self.growth().record(None, &self.growth().estimate_growth(&messages));
 
-        let command = Command::Feed { after_batch, rows: rows.into_iter().zip(items).collect() };
+        let command = Command::PublishOutboxBatch { after_batch, rows: rows.into_iter().zip(items).collect() };
         self.write(&command, deadline).await.map(|_| taken).map_err(OutboxPublishError::Write)
     }
 }

@@ -136,8 +136,9 @@ impl Node {
         let mut has_older_node = None;
         for (key, content) in messages.iter_mut().filter_map(|message| message.key.as_mut()) {
             let Some(derived) = key.derived(scope) else { continue };
-            let is_stored =
-                |key| self.inner.consensus.replica().read(|machine| machine.has_stored(topic, key, *content));
+            let is_stored = |key| {
+                self.inner.consensus.replica().read(|machine| machine.retains_idempotency_key(topic, key, *content))
+            };
             let is_mixed = *has_older_node.get_or_insert_with(|| self.formats().has_node_older_than(FormatVersion::V9));
             if is_stored(&derived) || !is_mixed && !is_stored(key) {
                 *key = derived;

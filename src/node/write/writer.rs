@@ -269,7 +269,7 @@ impl Writer {
         // carries them, so write a `Tick`. Its error is ignored, since the read barrier also fails without a leader.
         let _ = self.submit(&Command::Tick, Command::Tick.encode(), deadline).await;
         self.read_barrier(deadline).await?;
-        if let Some(refusal) = self.consensus.replica().read(|machine| machine.refusal_of(command)) {
+        if let Some(refusal) = self.consensus.replica().read(|machine| machine.predict_refusal(command)) {
             return Err(WriteError::Refused(refusal));
         }
 

@@ -58,13 +58,13 @@ pub(crate) enum Command {
     /// Publishes messages to any topics, in order, all or none of them.
     PublishItems(Vec<BatchItem>),
     /// Publishes the next batch of the outbox.
-    Feed {
+    PublishOutboxBatch {
         after_batch: u64,
         rows: Vec<(OutboxRow, BatchItem)>,
     },
     /// Advances the webhook's cursor: the webhook no longer needs the messages up to `to`. The position never
     /// decreases.
-    Advance {
+    AdvanceWebhookCursor {
         epoch: Epoch,
         to: Position,
     },
@@ -83,7 +83,7 @@ pub(crate) enum Command {
         until: Timestamp,
     },
     /// Forgets a revocation, if there is one. The tickets that it has deleted stay deleted.
-    Lift(RevocationTarget),
+    LiftRevocation(RevocationTarget),
 
     /// Reports which users have begun and stopped reading topics through a node.
     UpdatePresence {
@@ -108,7 +108,7 @@ pub(crate) enum Command {
     /// Does nothing itself, but its entry carries a new timestamp, so that old messages expire.
     Tick,
     /// Records a [hash of the state](crate::state::DigestCheckpoint) on each node, to compare the nodes at this entry.
-    Mark,
+    RecordDigest,
     /// Raises the data format to version 9 or higher, which enables that version's rules.
     Upgrade(FormatVersion),
     /// Evicts some idempotency keys if all topics together have more than `total_max`.
@@ -136,19 +136,19 @@ impl Command {
             // between the attempts.
             Self::Revoke { whom, .. } => !matches!(whom, RevocationTarget::Subject(_)),
             Self::CreateTopic { .. }
-            | Self::Feed { .. }
-            | Self::Advance { .. }
+            | Self::PublishOutboxBatch { .. }
+            | Self::AdvanceWebhookCursor { .. }
             | Self::CreateTicket { .. }
             | Self::UpdatePresence { .. }
             | Self::JoinMissing { .. }
             | Self::Tick
-            | Self::Mark => true,
+            | Self::RecordDigest => true,
             // A retry could undo what another command has done meanwhile, or do more than was asked.
             Self::ChangeTopic { .. }
             | Self::DeleteTopic { .. }
             | Self::SetPolicy { .. }
             | Self::DeletePolicy { .. }
-            | Self::Lift(_)
+            | Self::LiftRevocation(_)
             | Self::ClearPresence { .. }
             | Self::AllotNode => false,
             // Instead of retrying these commands, the leader checks again whether they are needed.

@@ -28,7 +28,7 @@ enum Tag {
     Publish,
     AllotNode,
     Tick,
-    Mark,
+    RecordDigest,
     CreateTicket,
     Revoke,
     UpdatePresence,
@@ -51,10 +51,10 @@ enum Format9Tag {
     Upgrade,
     ForgetKeys,
     WithSettings,
-    Lift,
+    LiftRevocation,
     PublishItems,
-    Feed,
-    Advance,
+    PublishOutboxBatch,
+    AdvanceWebhookCursor,
 }
 
 /// The part of a [`SettingsChange`] that needs format 9.
@@ -93,12 +93,12 @@ impl Command {
             | Self::ClearPresence { .. }
             | Self::AllotNode
             | Self::Tick
-            | Self::Mark => None,
+            | Self::RecordDigest => None,
             Self::SetPolicy { .. } | Self::DeletePolicy { .. } => Some(Cause::Policy),
             Self::PublishItems(_) => Some(Cause::MultiTopicBatch),
-            Self::Feed { .. } => Some(Cause::Outbox),
-            Self::Advance { .. } => Some(Cause::Webhook),
-            Self::Lift(_) => Some(Cause::Lift),
+            Self::PublishOutboxBatch { .. } => Some(Cause::Outbox),
+            Self::AdvanceWebhookCursor { .. } => Some(Cause::Webhook),
+            Self::LiftRevocation(_) => Some(Cause::Lift),
             Self::JoinMissing { .. } => Some(Cause::MissingTopic),
             Self::Upgrade(FormatVersion::V9) => Some(Cause::Deletions),
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => Some(Cause::ManyTopics),
@@ -142,19 +142,23 @@ impl Command {
                 append(bytes, &(Tag::PublishNumbered, topic, messages, create, first))
             }
             Self::PublishItems(items) => append(bytes, &(Tag::Format9(Format9Tag::PublishItems), items)),
-            Self::Feed { after_batch, rows } => append(bytes, &(Tag::Format9(Format9Tag::Feed), after_batch, rows)),
-            Self::Advance { epoch, to } => append(bytes, &(Tag::Format9(Format9Tag::Advance), epoch, to)),
+            Self::PublishOutboxBatch { after_batch, rows } => {
+                append(bytes, &(Tag::Format9(Format9Tag::PublishOutboxBatch), after_batch, rows))
+            }
+            Self::AdvanceWebhookCursor { epoch, to } => {
+                append(bytes, &(Tag::Format9(Format9Tag::AdvanceWebhookCursor), epoch, to))
+            }
             Self::CreateTicket { id, ticket, expires_at } => {
                 append(bytes, &(Tag::CreateTicket, id, ticket, expires_at))
             }
             Self::Revoke { whom, until } => append(bytes, &(Tag::Revoke, whom, until)),
-            Self::Lift(whom) => append(bytes, &(Tag::Format9(Format9Tag::Lift), whom)),
+            Self::LiftRevocation(whom) => append(bytes, &(Tag::Format9(Format9Tag::LiftRevocation), whom)),
             Self::UpdatePresence { node, joined, left } => append(bytes, &(Tag::UpdatePresence, node, joined, left)),
             Self::JoinMissing { node, joined } => append(bytes, &(Tag::JoinMissing, node, joined)),
             Self::ClearPresence { node } => append(bytes, &(Tag::ClearPresence, node)),
             Self::AllotNode => append(bytes, &Tag::AllotNode),
             Self::Tick => append(bytes, &Tag::Tick),
-            Self::Mark => append(bytes, &Tag::Mark),
+            Self::RecordDigest => append(bytes, &Tag::RecordDigest),
             Self::Upgrade(FormatVersion::V9) => append(bytes, &Tag::Format9(Format9Tag::Upgrade)),
             Self::Upgrade(FormatVersion::MISSING_TOPICS) => append(bytes, &Tag::UpgradeTo10),
             Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo11),
@@ -225,13 +229,17 @@ impl FieldReader<'_> {
                 first: self.next()?,
             },
             Tag::Format9(Format9Tag::PublishItems) => Command::PublishItems(self.next()?),
-            Tag::Format9(Format9Tag::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
-            Tag::Format9(Format9Tag::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
+            Tag::Format9(Format9Tag::PublishOutboxBatch) => {
+                Command::PublishOutboxBatch { after_batch: self.next()?, rows: self.next()? }
+            }
+            Tag::Format9(Format9Tag::AdvanceWebhookCursor) => {
+                Command::AdvanceWebhookCursor { epoch: self.next()?, to: self.next()? }
+            }
             Tag::CreateTicket => {
                 Command::CreateTicket { id: self.next()?, ticket: self.next()?, expires_at: self.next()? }
             }
             Tag::Revoke => Command::Revoke { whom: self.next()?, until: self.next()? },
-            Tag::Format9(Format9Tag::Lift) => Command::Lift(self.next()?),
+            Tag::Format9(Format9Tag::LiftRevocation) => Command::LiftRevocation(self.next()?),
             Tag::UpdatePresence => {
                 Command::UpdatePresence { node: self.next()?, joined: self.next()?, left: self.next()? }
             }
@@ -239,7 +247,7 @@ impl FieldReader<'_> {
             Tag::ClearPresence => Command::ClearPresence { node: self.next()? },
             Tag::AllotNode => Command::AllotNode,
             Tag::Tick => Command::Tick,
-            Tag::Mark => Command::Mark,
+            Tag::RecordDigest => Command::RecordDigest,
             Tag::Format9(Format9Tag::Upgrade) => Command::Upgrade(FormatVersion::V9),
             Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
             Tag::UpgradeTo11 => Command::Upgrade(FormatVersion::WRITER_SEQ),

@@ -40,10 +40,10 @@ fn the_encoding_of_format_version_9_is_stable() {
             Command::SetPolicy { pattern: Pattern::parse("a").expect("a pattern"), policy },
             &[&[2, 11, 1, b'a', 0, 0, 0, 0, 0, 1, 5], &settings],
         ),
-        (Command::Lift(RevocationTarget::Subject("a".to_owned())), &[&[3, 1, 1, b'a']]),
+        (Command::LiftRevocation(RevocationTarget::Subject("a".to_owned())), &[&[3, 1, 1, b'a']]),
         (Command::PublishItems(vec![line()]), &[&[4, 1], &line_bytes]),
         (
-            Command::Feed { after_batch: 7, rows: vec![(OutboxRow { id: 1, key: 8 }, line())] },
+            Command::PublishOutboxBatch { after_batch: 7, rows: vec![(OutboxRow { id: 1, key: 8 }, line())] },
             &[&[5, 7, 1, 2, 8], &line_bytes],
         ),
     ];

@@ -72,7 +72,7 @@ impl Machine {
     }
 
     /// Makes the next checkpoint write the metadata row with this key, or delete it if the state has no such row.
-    pub(crate) fn touch_row(&mut self, key: &[u8]) {
+    pub(crate) fn mark_row_changed(&mut self, key: &[u8]) {
         match RowKey::parse(key) {
             Some(RowKey::Topic(id)) => self.topics.touch(id),
             Some(RowKey::Tombstone(number)) => self.tombstones.rows.touch(number),
@@ -123,8 +123,8 @@ impl Machine {
 
     /// Bytes of the new messages that are held in memory until the next checkpoint, including evicted messages that
     /// aren't freed yet.
-    pub(crate) fn held_bytes(&self) -> u64 {
-        self.payloads.held_bytes()
+    pub(crate) fn unstored_message_memory_bytes(&self) -> u64 {
+        self.payloads.unstored_message_memory_bytes()
     }
 
     /// Bytes of the evicted messages that a checkpoint would delete from the store now.

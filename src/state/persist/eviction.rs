@@ -10,7 +10,7 @@ use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
 
 /// How many of a topic's records a backup of a damaged store omits. It omits all records up to the newest lost one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LeftOut {
+pub(crate) struct OmittedRecords {
     pub(crate) topic: TopicName,
     pub(crate) messages: u64,
     pub(crate) keys: u64,
@@ -70,11 +70,11 @@ pub(crate) fn trim(key: PackedKey, value: Vec<u8>, boundary: &PackedKey) -> Opti
 ///
 /// # Errors
 /// Passes on any error from `newest_first`.
-pub(crate) fn evict_lost<E, Rows: Iterator<Item = Result<(PackedKey, Vec<u8>), E>>>(
+pub(crate) fn evict_up_to_lost_records<E, Rows: Iterator<Item = Result<(PackedKey, Vec<u8>), E>>>(
     key: &[u8],
     value: &mut Vec<u8>,
     newest_first: impl Fn(Range<Vec<u8>>) -> Rows,
-) -> Result<Option<LeftOut>, E> {
+) -> Result<Option<OmittedRecords>, E> {
     let Some(RowKey::Topic(id)) = RowKey::parse(key) else { return Ok(None) };
     let Ok((mut row, lifetime, added)) = rows::decode_topic(value) else { return Ok(None) };
 
@@ -83,7 +83,7 @@ pub(crate) fn evict_lost<E, Rows: Iterator<Item = Result<(PackedKey, Vec<u8>), E
     let keys = keep_intact_keys(&mut row, all(RowKey::IdempotencyKeys))?;
 
     *value = rows::encode_topic(&row, &lifetime, &added);
-    Ok((messages > 0 || keys > 0).then_some(LeftOut { topic: row.name, messages, keys }))
+    Ok((messages > 0 || keys > 0).then_some(OmittedRecords { topic: row.name, messages, keys }))
 }
 
 /// Evicts from `row` all messages up to the newest lost one. Returns how many were evicted.

@@ -61,15 +61,15 @@ impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
     }
 
     /// The key of the item to evict to make room for `value`: the oldest item of the owner that
-    /// [`RowsByHolder::victim_for`] selects.
-    pub(in crate::state) fn victim_for(&self, value: &V) -> Option<&K> {
-        let owner = self.by_owner.victim_for(self.owner(value).unwrap_or_default())?;
+    /// [`RowsByHolder::eviction_victim_for`] selects.
+    pub(in crate::state) fn eviction_victim_for(&self, value: &V) -> Option<&K> {
+        let owner = self.by_owner.eviction_victim_for(self.owner(value).unwrap_or_default())?;
         let oldest = self.by_owner.rows(owner).next()?;
         Some(&self.rows.get(oldest)?.key)
     }
 
     /// When the first item expires.
-    pub(in crate::state) fn next_due(&self) -> Option<Timestamp> {
+    pub(in crate::state) fn next_expiry_time(&self) -> Option<Timestamp> {
         self.by_expiry.first().map(|(at, _)| *at)
     }
 

@@ -63,7 +63,8 @@ pub enum Inconsistency {
     /// The number of tickets or revocations is wrong, or two of them conflict.
     #[error("the tickets and revocations don't match the metadata row")]
     Access,
-    /// The number of presence members is wrong, two of them conflict, or a member has no topic.
+    /// The number of presence members is wrong, two of them conflict, or a member is invalid: for example, its topic
+    /// has no row or has presence off, or it names a missing topic in a data format that doesn't allow that.
     #[error("the members of topics don't match the metadata row")]
     Presence,
     /// The number of policies is wrong, or two of them conflict.
@@ -311,7 +312,7 @@ impl MachineBuilder {
             lost_topics: Vec::new(),
             recent_digests: RecentDigests::default(),
         };
-        machine.index_large_rooms();
+        machine.index_large_rosters();
         Ok(machine)
     }
 }

@@ -188,7 +188,7 @@ impl Salvage {
         }
 
         for key in &self.discarded_rows {
-            machine.touch_row(key);
+            machine.mark_row_changed(key);
             if matches!(RowKey::parse(key), Some(RowKey::Topic(_) | RowKey::Tombstone(_))) {
                 // The lost topic's name is uncertain, so assume that a topic of any name may have been deleted with
                 // messages up to now. No gap then goes unreported.

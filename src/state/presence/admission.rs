@@ -26,7 +26,7 @@ pub(crate) enum MemberLimit {
 
 /// Whether a new member fits within the member limits, or has to replace another member.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Slot {
+pub(super) enum MemberSlot {
     Free,
     /// The slot belongs to the member with this row id, who has to be evicted.
     Taken(u64),
@@ -51,7 +51,7 @@ impl Machine {
         name: &TopicName,
         user: &UserId,
         pending_joins: usize,
-    ) -> Result<Slot, MemberLimit> {
+    ) -> Result<MemberSlot, MemberLimit> {
         let Presence { rosters, users, missing_topic_members, subscribers, .. } = &self.presence;
         let usage = self.usage();
         let limits = self.limits;
@@ -60,10 +60,10 @@ impl Machine {
             if !self.evicts_fairly() {
                 return None;
             }
-            holders.rows(holder?).next_back().map(Slot::Taken)
+            holders.rows(holder?).next_back().map(MemberSlot::Taken)
         };
         let slot_of_largest_holder =
-            |holders: &RowsByHolder, newcomer: &str| newest_slot(holders, holders.victim_for(newcomer));
+            |holders: &RowsByHolder, newcomer: &str| newest_slot(holders, holders.eviction_victim_for(newcomer));
 
         if users.count(user.as_str()) + pending_joins >= MEMBERSHIPS_PER_USER_MAX {
             Err(MemberLimit::User)
@@ -72,7 +72,7 @@ impl Machine {
         } else if !name.is_hub() && rosters.count(topic) >= MEMBERS_PER_TOPIC_MAX {
             Err(MemberLimit::Topic)
         } else if usage.members < limits.members || name.is_hub() && self.evicts_fairly() {
-            Ok(Slot::Free)
+            Ok(MemberSlot::Free)
         } else {
             let slot = match topic {
                 TopicRef::Existing(_) => newest_slot(missing_topic_members, missing_topic_members.largest())

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::admission::Slot;
+use super::admission::MemberSlot;
 use super::{Changes, MemberLimit, Presence, PresenceEntry, TopicRef};
 use crate::domain::{Headers, NewMessage, NodeId, TopicName, UserId};
 use crate::state::log::{Event, Outcome, Reply};
@@ -58,7 +58,7 @@ impl Machine {
 
         // At a member limit, the new member replaces another. Evict after adding, so that a user who replaces their own
         // membership stays online.
-        if let Slot::Taken(row_id) = slot {
+        if let MemberSlot::Taken(row_id) = slot {
             self.presence.remove(row_id, changes);
         }
         Ok(())
@@ -133,7 +133,7 @@ impl Machine {
         };
 
         for (topic, change) in changes.topics {
-            self.update_large_room(&topic);
+            self.update_large_roster(&topic);
             let Some(topic) = self.name_of(&topic).cloned() else { continue };
             for change in change.split().into_iter().map(Arc::new) {
                 self.presence.version += 1;

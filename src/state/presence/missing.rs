@@ -164,7 +164,7 @@ impl Machine {
     }
 
     fn is_missing_topic(&self, name: &TopicName) -> bool {
-        !self.has_topic(name) && !self.is_gone(name) && !name.is_hub()
+        !self.has_topic(name) && !self.has_ended_and_expired(name) && !name.is_hub()
     }
 }
 

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::admission::MemberLimit;
 use self::admission::subscriber_of;
 pub(crate) use self::large_rooms::EncodedList;
-use self::large_rooms::LargeRooms;
+use self::large_rooms::LargeRosters;
 pub(super) use self::log::UnloggedPresenceChanges;
 use self::log::{MemberChange, MemberEvent};
 pub(super) use self::missing::TopicRef;
@@ -114,7 +114,7 @@ pub(super) struct Presence {
     nodes: BTreeMap<NodeId, BTreeSet<u64>>,
     pub(super) version: u64,
     recent: RecentEvents,
-    large_rooms: LargeRooms,
+    large_rosters: LargeRosters,
     /// Counts the requests that nodes report their subscribers again, so that a node can notice new requests. It is not
     /// replicated.
     report_request_count: u64,
@@ -156,7 +156,7 @@ impl Presence {
             nodes: BTreeMap::new(),
             version,
             recent: RecentEvents::default(),
-            large_rooms: LargeRooms::new(),
+            large_rosters: LargeRosters::new(),
             report_request_count: 0,
             topics_to_report_again: VecDeque::new(),
             partial_leaves: 0,

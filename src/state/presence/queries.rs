@@ -101,7 +101,7 @@ impl Machine {
 
     /// The topics whose subscribers nodes must report again, as requested since [`Self::presence_resets`] had this
     /// value. Returns `None` if any topic may be affected.
-    pub(crate) fn topics_reset_since(&self, resets: u64) -> Option<Vec<TopicName>> {
+    pub(crate) fn topics_to_report_again_since(&self, resets: u64) -> Option<Vec<TopicName>> {
         let count = self.presence.report_request_count.checked_sub(resets)?;
         Some(last_n(&self.presence.topics_to_report_again, count)?.cloned().collect())
     }

@@ -45,16 +45,16 @@ impl Presence {
         }
 
         // Drop old events before pushing the new one, because pushing onto a full queue would double its capacity.
-        *user_count += users_in(&event);
+        *user_count += user_count_of_event(&event);
         while *user_count > BUFFERED_USERS_MAX
             && let Some((_, oldest)) = events.pop_front()
         {
-            *user_count -= users_in(&oldest);
+            *user_count -= user_count_of_event(&oldest);
             let Event::Presence { topic, version, .. } = oldest else { continue };
             if topics.get(&topic).is_some_and(|versions| versions.newest_version == version) {
                 topics.remove(&topic);
             }
-            if let Some(room) = self.large_rooms.get_mut(&topic) {
+            if let Some(room) = self.large_rosters.get_mut(&topic) {
                 room.events_buffered_after = version;
             }
         }
@@ -71,7 +71,7 @@ impl Presence {
     /// The version after which all presence events of `topic`, or of all topics if it is `None`, are still buffered. A
     /// topic with many members tracks this separately, so that its clients can resume however busy other topics are.
     pub(super) fn events_buffered_after(&self, topic: Option<&TopicName>) -> u64 {
-        let room = topic.and_then(|topic| self.large_rooms.get(topic));
+        let room = topic.and_then(|topic| self.large_rosters.get(topic));
         room.map_or(self.version - self.recent.events.len() as u64, |room| room.events_buffered_after)
     }
 }
@@ -91,7 +91,7 @@ impl Machine {
 
     /// Whether a buffered presence event must be withheld from resuming clients, because it is too old or its topic was
     /// deleted.
-    pub(crate) fn is_private(&self, event: &Event, age: Duration) -> bool {
+    pub(crate) fn is_withheld_from_replay(&self, event: &Event, age: Duration) -> bool {
         if age > REPLAY_AGE_MAX {
             return true;
         }
@@ -100,6 +100,6 @@ impl Machine {
     }
 }
 
-fn users_in(event: &Event) -> usize {
+fn user_count_of_event(event: &Event) -> usize {
     if let Event::Presence { change, .. } = event { change.user_count().max(1) } else { 1 }
 }

@@ -47,7 +47,7 @@ impl ActiveTopicScan {
 
         let mut work = 0;
         for (count, (page, topics)) in machine.topics.table().pages_from(first, self.cursor).enumerate() {
-            if work >= Search::STEP_NAMES {
+            if work >= Search::NAMES_PER_STEP {
                 self.next_page = Some(page);
                 return Some(work);
             }

@@ -106,14 +106,14 @@ impl Machine {
     }
 
     /// Why a topic's message at this position can no longer be read, or `None` if it is still retained.
-    pub(crate) fn loss(&self, name: &TopicName, position: Position) -> Option<Missed> {
+    pub(crate) fn loss_reason(&self, name: &TopicName, position: Position) -> Option<Missed> {
         self.gap(name, before(position))?.missed
     }
 
     /// Whether an evicted message that was published at `created_at` was evicted to make room for newer messages.
     /// Otherwise it has expired, or its topic was emptied.
-    pub(crate) fn was_displaced(&self, name: &TopicName, created_at: Timestamp) -> bool {
-        self.topics.get(name).is_some_and(|topic| topic.was_displaced(created_at, self.time))
+    pub(crate) fn was_evicted_by_newer_messages(&self, name: &TopicName, created_at: Timestamp) -> bool {
+        self.topics.get(name).is_some_and(|topic| topic.was_evicted_by_newer_messages(created_at, self.time))
     }
 
     /// The name of a topic or of a tombstone, borrowed from the state.

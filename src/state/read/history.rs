@@ -106,7 +106,7 @@ impl Machine {
     }
 
     /// The topic of a message that is still in memory.
-    pub(crate) fn topic_of_recent(&self, position: Position) -> Option<TopicName> {
+    pub(crate) fn topic_of_message_in_memory(&self, position: Position) -> Option<TopicName> {
         self.payloads.get(position).map(|message| message.topic.clone())
     }
 

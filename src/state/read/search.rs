@@ -27,10 +27,10 @@ pub(crate) struct Search {
 impl Search {
     /// How many topic names one call of [`Self::step`] examines, in addition to the first few for each pattern. This
     /// takes about a millisecond.
-    pub(crate) const STEP_NAMES: usize = 2_048;
+    pub(crate) const NAMES_PER_STEP: usize = 2_048;
 
     /// Examining up to this many names counts as the normal cost of a request, and is not worth charging to the client.
-    pub(crate) const FREE_NAMES: usize = 256;
+    pub(crate) const UNCHARGED_NAMES_MAX: usize = 256;
 
     pub(crate) fn new(patterns: impl IntoIterator<Item = Pattern>) -> Self {
         let patterns = patterns.into_iter().collect();
@@ -58,13 +58,13 @@ impl Search {
 
     /// Visits the next names. Returns the work done, measured in names examined.
     pub(crate) fn step(&mut self, machine: &Machine, mut visit: impl FnMut(&TopicName) -> ControlFlow<()>) -> usize {
-        let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::STEP_NAMES, visit) };
+        let Some(activity) = &mut self.activity else { return self.step_by_name(machine, Self::NAMES_PER_STEP, visit) };
         let budget = activity.expected_work(machine, self.patterns.len());
 
         if let Some(spent) = self.name_scan_work.take()
             && spent <= budget
         {
-            let names_max = (budget - spent).clamp(Self::FREE_NAMES, Self::STEP_NAMES);
+            let names_max = (budget - spent).clamp(Self::UNCHARGED_NAMES_MAX, Self::NAMES_PER_STEP);
             let work = self.step_by_name(machine, names_max, visit);
             self.name_scan_work = Some(spent + work);
             return work;
@@ -75,7 +75,7 @@ impl Search {
         }
 
         let mut work = 0;
-        while work < Self::STEP_NAMES
+        while work < Self::NAMES_PER_STEP
             && !self.is_done
             && let Some(name) = activity.pop()
         {

@@ -8,11 +8,11 @@ use super::gap::LossCounters;
 use super::history::before;
 use crate::domain::{Position, Selection, Timestamp, TopicName};
 use crate::state::topics::topic::{Topic, TopicId};
-use crate::state::{Gap, Machine, Missed, Search, Unread};
+use crate::state::{Gap, Machine, Missed, Search, UnreadMessages};
 
 /// Which messages a stream wants.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum WantedMessages {
     After(Position),
     /// The messages from the first one published at this time or later. If that message was evicted or deleted, the
     /// stream has a gap.
@@ -21,54 +21,56 @@ pub(crate) enum Wanted {
     Retained,
     /// This many of each topic's newest messages.
     Tail(u64),
-    /// The messages that an earlier scan of the topics [left out](Unread::left_out) to save memory. Only losses since
-    /// that scan began count as gaps.
-    Rest(Position, SurveyContext),
+    /// The messages that an earlier scan of the topics [left out](UnreadMessages::left_out) to save memory. Only losses
+    /// since that scan began count as gaps.
+    Rest(Position, HistoryScanContext),
 }
 
-/// What a scan of a stream's topics passes to the later scan that finds its [remaining messages](Wanted::Rest): when it
-/// began, and how many messages per topic are wanted.
+/// What a scan of a stream's topics passes to the later scan that finds its [remaining messages](WantedMessages::Rest):
+/// when it began, and how many messages per topic are wanted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SurveyContext {
+pub(crate) struct HistoryScanContext {
     started_at: LossCounters,
     tail_messages: Option<u64>,
 }
 
 /// An incremental scan of a stream's topics that finds their unread messages and gaps. Log entries may be applied
 /// between its steps, and may remove messages from a topic that was already visited. Such a loss is noticed when the
-/// topic's [`Unread`] message turns out to be missing, or by the next scan.
+/// topic's [`UnreadMessages`] message turns out to be missing, or by the next scan.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct HistoryScan {
     selection: Arc<Selection>,
-    wanted: Wanted,
+    wanted: WantedMessages,
     up_to: Position,
     /// The search for topics that match the selection's patterns, or `None` before the first call of [`Self::step`].
     search: Option<Search>,
     /// How many of the selection's patterns have been checked for gaps in deleted topics whose tombstones were dropped.
     patterns_checked_for_gaps: usize,
     /// The result so far. It grows with the number of topics, unless the caller truncates it between steps.
-    pub(crate) found: Found,
+    pub(crate) found: HistoryScanResult,
 }
 
-/// What a [scan](Survey) of a stream's topics has found: where the stream starts, its unread messages and its gaps.
+/// What a [scan](HistoryScan) of a stream's topics has found: where the stream starts, its unread messages and its
+/// gaps.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct HistoryScanResult {
     /// The stream starts after this position.
-    pub(crate) after: Position,
+    pub(crate) start_after: Position,
     /// The position of the first wanted message that can be read, even if it lies beyond the scan's upper bound.
-    pub(crate) first: Option<Position>,
-    pub(crate) unread: Unread,
+    pub(crate) first_readable: Option<Position>,
+    pub(crate) unread: UnreadMessages,
     pub(crate) gaps: InTopicCreationOrder<(TopicName, Gap)>,
     /// Whether a pattern may have matched a deleted topic with missed messages, whose name is forgotten.
     pub(crate) has_unnamed_gap: bool,
     /// The topics whose history is incomplete, because they have evicted messages, or have ended and expired. Only
-    /// [`Wanted::Retained`] fills this.
-    pub(crate) truncated: InTopicCreationOrder<TopicName>,
-    pub(crate) surveyed: SurveyContext,
+    /// [`WantedMessages::Retained`] fills this.
+    pub(crate) truncated_topics: InTopicCreationOrder<TopicName>,
+    pub(crate) scan_context: HistoryScanContext,
     /// For a stream that starts at a time, the highest position that is known to have been published before that time.
     last_position_before_start_time: Position,
-    /// An upper bound for the positions of messages in selected topics that were deleted. It covers the topics whose
-    /// tombstones were dropped and, for [`Wanted::Since`], all other deleted topics too.
+    /// An upper bound for the positions of messages in selected topics that were deleted. It covers the topics that
+    /// match a selected pattern and whose tombstones were dropped. For [`WantedMessages::Since`], it covers all other
+    /// deleted topics too.
     last_deleted_position: Position,
 }
 
@@ -79,22 +81,25 @@ pub(crate) struct InTopicCreationOrder<T> {
     insertion_count: usize,
 }
 
-impl Survey {
+impl HistoryScan {
     /// Prepares a scan of the selected topics for the wanted messages up to the position `up_to`.
-    pub(crate) fn new(selection: Arc<Selection>, wanted: Wanted, up_to: Position) -> Self {
-        let (after, tail_messages) = match wanted {
-            Wanted::After(cursor) => (cursor, None),
-            Wanted::Rest(cursor, earlier) => (cursor, earlier.tail_messages),
-            Wanted::Tail(count) => (up_to, Some(count)),
-            Wanted::Since(_) | Wanted::Retained => (up_to, None),
+    pub(crate) fn new(selection: Arc<Selection>, wanted: WantedMessages, up_to: Position) -> Self {
+        let (start_after, tail_messages) = match wanted {
+            WantedMessages::After(cursor) => (cursor, None),
+            WantedMessages::Rest(cursor, earlier) => (cursor, earlier.tail_messages),
+            WantedMessages::Tail(count) => (up_to, Some(count)),
+            WantedMessages::Since(_) | WantedMessages::Retained => (up_to, None),
         };
-        let found =
-            Found { after, surveyed: SurveyContext { tail_messages, ..SurveyContext::default() }, ..Found::default() };
+        let found = HistoryScanResult {
+            start_after,
+            scan_context: HistoryScanContext { tail_messages, ..HistoryScanContext::default() },
+            ..HistoryScanResult::default()
+        };
         Self { selection, wanted, up_to, search: None, patterns_checked_for_gaps: 0, found }
     }
 
     /// Runs the whole scan without pausing, for a selection that is known to have few topics.
-    pub(crate) fn finish(mut self, machine: &Machine) -> Found {
+    pub(crate) fn finish(mut self, machine: &Machine) -> HistoryScanResult {
         loop {
             if let ControlFlow::Break(found) = self.step(machine) {
                 return found;
@@ -104,7 +109,7 @@ impl Survey {
 
     /// Scans a bounded number of topics. Returns the result if the scan is complete, and otherwise the work done, in
     /// names examined.
-    pub(crate) fn step(&mut self, machine: &Machine) -> ControlFlow<Found, usize> {
+    pub(crate) fn step(&mut self, machine: &Machine) -> ControlFlow<HistoryScanResult, usize> {
         let Self { selection, wanted, up_to, search, patterns_checked_for_gaps, found } = self;
         let search = search.get_or_insert_with(|| found.visit_named_topics(machine, selection, *wanted, *up_to));
 
@@ -115,22 +120,22 @@ impl Survey {
                 }
                 ControlFlow::Continue(())
             });
-            if !search.is_done() || work > Search::FREE_NAMES {
+            if !search.is_done() || work > Search::UNCHARGED_NAMES_MAX {
                 return ControlFlow::Continue(work);
             }
         }
 
         let checks_forgotten = match *wanted {
-            Wanted::After(_) | Wanted::Since(_) => true,
-            Wanted::Rest(_, earlier) => machine.may_have_dropped_tombstones_since(earlier.started_at),
-            Wanted::Retained | Wanted::Tail(_) => false,
+            WantedMessages::After(_) | WantedMessages::Since(_) => true,
+            WantedMessages::Rest(_, earlier) => machine.may_have_dropped_tombstones_since(earlier.started_at),
+            WantedMessages::Retained | WantedMessages::Tail(_) => false,
         };
         if checks_forgotten {
             // Look for gaps in deleted topics whose tombstones were dropped. This follows the search for topics,
             // because more tombstones may be dropped while it runs.
             let mut work = 0;
             for pattern in selection.patterns.iter().skip(*patterns_checked_for_gaps) {
-                if work >= Search::STEP_NAMES {
+                if work >= Search::NAMES_PER_STEP {
                     return ControlFlow::Continue(work);
                 }
                 let last = machine.tombstones.forgotten.last_position_for_pattern(pattern, &mut work);
@@ -141,21 +146,21 @@ impl Survey {
 
         // For a stream that starts at a time, the first pass only converts the time into a position. A second pass
         // finds the messages after that position.
-        if let Wanted::Since(time) = *wanted {
+        if let WantedMessages::Since(time) = *wanted {
             let work = found.move_start_before_deleted_messages(machine, time);
-            *self = Self::new(Arc::clone(selection), Wanted::After(found.after), *up_to);
+            *self = Self::new(Arc::clone(selection), WantedMessages::After(found.start_after), *up_to);
             return ControlFlow::Continue(work);
         }
 
-        found.has_unnamed_gap = found.after < found.last_deleted_position;
+        found.has_unnamed_gap = found.start_after < found.last_deleted_position;
         ControlFlow::Break(std::mem::take(found))
     }
 }
 
-impl Found {
+impl HistoryScanResult {
     /// Keeps only the first `count` gaps of each kind, and the first `count` truncated topics. Returns the names of the
     /// deleted topics whose gaps were dropped.
-    pub(crate) fn keep_gaps(&mut self, count: usize) -> Vec<TopicName> {
+    pub(crate) fn truncate_gaps(&mut self, count: usize) -> Vec<TopicName> {
         let mut evicted = 0;
         let mut deleted_with_loss = 0;
         let mut deleted_without_loss = 0;
@@ -173,8 +178,8 @@ impl Found {
             *seen <= count
         });
 
-        while self.truncated.items.len() > count {
-            self.truncated.items.pop_last();
+        while self.truncated_topics.items.len() > count {
+            self.truncated_topics.items.pop_last();
         }
         deleted
     }
@@ -184,19 +189,19 @@ impl Found {
         &mut self,
         machine: &Machine,
         selection: &Selection,
-        wanted: Wanted,
+        wanted: WantedMessages,
         up_to: Position,
     ) -> Search {
-        self.surveyed.started_at = machine.loss_counters();
+        self.scan_context.started_at = machine.loss_counters();
         let patterns = selection.patterns.iter().cloned();
         let search = match wanted {
-            Wanted::After(cursor) | Wanted::Rest(cursor, _) => Search::resuming(patterns, cursor),
-            Wanted::Since(time) => {
+            WantedMessages::After(cursor) | WantedMessages::Rest(cursor, _) => Search::resuming(patterns, cursor),
+            WantedMessages::Since(time) => {
                 self.last_position_before_start_time =
                     machine.timeline.last_before(time).max(machine.deleted_messages.last_before(time));
                 Search::resuming(patterns, self.last_position_before_start_time)
             }
-            Wanted::Retained | Wanted::Tail(_) => Search::new(patterns),
+            WantedMessages::Retained | WantedMessages::Tail(_) => Search::new(patterns),
         };
 
         for name in &selection.topics {
@@ -205,16 +210,16 @@ impl Found {
         search
     }
 
-    fn visit_topic(&mut self, machine: &Machine, name: &TopicName, wanted: Wanted, up_to: Position) {
+    fn visit_topic(&mut self, machine: &Machine, name: &TopicName, wanted: WantedMessages, up_to: Position) {
         let topic = machine.topics.get(name);
         let id = topic.map(|topic| topic.id);
-        let tail_messages = self.surveyed.tail_messages;
+        let tail_messages = self.scan_context.tail_messages;
         let first_of_tail =
             |topic: &Topic| tail_messages.map_or(0, |count| topic.seq_after(up_to).saturating_sub(count));
 
         let (cursor, gap) = match wanted {
-            Wanted::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
-            Wanted::Rest(cursor, earlier) => {
+            WantedMessages::After(cursor) => (cursor, machine.gap_of(name, topic, cursor)),
+            WantedMessages::Rest(cursor, earlier) => {
                 let has_whole_tail = topic.is_some_and(|topic| topic.retained.numbers().start <= first_of_tail(topic));
                 let missed =
                     machine.missed_since(name, topic, cursor, earlier.started_at).filter(|missed| match missed {
@@ -225,14 +230,17 @@ impl Found {
                 // broker.
                 (cursor, missed.map(|missed| Gap { deleted: false, missed: Some(missed) }))
             }
-            Wanted::Since(time) => return self.narrow_start_by_time(machine, name, topic, time),
-            Wanted::Retained => {
-                if topic.map_or_else(|| machine.is_gone(name), |topic| topic.evicted.position > Position::ZERO) {
-                    self.truncated.insert(id, name.clone());
+            WantedMessages::Since(time) => return self.narrow_start_by_time(machine, name, topic, time),
+            WantedMessages::Retained => {
+                if topic.map_or_else(
+                    || machine.has_ended_and_expired(name),
+                    |topic| topic.evicted.position > Position::ZERO,
+                ) {
+                    self.truncated_topics.insert(id, name.clone());
                 }
                 (Position::ZERO, None)
             }
-            Wanted::Tail(_) => (Position::ZERO, None),
+            WantedMessages::Tail(_) => (Position::ZERO, None),
         };
         if let Some(gap) = gap {
             self.gaps.insert(id, (name.clone(), gap));
@@ -240,9 +248,9 @@ impl Found {
 
         let next = topic.and_then(|topic| topic.retained.get(topic.seq_after(cursor).max(first_of_tail(topic))));
         let Some(next) = next.map(|meta| meta.position) else { return };
-        self.first = Some(self.first.map_or(next, |first| first.min(next)));
+        self.first_readable = Some(self.first_readable.map_or(next, |first| first.min(next)));
         if next <= up_to {
-            self.after = self.after.min(before(next));
+            self.start_after = self.start_after.min(before(next));
             self.unread.push(next, name.clone());
         }
     }
@@ -251,7 +259,8 @@ impl Found {
         self.last_deleted_position = self.last_deleted_position.max(machine.deleted_offsets(name, topic).last_position);
         let Some(topic) = topic else { return };
         self.last_position_before_start_time = self.last_position_before_start_time.max(topic.last_before(time));
-        self.after = topic.first_since(time).map_or(self.after, |first| self.after.min(before(first)));
+        self.start_after =
+            topic.first_since(time).map_or(self.start_after, |first| self.start_after.min(before(first)));
     }
 
     /// Moves the stream's start back before any deleted messages that may date from `time` or later, so that they are
@@ -264,7 +273,7 @@ impl Found {
         if self.last_position_before_start_time < self.last_deleted_position
             && time <= machine.deleted_messages.unknown_up_to
         {
-            for topic in machine.topics.all().take(Search::STEP_NAMES) {
+            for topic in machine.topics.all().take(Search::NAMES_PER_STEP) {
                 self.last_position_before_start_time =
                     self.last_position_before_start_time.max(topic.last_before(time));
                 work += 1;
@@ -272,7 +281,7 @@ impl Found {
         }
 
         if self.last_position_before_start_time < self.last_deleted_position {
-            self.after = self.after.min(self.last_position_before_start_time);
+            self.start_after = self.start_after.min(self.last_position_before_start_time);
         }
         work
     }

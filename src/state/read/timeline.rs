@@ -32,7 +32,7 @@ impl Timeline {
             self.samples.insert(index, Sample { time, position });
         }
         if self.samples.len() >= SAMPLES_MAX {
-            self.thin_out();
+            self.thin_out_samples();
         }
     }
 
@@ -43,7 +43,7 @@ impl Timeline {
     }
 
     /// Drops each sample whose neighbours are close to each other, compared with their distance from the newest one.
-    fn thin_out(&mut self) {
+    fn thin_out_samples(&mut self) {
         let Some(&newest) = self.samples.last() else { return };
         let mut kept: Vec<Sample> = Vec::with_capacity(SAMPLES_MAX);
         for (sample, next) in self.samples.iter().zip(self.samples.iter().skip(1)) {

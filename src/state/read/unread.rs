@@ -6,27 +6,27 @@ use std::collections::{BinaryHeap, VecDeque};
 use crate::domain::{Position, TopicName};
 use crate::state::{Machine, MessageRef};
 
-/// The maximum number of messages that one call of [`Unread::locate`] returns.
+/// The maximum number of messages that one call of [`UnreadMessages::locate`] returns.
 const MESSAGES_PER_LOOKUP_MAX: usize = 256;
 
-/// The next unread message of each topic, at 16 bytes per topic. The set can be [truncated](Self::keep_first) at any
-/// time.
+/// The next unread message of each topic, at 16 bytes per topic. The set can be [truncated](Self::keep_earliest_topics)
+/// at any time.
 #[derive(Debug, Default)]
-pub(crate) struct Unread {
+pub(crate) struct UnreadMessages {
     pub(crate) next: BinaryHeap<Reverse<(Position, TopicName)>>,
-    left_out: Option<LeftOut>,
+    left_out: Option<DeferredTopics>,
 }
 
 /// Describes the unread messages that were dropped from the set to save memory. A later scan of the topics has to find
 /// them again.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeftOut {
+pub(crate) struct DeferredTopics {
     pub(crate) after: Position,
     /// The number of topics whose unread messages were left out.
     pub(crate) topics: usize,
 }
 
-impl Unread {
+impl UnreadMessages {
     /// Removes and returns the next messages up to `up_to`, in order. A topic's next message is included even if it is
     /// no longer retained, but its other lost messages are not.
     pub(crate) fn locate(&mut self, machine: &Machine, up_to: Position) -> VecDeque<MessageRef> {
@@ -56,13 +56,13 @@ impl Unread {
         self.next.peek().map(|Reverse((position, _))| *position).or(self.left_out.map(|rest| rest.after.next()))
     }
 
-    pub(crate) fn left_out(&self) -> Option<LeftOut> {
+    pub(crate) fn left_out(&self) -> Option<DeferredTopics> {
         self.left_out
     }
 
     /// Limits memory use by keeping only the `topics` topics whose next messages come first. All later messages are
     /// left for another scan to find.
-    pub(crate) fn keep_first(&mut self, topics: usize) {
+    pub(crate) fn keep_earliest_topics(&mut self, topics: usize) {
         if self.next.len() <= topics {
             return self.next.shrink_to_fit();
         }
@@ -75,7 +75,7 @@ impl Unread {
         // Copy into a new vector, because an allocator may not release the memory of a vector that shrinks.
         let mut kept = Vec::with_capacity(topics);
         kept.extend(all.into_iter().filter(|Reverse((position, _))| *position <= after));
-        self.left_out = Some(LeftOut { after, topics: known - kept.len() });
+        self.left_out = Some(DeferredTopics { after, topics: known - kept.len() });
         self.next = kept.into();
     }
 

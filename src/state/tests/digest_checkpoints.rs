@@ -1,4 +1,4 @@
-//! Finding where two nodes differ, from the state hashes (digests) that `Command::Mark` records.
+//! Finding where two nodes differ, from the state hashes (digests) that `Command::RecordDigest` records.
 
 use proptest::prelude::*;
 
@@ -34,7 +34,7 @@ fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>
     let allocate_node_id = Command::AllotNode;
     let mut commands =
         vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), allocate_node_id];
-    commands.push(Command::Mark);
+    commands.push(Command::RecordDigest);
     let one = replica(&commands);
     commands[at] = other;
     let two = replica(&commands);
@@ -59,7 +59,7 @@ fn the_first_difference_is_found() {
 
 #[test]
 fn only_the_last_digest_checkpoints_are_kept() {
-    let replica = replica(&vec![Command::Mark; 100]);
+    let replica = replica(&vec![Command::RecordDigest; 100]);
     let is_kept = |entry: &u64| replica.machine.digest_checkpoint(LogIndex::new(*entry)).is_some();
     assert_eq!((1..=100).filter(is_kept).collect::<Vec<_>>(), [97, 98, 99, 100]);
 }
@@ -72,7 +72,7 @@ proptest! {
     ) {
         let (mut replica, mut markers) = (Replica::default(), Vec::new());
         for entries in rounds {
-            replica.apply(&entry_at(0, vec![Command::Mark]));
+            replica.apply(&entry_at(0, vec![Command::RecordDigest]));
             let digests: Vec<_> = replica.machine.topics.all().map(|topic| (topic.id, topic.row_digest)).collect();
             markers.push((replica.machine.applied(), digests));
             entries.iter().for_each(|entry| drop(replica.apply(entry)));

@@ -17,7 +17,7 @@ use std::iter;
 use std::sync::Arc;
 
 use super::log::{Command, Entry};
-use super::{DedupWindow, Found, Machine, MessageRef, Quotas, Survey, Unread, Wanted};
+use super::{DedupWindow, HistoryScan, HistoryScanResult, Machine, MessageRef, Quotas, UnreadMessages, WantedMessages};
 use crate::domain::{Position, Selection, Timestamp, TopicName};
 
 fn name(name: &str) -> TopicName {
@@ -31,15 +31,20 @@ fn entry_at(millis: u64, commands: Vec<Command>) -> Entry {
 }
 
 /// What a stream finds that opens now.
-fn survey(machine: &Machine, selection: &Selection, wanted: Wanted) -> Found {
+fn survey(machine: &Machine, selection: &Selection, wanted: WantedMessages) -> HistoryScanResult {
     survey_up_to(machine, selection, wanted, machine.position())
 }
 
-fn survey_up_to(machine: &Machine, selection: &Selection, wanted: Wanted, up_to: Position) -> Found {
-    Survey::new(Arc::new(selection.clone()), wanted, up_to).finish(machine)
+fn survey_up_to(
+    machine: &Machine,
+    selection: &Selection,
+    wanted: WantedMessages,
+    up_to: Position,
+) -> HistoryScanResult {
+    HistoryScan::new(Arc::new(selection.clone()), wanted, up_to).finish(machine)
 }
 
 /// All that the stream then reads from history.
-fn locate_all(machine: &Machine, mut unread: Unread, up_to: Position) -> VecDeque<MessageRef> {
+fn locate_all(machine: &Machine, mut unread: UnreadMessages, up_to: Position) -> VecDeque<MessageRef> {
     iter::repeat_with(|| unread.locate(machine, up_to)).take_while(|refs| !refs.is_empty()).flatten().collect()
 }

@@ -120,7 +120,7 @@ fn a_restart_finds_a_full_room_and_forgets_its_changes() {
     replica.apply(&entry_at(0, vec![create(room.clone()), crowd("room", 0..MEMBERS_PER_TOPIC_MAX)]));
     replica.checkpoint();
     replica.restart();
-    assert_eq!(replica.machine.full_room(), Some(&room));
+    assert_eq!(replica.machine.topic_at_member_limit(), Some(&room));
     let version = replica.machine.presence_version();
     let resumes = [version - 1, version].map(|known| replica.machine.remembers_presence_since(Some(&room), known));
     assert_eq!(resumes, [false, true]);
@@ -128,7 +128,7 @@ fn a_restart_finds_a_full_room_and_forgets_its_changes() {
     let node = NodeId::new(1);
     let left = vec![(room.clone(), user("0"))];
     replica.apply(&entry_at(0, vec![Command::UpdatePresence { node, joined: Vec::new(), left }]));
-    assert_eq!(replica.machine.full_room(), None);
+    assert_eq!(replica.machine.topic_at_member_limit(), None);
     replica.apply(&entry_at(0, vec![Command::ClearPresence { node }]));
     assert!(replica.machine.encoded_list(&room).is_none());
 }

@@ -1,6 +1,7 @@
 //! Properties that hold for any log and any timing of restarts, checked against a naive model.
 //!
-//! `AllotNode` allocates a node id, and `Mark` takes a digest of the state. A message with `end` is the last of its topic.
+//! `AllotNode` allocates a node id, and `RecordDigest` takes a digest of the state. A message with `end` is the last of
+//! its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::domain::{
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::{
     BatchItem, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Limits, MEMBERS_PER_TOPIC_MAX,
-    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket, Wanted,
+    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket,
+    WantedMessages,
 };
 
 /// An event in the life of a node.
@@ -350,31 +352,31 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
         let read: Vec<_> = page.slots.iter().map(|source| replica.fetch(source)).collect();
         let expected = selected.iter().copied().filter(|message| message.position <= up_to && is_wanted(message));
         assert_eq!(read, expected.cloned().collect::<Vec<_>>(), "{wanted:?} up to {up_to}");
-        assert!(read.iter().all(|message| message.position > found.after), "a stream starts before its messages");
+        assert!(read.iter().all(|message| message.position > found.start_after), "a stream starts before its messages");
         let (mut window, mut positions) = (survey_up_to(machine, selection, wanted, up_to), Vec::new());
         loop {
-            window.unread.keep_first(1);
+            window.unread.keep_earliest_topics(1);
             positions.extend(window.unread.locate(machine, up_to).iter().map(|message| message.position));
             let Some(rest) = window.unread.left_out() else { break };
-            window = survey_up_to(machine, selection, Wanted::Rest(rest.after, window.surveyed), up_to);
+            window = survey_up_to(machine, selection, WantedMessages::Rest(rest.after, window.scan_context), up_to);
             assert_eq!(std::mem::take(&mut window.gaps).into_vec(), [], "nothing was lost since the first window");
         }
         assert!(read.iter().map(|message| message.position).eq(positions), "{wanted:?}, one topic at a time");
-        (found.gaps.into_vec(), found.truncated.into_vec())
+        (found.gaps.into_vec(), found.truncated_topics.into_vec())
     };
     let names = || NAMES.map(super::name).into_iter().filter(|name| selection.contains(name));
 
-    let (mut gaps, _) = check_messages(Wanted::After(cursor), &|message| message.position > cursor);
+    let (mut gaps, _) = check_messages(WantedMessages::After(cursor), &|message| message.position > cursor);
     gaps.sort_by(|one, other| one.0.cmp(&other.0));
     assert_eq!(gaps, names().filter_map(|name| Some((name.clone(), machine.gap(&name, cursor)?))).collect::<Vec<_>>());
 
-    let (_, truncated) = check_messages(Wanted::Retained, &|_| true);
+    let (_, truncated) = check_messages(WantedMessages::Retained, &|_| true);
     for name in names().filter(|name| model.topics.contains_key(name)) {
         let has_evicted = model.messages_of(&name).first().is_some_and(|first| !retained.contains(first));
         assert_eq!(truncated.contains(&name), has_evicted, "{name}");
     }
 
-    check_messages(Wanted::Tail(*tail as u64), &|message| {
+    check_messages(WantedMessages::Tail(*tail as u64), &|message| {
         let is_later = |other: &&&Arc<Message>| {
             other.topic == message.topic && other.position > message.position && other.position <= up_to
         };
@@ -384,7 +386,7 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
     let (index, is_later) = since;
     let time = model.published.get(index.index(model.published.len() + 1)).map_or(machine.time(), |one| one.created_at);
     let since = Timestamp::from_millis(time.as_millis() + u64::from(*is_later));
-    let (gaps, _) = check_messages(Wanted::Since(since), &|message| message.created_at >= since);
+    let (gaps, _) = check_messages(WantedMessages::Since(since), &|message| message.created_at >= since);
     // What was evicted or deleted since then is a gap.
     for message in model.published.iter().filter(|one| selection.contains(&one.topic) && one.created_at >= since) {
         assert!(retained.contains(message) || gaps.iter().any(|(name, _)| *name == message.topic), "{message:?}");
@@ -451,7 +453,7 @@ proptest! {
             }
             prop_assert_eq!(restarted.machine.next_expiry(), uninterrupted.machine.next_expiry());
         }
-        let take_digest = entry_at(0, vec![Command::Mark]);
+        let take_digest = entry_at(0, vec![Command::RecordDigest]);
         uninterrupted.apply(&take_digest);
         restarted.apply(&take_digest);
         let entry = uninterrupted.machine.applied();

@@ -9,10 +9,12 @@ use super::{entry_at, locate_all, name, survey};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{Expiry, Headers, JsonText, NewMessage, Pattern, Position, RetentionChange, Selection, TopicName};
 use crate::state::log::Command;
-use crate::state::{Event, FormatVersion, Found, Machine, MessageRef, Search, TOMBSTONES_MAX, Wanted};
+use crate::state::{
+    Event, FormatVersion, HistoryScanResult, Machine, MessageRef, Search, TOMBSTONES_MAX, WantedMessages,
+};
 
 /// Several steps of a search.
-const TOPICS: usize = 5 * Search::STEP_NAMES / 2;
+const TOPICS: usize = 5 * Search::NAMES_PER_STEP / 2;
 
 /// Each round changes the next names in their order, few enough to be found by their activity. So whichever name a search
 /// changes over at is among them once.
@@ -53,7 +55,8 @@ impl Model {
     fn check(&self, pattern: &str, cursor: u64) {
         let (machine, what) = (&self.replica.machine, format!("{pattern} after {cursor}"));
         let (selection, after) = (Selection::pattern(Pattern::parse(pattern).expect(pattern)), Position::new(cursor));
-        let Found { unread, gaps, has_unnamed_gap, .. } = survey(machine, &selection, Wanted::After(after));
+        let HistoryScanResult { unread, gaps, has_unnamed_gap, .. } =
+            survey(machine, &selection, WantedMessages::After(after));
 
         let later = (1..).zip(&self.published).skip(usize::try_from(cursor).expect("small"));
         let later =

@@ -135,7 +135,7 @@ proptest! {
         let mut others = replica.machine.topic_infos("", None, usize::MAX);
         others.retain(|topic| topic.name != lost.name);
         prop_assert_eq!(restored.topic_infos("", None, usize::MAX), others);
-        prop_assert!(restored.loss(&lost.name, lost.last_position()).is_some());
+        prop_assert!(restored.loss_reason(&lost.name, lost.last_position()).is_some());
     }
 
     #[test]
@@ -149,14 +149,14 @@ proptest! {
             let newest_first = |keys: std::ops::Range<Vec<u8>>| {
                 packed(&damaged).rev().filter(move |(key, _)| keys.contains(&key.to_vec())).map(Ok::<_, Infallible>)
             };
-            let Ok(topic) = eviction::evict_lost(key, value, newest_first);
+            let Ok(topic) = eviction::evict_up_to_lost_records(key, value, newest_first);
             left_out += topic.map_or(0, |topic| topic.messages);
         }
         let restored = restore(trimmed(&backup)).expect("consistent");
         prop_assert_eq!(positions(&restored).len() as u64 + left_out, positions(&replica.machine).len() as u64);
         for (topic, original) in restored.topics.all().zip(replica.machine.topics.all()) {
             let last_left_out = original.retained.range(0..topic.retained.numbers().start).next_back();
-            prop_assert!(last_left_out.is_none_or(|meta| restored.loss(&topic.name, meta.position).is_some()));
+            prop_assert!(last_left_out.is_none_or(|meta| restored.loss_reason(&topic.name, meta.position).is_some()));
         }
     }
 }

@@ -16,7 +16,9 @@ use crate::domain::{
 use crate::state::log::Command;
 use crate::state::topics::forgotten::DroppedTombstones;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
-use crate::state::{DedupWindow, FormatVersion, Found, Machine, Search, Survey, TOMBSTONES_MAX, Wanted};
+use crate::state::{
+    DedupWindow, FormatVersion, HistoryScan, HistoryScanResult, Machine, Search, TOMBSTONES_MAX, WantedMessages,
+};
 
 fn pattern(text: &str) -> Pattern {
     Pattern::parse(text).expect(text)
@@ -71,7 +73,7 @@ fn a_search_looks_at_what_it_is_about_and_takes_short_steps() {
     }
     let (found, steps) = search(&machine, Search::new(["**", "public:*:*", "*:*:news"].map(pattern)));
     assert_eq!(found.len(), 10_003);
-    assert!(steps.iter().all(|work| *work < 2 * Search::STEP_NAMES), "{steps:?}");
+    assert!(steps.iter().all(|work| *work < 2 * Search::NAMES_PER_STEP), "{steps:?}");
 }
 
 #[test]
@@ -79,9 +81,9 @@ fn a_survey_misses_nothing_that_is_deleted_between_its_steps() {
     let (mut machine, topics) = (Machine::new(), || (0..5_000).map(|number| format!("t:{number}")));
     apply(&mut machine, 0, topics().map(|topic| publish(&topic, None)));
     let up_to = machine.position();
-    let mut survey = Survey::new(Arc::new(matching("t:*")), Wanted::After(Position::ZERO), up_to);
+    let mut survey = HistoryScan::new(Arc::new(matching("t:*")), WantedMessages::After(Position::ZERO), up_to);
     let mut exists = true;
-    let Found { gaps, unread, .. } = loop {
+    let HistoryScanResult { gaps, unread, .. } = loop {
         if let ControlFlow::Break(found) = survey.step(&machine) {
             break found;
         }
@@ -123,9 +125,10 @@ fn a_resume_by_pattern_costs_what_it_has_missed_and_finds_it_whatever_happens_be
         if round == 4 {
             machine = restarted(machine);
         }
-        let mut survey = Survey::new(Arc::new(matching("t:*")), Wanted::After(cursor), Position::new(u64::MAX));
+        let mut survey =
+            HistoryScan::new(Arc::new(matching("t:*")), WantedMessages::After(cursor), Position::new(u64::MAX));
         let mut work = 0;
-        let Found { gaps, unread, .. } = loop {
+        let HistoryScanResult { gaps, unread, .. } = loop {
             match survey.step(&machine) {
                 ControlFlow::Break(found) => break found,
                 ControlFlow::Continue(step) => work += step,
@@ -156,8 +159,8 @@ fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
     }
     let check = |machine: &Machine| {
         for messages in [0, 1, 30] {
-            let since = Wanted::Since(Timestamp::from_millis(10_000 - messages));
-            let mut survey = Survey::new(Arc::new(matching("t:*")), since, machine.position());
+            let since = WantedMessages::Since(Timestamp::from_millis(10_000 - messages));
+            let mut survey = HistoryScan::new(Arc::new(matching("t:*")), since, machine.position());
             let mut work = 0;
             let found = loop {
                 match survey.step(machine) {
@@ -167,7 +170,7 @@ fn a_start_by_time_skips_idle_topics_even_after_a_restart() {
             };
             assert_eq!(locate_all(machine, found.unread, machine.position()).len() as u64, messages);
             assert!(found.gaps.into_vec().is_empty() && !found.has_unnamed_gap);
-            assert!(work < Search::STEP_NAMES, "{work} names for {messages} messages");
+            assert!(work < Search::NAMES_PER_STEP, "{work} names for {messages} messages");
         }
     };
     check(&machine);
@@ -187,8 +190,8 @@ fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first()
         apply(&mut machine, 0, topics.iter().flat_map(|topic| [publish(topic, None), publish(topic, None)]));
         apply(&mut machine, 0, [keep("trimmed", 1), delete("gone"), delete("twice"), publish("twice", None)]);
         let (up_to, mut first) = (machine.position(), survey(&machine, &matching("*"), wanted));
-        first.unread.keep_first(1);
-        let rest = Wanted::Rest(first.unread.left_out().expect("the others").after, first.surveyed);
+        first.unread.keep_earliest_topics(1);
+        let rest = WantedMessages::Rest(first.unread.left_out().expect("the others").after, first.scan_context);
         let evictions = [keep("emptied", 0), keep("shortened", 1), keep("twice", 0)];
         apply(&mut machine, 0, evictions.into_iter().chain([delete("deleted"), delete("recreated")]));
         apply(&mut machine, 0, [publish("recreated", None)]);
@@ -199,25 +202,26 @@ fn the_survey_for_the_rest_reports_what_was_wanted_and_is_lost_since_the_first()
         let gaps = survey_up_to(&machine, &matching("*"), rest, up_to).gaps.into_vec();
         gaps.iter().map(|(topic, _)| topic.as_str()).collect::<Vec<_>>().join(" ")
     };
-    for wanted in [Wanted::After(Position::ZERO), Wanted::Retained, Wanted::Tail(2)] {
+    for wanted in [WantedMessages::After(Position::ZERO), WantedMessages::Retained, WantedMessages::Tail(2)] {
         assert_eq!(lost(wanted, false), "deleted emptied shortened twice recreated", "{wanted:?}");
     }
-    assert_eq!(lost(Wanted::Tail(1), false), "deleted emptied twice recreated");
-    assert_eq!(lost(Wanted::Retained, true), "deleted trimmed emptied shortened twice recreated");
+    assert_eq!(lost(WantedMessages::Tail(1), false), "deleted emptied twice recreated");
+    assert_eq!(lost(WantedMessages::Retained, true), "deleted trimmed emptied shortened twice recreated");
 }
 
 #[test]
 fn a_survey_for_the_rest_has_a_gap_for_what_is_deleted_and_forgotten_since_the_first() {
     let mut machine = Machine::new();
     apply(&mut machine, 0, [Command::Upgrade(FormatVersion::V9), publish("a:1", None), publish("a:2", None)]);
-    let mut first = survey(&machine, &matching("a:*"), Wanted::Retained);
-    first.unread.keep_first(1);
+    let mut first = survey(&machine, &matching("a:*"), WantedMessages::Retained);
+    first.unread.keep_earliest_topics(1);
     apply(&mut machine, 0, [Command::DeleteTopic { name: name("a:2") }]);
     forget_deletions(&mut machine, 0);
-    let has_gap =
-        |surveyed| survey(&machine, &matching("a:*"), Wanted::Rest(Position::new(1), surveyed)).has_unnamed_gap;
-    let later = survey(&machine, &matching("a:*"), Wanted::Retained);
-    assert_eq!([first.surveyed, later.surveyed].map(has_gap), [true, false]);
+    let has_gap = |scan_context| {
+        survey(&machine, &matching("a:*"), WantedMessages::Rest(Position::new(1), scan_context)).has_unnamed_gap
+    };
+    let later = survey(&machine, &matching("a:*"), WantedMessages::Retained);
+    assert_eq!([first.scan_context, later.scan_context].map(has_gap), [true, false]);
 }
 
 /// Deletes so many other topics that all tombstones are dropped.
@@ -235,7 +239,7 @@ fn a_start_by_time_has_a_gap_for_the_deleted_messages_since_then_and_no_others()
     apply(&mut machine, 30, ["a:old", "a:new", "a:again"].map(|topic| Command::DeleteTopic { name: name(topic) }));
     apply(&mut machine, 40, [publish("a:again", None)]);
     let missed = |machine: &Machine, selection: &Selection, millis| {
-        let found = survey(machine, selection, Wanted::Since(Timestamp::from_millis(millis)));
+        let found = survey(machine, selection, WantedMessages::Since(Timestamp::from_millis(millis)));
         let gaps = found.gaps.into_vec().into_iter().filter(|(_, gap)| gap.missed.is_some());
         let names = gaps.map(|(topic, _)| topic.to_string()).chain(found.has_unnamed_gap.then(|| "?".to_owned()));
         names.collect::<Vec<_>>().join(" ")
@@ -268,7 +272,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
         apply(&mut machine, 0, create_and_delete(of("a", "old")));
         let cursor = machine.position();
         for thousand in 0..TOMBSTONES_MAX / 1_000 + 4 {
-            let upgrade = machine.housekeeping(u64::MAX);
+            let upgrade = machine.next_maintenance_command(u64::MAX);
             apply(&mut machine, 0, upgrade);
             apply(
                 &mut machine,
@@ -281,7 +285,7 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
         for rest in ["old", "new", "never"] {
             assert_eq!(machine.gap(&name(&of("a", rest)), cursor), None, "{shape}: {rest}");
         }
-        let gaps = |tenant, cursor| survey(&machine, &matching(&of(tenant, "*")), Wanted::After(cursor));
+        let gaps = |tenant, cursor| survey(&machine, &matching(&of(tenant, "*")), WantedMessages::After(cursor));
         assert!(gaps("a", cursor).gaps.into_vec().is_empty() && !gaps("a", cursor).has_unnamed_gap, "{shape}");
         assert!(gaps("a", Position::ZERO).has_unnamed_gap && gaps("b", cursor).has_unnamed_gap, "{shape}: true losses");
     }
@@ -321,11 +325,11 @@ fn beyond_the_limit_for_all_keys_the_topic_with_the_most_forgets_its_oldest() {
     for second in 2..102 {
         apply(&mut machine, second * 1_000, [publish("busy", Some(&second.to_string()))]);
     }
-    assert_eq!(machine.housekeeping(120), None);
-    let command = machine.housekeeping(50).expect("there are too many");
+    assert_eq!(machine.next_maintenance_command(120), None);
+    let command = machine.next_maintenance_command(50).expect("there are too many");
     apply(&mut machine, 0, [command]);
     let machine = restarted(machine);
-    assert_eq!((machine.housekeeping(50), machine.housekeeping(49).is_some()), (None, true));
+    assert_eq!((machine.next_maintenance_command(50), machine.next_maintenance_command(49).is_some()), (None, true));
     let has = |topic, key| machine.has_keys(&name(topic), &[message(Some(key))]);
     assert_eq!([has("quiet", "0"), has("busy", "71"), has("busy", "72")], [true, false, true]);
     let window = |topic| {
@@ -417,7 +421,7 @@ fn from_format_10_on_a_publish_leaves_the_expiry_of_many_topics_to_ticks() {
         machine.evicted() - before
     };
     assert_eq!(expired_by(&mut machine, publish("busy", None)), 5_000, "as on the nodes of earlier releases");
-    while let Some(upgrade) = machine.housekeeping(u64::MAX) {
+    while let Some(upgrade) = machine.next_maintenance_command(u64::MAX) {
         apply(&mut machine, LATER, [upgrade]);
     }
     assert_eq!([publish("busy", None), Command::Tick].map(|command| expired_by(&mut machine, command)), [2, 500]);

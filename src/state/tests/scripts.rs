@@ -18,8 +18,9 @@ use crate::domain::{
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;
 use crate::state::{
-    BatchItem, DedupWindow, Event, FormatVersion, Found, Gap, HistoryRange, Limits, MessageSource, Missed, OutboxRow,
-    Page, PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
+    BatchItem, DedupWindow, Event, FormatVersion, Gap, HistoryRange, HistoryScanResult, Limits, MessageSource, Missed,
+    OutboxRow, Page, PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket,
+    UserStatus, WantedMessages,
 };
 
 macro_rules! scripts {
@@ -153,9 +154,14 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         "publish-lines" => Command::PublishItems(args.lines()?),
         "feed" => {
             let after_batch = args.text()?.parse()?;
-            Command::Feed { after_batch, rows: (1..).map(|id| OutboxRow { id, key: 7 }).zip(args.lines()?).collect() }
+            Command::PublishOutboxBatch {
+                after_batch,
+                rows: (1..).map(|id| OutboxRow { id, key: 7 }).zip(args.lines()?).collect(),
+            }
         }
-        "advance" => Command::Advance { epoch: Epoch::from_seed([0; 16]), to: Position::new(args.text()?.parse()?) },
+        "advance" => {
+            Command::AdvanceWebhookCursor { epoch: Epoch::from_seed([0; 16]), to: Position::new(args.text()?.parse()?) }
+        }
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
@@ -170,7 +176,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             };
             Command::Revoke { whom: target, until: args.time("until")? }
         }
-        "lift" => Command::Lift(RevocationTarget::Subject(args.text()?)),
+        "lift" => Command::LiftRevocation(RevocationTarget::Subject(args.text()?)),
         "update-presence" | "join-missing" => update_presence(name, args)?,
         "clear-presence" => Command::ClearPresence { node: args.node()? },
         "limits" => Command::SetLimits(Limits {
@@ -277,22 +283,24 @@ impl Runner {
             "read" => {
                 let after = Position::new(args.option("after")?.unwrap_or(0));
                 let up_to = args.option("up_to")?.map_or(machine.position(), Position::new);
-                let unread = survey_up_to(machine, &args.selection()?, Wanted::After(after), up_to).unread;
+                let unread = survey_up_to(machine, &args.selection()?, WantedMessages::After(after), up_to).unread;
                 self.describe_page(&machine.read_refs(&locate_all(machine, unread, up_to), args.page_limit()?))
             }
             "gaps" => {
-                let wanted = Wanted::After(Position::new(args.number("after")?));
-                let Found { gaps, has_unnamed_gap, .. } = survey(machine, &args.selection()?, wanted);
+                let wanted = WantedMessages::After(Position::new(args.number("after")?));
+                let HistoryScanResult { gaps, has_unnamed_gap, .. } = survey(machine, &args.selection()?, wanted);
                 let gaps = gaps.into_vec().into_iter().map(|(name, gap)| format!("{name}: {}", describe_gap(gap)));
                 lines(gaps.chain(has_unnamed_gap.then(|| "perhaps others, deleted long ago".into())))
             }
             "tail" => {
-                let Found { after, unread, .. } =
-                    survey(machine, &args.selection()?, Wanted::Tail(args.number("count")?));
+                let HistoryScanResult { start_after: after, unread, .. } =
+                    survey(machine, &args.selection()?, WantedMessages::Tail(args.number("count")?));
                 let page = machine.read_refs(&locate_all(machine, unread, machine.position()), args.page_limit()?);
                 format!("after {after}\n{}", self.describe_page(&page))
             }
-            "since" => survey(machine, &args.selection()?, Wanted::Since(args.time("ms")?)).after.to_string(),
+            "since" => {
+                survey(machine, &args.selection()?, WantedMessages::Since(args.time("ms")?)).start_after.to_string()
+            }
             other => return Err(format!("no command {other:?}").into()),
         })
     }

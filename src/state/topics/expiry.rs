@@ -35,7 +35,7 @@ impl Machine {
         let share = |command: &Command| match command {
             Command::Tick => EXPIRY_CHECKS_PER_TICK,
             Command::PublishItems(items) => EXPIRY_CHECKS_PER_PUBLISH * items.len(),
-            Command::Feed { rows, .. } => EXPIRY_CHECKS_PER_PUBLISH * rows.len(),
+            Command::PublishOutboxBatch { rows, .. } => EXPIRY_CHECKS_PER_PUBLISH * rows.len(),
             _ => EXPIRY_CHECKS_PER_PUBLISH,
         };
         commands.iter().map(share).sum()

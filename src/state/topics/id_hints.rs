@@ -15,13 +15,13 @@ const SLOTS_MAX: usize = 4 * 1024 * 1024;
 pub(super) struct IdHints(Vec<AtomicU32>);
 
 /// One slot of the cache. It holds the low 32 bits of the id that was last found for a name that hashes to this slot.
-pub(super) struct Hint<'a>(&'a AtomicU32);
+pub(super) struct IdHintSlot<'a>(&'a AtomicU32);
 
 impl IdHints {
     /// The slot for a name, or `None` if the cache has no slots yet.
-    pub(super) fn of(&self, name: &TopicName) -> Option<Hint<'_>> {
+    pub(super) fn of(&self, name: &TopicName) -> Option<IdHintSlot<'_>> {
         let slot = lookup_hash(name).checked_rem(self.0.len() as u64)?;
-        self.0.get(usize::try_from(slot).ok()?).map(Hint)
+        self.0.get(usize::try_from(slot).ok()?).map(IdHintSlot)
     }
 
     /// Resizes the cache to two to eight slots per topic. The size is a power of two, so that hints stay valid when the
@@ -35,7 +35,7 @@ impl IdHints {
     }
 }
 
-impl Hint<'_> {
+impl IdHintSlot<'_> {
     /// The greatest id up to `highest` whose low 32 bits match the hint.
     pub(super) fn get(&self, highest: TopicId) -> TopicId {
         let behind = low_half(highest).wrapping_sub(self.0.load(Ordering::Relaxed));

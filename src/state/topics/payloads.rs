@@ -190,7 +190,7 @@ impl Payloads {
     }
 
     /// The size of the messages in the current memtable, including those that were evicted in bulk but not yet freed.
-    pub(in crate::state) fn held_bytes(&self) -> u64 {
+    pub(in crate::state) fn unstored_message_memory_bytes(&self) -> u64 {
         self.current.bytes + self.current.bulk_evicted_bytes
     }
 }

@@ -80,7 +80,7 @@ impl Machine {
 
     /// The settings for who may end a topic, and after how long it ends when idle. For a topic that doesn't exist, they
     /// come from its policy.
-    pub(crate) fn ending(&self, name: &TopicName) -> Ending {
+    pub(crate) fn topic_end_settings(&self, name: &TopicName) -> Ending {
         let of_topic = self.topics.get(name).map(|topic| topic.settings.end);
         of_topic.unwrap_or_else(|| self.new_topic_settings(name, DefaultSettings::default()).end)
     }

@@ -43,12 +43,16 @@ pub(in crate::state) struct Tombstone {
     /// Whether the topic had ended before it expired. A publish doesn't recreate such a topic. Format 9 added this
     /// field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(in crate::state) is_gone: bool,
+    pub(in crate::state) has_ended_and_expired: bool,
 }
 
 impl Tombstone {
     pub(in crate::state) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode_extended(bytes).map(|((name, offsets), is_gone)| Self { name, offsets, is_gone })
+        codec::decode_extended(bytes).map(|((name, offsets), has_ended_and_expired)| Self {
+            name,
+            offsets,
+            has_ended_and_expired,
+        })
     }
 }
 

@@ -425,7 +425,7 @@ impl Topic {
     }
 
     /// Whether the topic has ended and has an expiry. Its tombstone will then have to [keep publishes from recreating
-    /// it](super::tombstones::Tombstone::is_gone).
+    /// it](super::tombstones::Tombstone::has_ended_and_expired).
     pub(super) fn has_ended_and_expires(&self) -> bool {
         self.closed && self.settings.expiry != Expiry::Never
     }
@@ -459,7 +459,7 @@ impl Topic {
 
     /// Whether an evicted message that was published at `created_at` made room for newer messages. Otherwise it has
     /// expired, or the topic was emptied.
-    pub(in crate::state) fn was_displaced(&self, created_at: Timestamp, now: Timestamp) -> bool {
+    pub(in crate::state) fn was_evicted_by_newer_messages(&self, created_at: Timestamp, now: Timestamp) -> bool {
         self.retained.oldest().is_some() && !is_expired(created_at, self.max_age(), now)
     }
 

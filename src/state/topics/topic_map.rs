@@ -148,7 +148,7 @@ impl TopicMap {
     }
 
     /// When the next topic has to be checked for expired messages and idempotency keys.
-    pub(in crate::state) fn next_due(&self) -> Option<Timestamp> {
+    pub(in crate::state) fn next_expiry_time(&self) -> Option<Timestamp> {
         self.by_id.first_due().map(|(at, _)| at)
     }
 

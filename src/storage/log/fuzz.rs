@@ -32,7 +32,7 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
 fn fuzz_segments() {
     let (dir, segment) = log();
     // The file with the last fsynced offset, which recovery overwrites.
-    let watermark = fs::read(watermark::WatermarkFile::path(dir.path())).expect("a watermark");
+    let watermark = fs::read(watermark::SyncedOffsetFile::path(dir.path())).expect("a watermark");
     let corpus = vec![fs::read(&segment).expect("a segment")];
     let options = LogOptions { cache_bytes: 4_096, ..LogOptions::default() };
     Target {
@@ -43,7 +43,7 @@ fn fuzz_segments() {
     }
     .run(|input| {
         fs::write(&segment, input).expect("written");
-        fs::write(watermark::WatermarkFile::path(dir.path()), &watermark).expect("written");
+        fs::write(watermark::SyncedOffsetFile::path(dir.path()), &watermark).expect("written");
         let _ = recovery::recover(dir.path(), &options);
     });
 }

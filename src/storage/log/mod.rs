@@ -29,8 +29,8 @@
 //! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
 //!   other damage, and names the file and the offset. Nothing is skipped. The caller can then examine the [`LogRemains`].
 //!
-//! Later records and the [watermark] (the last fsynced offset) distinguish damage from a torn write. After a power cut
-//! the watermark may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
+//! Later records and the [saved fsync offset](watermark) distinguish damage from a torn write. After a power cut
+//! that offset may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
 //!
 //! A write is limited to about 1 MiB (see [`Writer`]). The cache holds [`LogOptions::cache_bytes`], or more if the
 //! entries aren't durable yet. The queue has no limit of its own, because consensus limits the appends in flight.
@@ -133,7 +133,7 @@ impl Log {
     /// # Errors
     /// An I/O error, or the log is damaged.
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
-        let (recovered, watermark) = recovery::recover(dir, &options)?;
+        let (recovered, synced_offset_file) = recovery::recover(dir, &options)?;
         let end = recovered.end;
         let segment = recovered.segments.values().next_back().map(Arc::clone).expect("a log has a segment");
         let shared = Arc::new(Shared::new(recovered, &options));
@@ -147,7 +147,7 @@ impl Log {
             end,
             synced_len: end,
             allocated_len: end,
-            watermark,
+            synced_offset_file,
             buffer: Vec::new(),
             callbacks: VecDeque::new(),
             last_existence_check: Instant::now(),

@@ -14,7 +14,7 @@ use super::error::LogError;
 use super::record::Frame;
 use super::segment::{self, ClosedSegment, Header, Location, Segment};
 use super::view::{LogState, LogView};
-use super::watermark::{LogOffset, WatermarkFile};
+use super::watermark::{LogOffset, SyncedOffsetFile};
 use crate::storage::durable::as_instant;
 
 /// A log that was read from disk.
@@ -33,7 +33,7 @@ pub(super) struct RecoveredLog {
 }
 
 /// Reads the log in `dir`, or creates one. Everything that is returned is durable.
-pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog, WatermarkFile), LogError> {
+pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog, SyncedOffsetFile), LogError> {
     fs::create_dir_all(dir).map_err(LogError::io("create", dir))?;
     if let Some(parent) = dir.parent()
         && !parent.as_os_str().is_empty()
@@ -42,8 +42,8 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog,
     }
 
     let numbers = segment::list(dir)?;
-    let watermark = WatermarkFile::open(dir)?;
-    let synced_offset = watermark.as_ref().map(|(_, synced_offset)| *synced_offset);
+    let synced_offset_file = SyncedOffsetFile::open(dir)?;
+    let synced_offset = synced_offset_file.as_ref().map(|(_, synced_offset)| *synced_offset);
     let recovered = match (numbers.last(), synced_offset) {
         (Some(&last), _) => read(dir, options, &numbers, last, synced_offset)?,
         (None, None) => create(dir)?,
@@ -55,19 +55,19 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog,
     // Everything that was recovered is durable now, so the end of the log is saved as the last fsynced offset.
     let segment = *recovered.segments.keys().next_back().expect("a log has a segment");
     let end = LogOffset { segment, bytes: recovered.end };
-    let watermark = match watermark {
-        Some((mut watermark, _)) => {
-            watermark.record(end)?;
-            watermark
+    let synced_offset_file = match synced_offset_file {
+        Some((mut synced_offset_file, _)) => {
+            synced_offset_file.record(end)?;
+            synced_offset_file
         }
-        None => WatermarkFile::create(dir, end)?,
+        None => SyncedOffsetFile::create(dir, end)?,
     };
-    Ok((recovered, watermark))
+    Ok((recovered, synced_offset_file))
 }
 
 /// Whether `dir` has any file of a log.
 pub(super) fn exists(dir: &Path) -> bool {
-    segment::list(dir).is_ok_and(|numbers| !numbers.is_empty()) || WatermarkFile::path(dir).exists()
+    segment::list(dir).is_ok_and(|numbers| !numbers.is_empty()) || SyncedOffsetFile::path(dir).exists()
 }
 
 /// Creates a new log.
@@ -84,7 +84,7 @@ fn create(dir: &Path) -> Result<RecoveredLog, LogError> {
     })
 }
 
-/// Reads the segments with these numbers. `synced_offset` is the last fsynced offset, from the watermark file.
+/// Reads the segments with these numbers. `synced_offset` is the last fsynced offset, from the [`SyncedOffsetFile`].
 fn read(
     dir: &Path,
     options: &LogOptions,
@@ -127,7 +127,7 @@ fn read(
                 // The file with the last fsynced offset is created right after the first segment. A crash can therefore
                 // explain its absence only if the log is still empty.
                 None if number > 1 || bytes.len() > scan.body_offset => {
-                    return Err(LogError::Missing { file: WatermarkFile::path(dir) });
+                    return Err(LogError::Missing { file: SyncedOffsetFile::path(dir) });
                 }
                 Some(_) | None => {}
             }

@@ -15,7 +15,7 @@ use super::error::LogError;
 use super::record::{self, Frame, Record};
 use super::segment::{self, Header, Location, Segment};
 use super::view::LogState;
-use super::watermark::{LogOffset, WatermarkFile};
+use super::watermark::{LogOffset, SyncedOffsetFile};
 use crate::domain::LogIndex;
 use crate::storage::durable;
 
@@ -46,12 +46,12 @@ impl LogRemains {
     /// Any error other than [damage](LogError::is_damage).
     pub(crate) fn read(dir: &Path) -> Result<Self, LogError> {
         let numbers = if dir.exists() { segment::list(dir)? } else { Vec::new() };
-        let watermark = match WatermarkFile::open(dir) {
+        let synced_offset = match SyncedOffsetFile::open(dir) {
             Err(error) if error.is_damage() => None,
             opened => opened?.map(|(_, offset)| offset),
         };
 
-        let last_segment = watermark.map_or(0, |watermark| watermark.segment);
+        let last_segment = synced_offset.map_or(0, |synced_offset| synced_offset.segment);
         let mut remains = Self { dir: dir.to_owned(), last_segment, ..Self::default() };
         let mut end = LogOffset { segment: 0, bytes: 0 };
         let mut has_stray_segment = false;
@@ -59,7 +59,7 @@ impl LogRemains {
             let (segment, header, bytes) = Segment::load_possibly_damaged(dir, number)?;
             if let Some(header) = &header
                 && !continues_previous_segment(header, end)
-                && watermark.is_some_and(|watermark| number > watermark.segment)
+                && synced_offset.is_some_and(|synced_offset| number > synced_offset.segment)
             {
                 // This segment doesn't continue the previous one, and lies beyond the last fsynced offset. It doesn't
                 // belong to this log, unless a crash interrupted `rewrite` after that had created it.
@@ -71,8 +71,10 @@ impl LogRemains {
             }
 
             remains.begin_segment(header.as_ref(), end);
-            let synced_len = match watermark {
-                Some(watermark) if watermark.segment == number && numbers.last() == Some(&number) => watermark.bytes,
+            let synced_len = match synced_offset {
+                Some(synced_offset) if synced_offset.segment == number && numbers.last() == Some(&number) => {
+                    synced_offset.bytes
+                }
                 Some(_) | None => bytes.len() as u64,
             };
             end = LogOffset { segment: number, bytes: remains.read_records(&segment, &bytes, synced_len) };
@@ -81,7 +83,7 @@ impl LogRemains {
 
         // The end of the log may be missing, unless reading has reached the saved offset of the last fsync and found no
         // stray segment.
-        if has_stray_segment || watermark.is_none_or(|watermark| watermark > end) {
+        if has_stray_segment || synced_offset.is_none_or(|synced_offset| synced_offset > end) {
             remains.note_unreadable_range();
         }
         Ok(remains)
@@ -144,7 +146,7 @@ impl LogRemains {
 
         fs::create_dir_all(&self.dir).map_err(LogError::io("create", &self.dir))?;
         let (new, _, bytes) = Segment::create(&self.dir, self.last_segment + 1, 0, &state, entries)?;
-        WatermarkFile::create(&self.dir, LogOffset { segment: new.number, bytes })?;
+        SyncedOffsetFile::create(&self.dir, LogOffset { segment: new.number, bytes })?;
 
         for old in self.segments.values() {
             durable::move_into(&old.path, set_aside_dir).map_err(LogError::io("move", &old.path))?;
@@ -165,7 +167,7 @@ impl LogRemains {
             self.note_unreadable_range();
         }
 
-        self.continue_at_index(header.next.get());
+        self.truncate_and_set_next_index(header.next.get());
         // Forget an earlier purge if it covers entries that this header lists as present. If a purge is in effect, the
         // segment's first records repeat it.
         self.purged.take_if(|(upto, _)| *upto >= header.first);
@@ -206,7 +208,7 @@ impl LogRemains {
     fn apply(&mut self, record: Record, location: Location) {
         match record {
             Record::Entry { index, .. } => {
-                self.continue_at_index(index.get());
+                self.truncate_and_set_next_index(index.get());
                 self.entries.insert(index.get(), location);
                 self.next += 1;
             }
@@ -214,7 +216,7 @@ impl LogRemains {
                 self.vote = Some(vote);
                 self.is_vote_certain = true;
             }
-            Record::Truncate { from } if from.get() < self.next => self.continue_at_index(from.get()),
+            Record::Truncate { from } if from.get() < self.next => self.truncate_and_set_next_index(from.get()),
             Record::Truncate { .. } | Record::Committed(_) => {}
             Record::Purge { upto, log_id } => {
                 self.next = self.next.max(upto.next().get());
@@ -225,7 +227,7 @@ impl LogRemains {
 
     /// Records that the next entry has this index. Any entries from `index` on are discarded, so earlier damage can't
     /// affect that part of the log.
-    fn continue_at_index(&mut self, index: u64) {
+    fn truncate_and_set_next_index(&mut self, index: u64) {
         if index < self.next {
             self.entries.split_off(&index);
         }

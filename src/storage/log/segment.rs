@@ -132,7 +132,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadHeader> {
 impl Segment {
     /// Creates a segment that begins in `state` and has these `entries`, atomically and durably.
     /// Returns its file and the offset of its body. Update the
-    /// [watermark](super::watermark) (the last fsynced offset) before anything in it is acknowledged.
+    /// [saved fsync offset](super::watermark) before anything in it is acknowledged.
     pub(super) fn create(
         dir: &Path,
         number: u64,

@@ -1,12 +1,13 @@
-//! The fsync watermark: a separate file with the offset up to which the log is known to be on disk.
+//! A separate file with the offset up to which the log is known to be on disk.
 //!
 //! ```text
 //! segment number │ its length │ crc32c        (hexadecimal, one line)
 //! ```
 //!
-//! The watermark reveals that the end of a segment, or the newest segment, is missing. It is written after each fsync
-//! of the log, but its own file is synced only when a new segment begins. The watermark is therefore never ahead of the
-//! log. It lags behind by at most one write after a process crash, and by a few seconds after a power cut.
+//! This offset reveals that the end of a segment, or the newest segment, is missing. It is written after each fsync
+//! of the log, but its own file is synced only when a new segment begins. This offset is therefore never ahead of the
+//! log. It lags behind by at most one write after a process crash, and by a few seconds after a power cut. It can
+//! lag further if the disk is full, because an update that fails for lack of space is skipped.
 //!
 //! The file has two lines, which are overwritten in turn. A crash can damage only one of them, and an update needs no
 //! additional disk space.
@@ -29,7 +30,7 @@ pub(super) struct LogOffset {
 }
 
 impl LogOffset {
-    fn line(self) -> String {
+    fn to_checksummed_line(self) -> String {
         let offset = format!("{:016x} {:016x}", self.segment, self.bytes);
         let crc = crc32c::crc32c(offset.as_bytes());
         format!("{offset} {crc:08x}\n")
@@ -38,19 +39,19 @@ impl LogOffset {
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = str::from_utf8(line).ok()?.split(' ').map(|field| u64::from_str_radix(field, 16));
         let offset = Self { segment: fields.next()?.ok()?, bytes: fields.next()?.ok()? };
-        (offset.line().as_bytes() == line).then_some(offset)
+        (offset.to_checksummed_line().as_bytes() == line).then_some(offset)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct WatermarkFile {
+pub(super) struct SyncedOffsetFile {
     file: File,
     path: PathBuf,
     /// Which of the file's two lines to overwrite next: 0 or 1. They alternate, so that a crash can damage only one.
-    next: usize,
+    next_line_index: usize,
 }
 
-impl WatermarkFile {
+impl SyncedOffsetFile {
     pub(super) fn path(dir: &Path) -> PathBuf {
         dir.join("end")
     }
@@ -71,23 +72,25 @@ impl WatermarkFile {
         let Some((offset, number)) = offsets.max() else {
             return Err(LogError::Damaged { file: path, offset: 0, what: "neither line is valid" });
         };
-        Ok(Some((Self { file, path, next: 1 - number }, offset)))
+        Ok(Some((Self { file, path, next_line_index: 1 - number }, offset)))
     }
 
     /// Creates the file, durably.
     pub(super) fn create(dir: &Path, offset: LogOffset) -> Result<Self, LogError> {
         let path = Self::path(dir);
-        let write = |out: &mut File| -> io::Result<()> { write!(out, "{0}{0}", offset.line()) };
+        let write = |out: &mut File| -> io::Result<()> { write!(out, "{0}{0}", offset.to_checksummed_line()) };
         write_atomically(&path, write).map_err(LogError::io("write", &path))?;
         let file = OpenOptions::new().write(true).open(&path).map_err(LogError::io("open", &path))?;
-        Ok(Self { file, path, next: 0 })
+        Ok(Self { file, path, next_line_index: 0 })
     }
 
     /// Records that the log is on disk up to this offset.
     pub(super) fn record(&mut self, offset: LogOffset) -> Result<(), LogError> {
-        let at = self.next * LINE_BYTES;
-        self.file.write_all_at(offset.line().as_bytes(), at as u64).map_err(LogError::io("write", &self.path))?;
-        self.next = 1 - self.next;
+        let at = self.next_line_index * LINE_BYTES;
+        self.file
+            .write_all_at(offset.to_checksummed_line().as_bytes(), at as u64)
+            .map_err(LogError::io("write", &self.path))?;
+        self.next_line_index = 1 - self.next_line_index;
         Ok(())
     }
 
@@ -107,17 +110,17 @@ mod tests {
     }
 
     fn recorded(dir: &Path) -> Option<LogOffset> {
-        WatermarkFile::open(dir).expect("one line is valid").map(|(_, offset)| offset)
+        SyncedOffsetFile::open(dir).expect("one line is valid").map(|(_, offset)| offset)
     }
 
     #[test]
     fn the_last_offset_is_read_or_the_previous_one_if_it_is_damaged() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (dir, path) = (dir.path(), WatermarkFile::path(dir.path()));
+        let (dir, path) = (dir.path(), SyncedOffsetFile::path(dir.path()));
         assert_eq!(recorded(dir), None);
-        drop(WatermarkFile::create(dir, offset(1, 64)).expect("created"));
+        drop(SyncedOffsetFile::create(dir, offset(1, 64)).expect("created"));
         for next in [offset(1, 100), offset(1, 200), offset(2, 64), offset(2, 300)] {
-            let (mut watermark, before) = WatermarkFile::open(dir).expect("readable").expect("the file exists");
+            let (mut watermark, before) = SyncedOffsetFile::open(dir).expect("readable").expect("the file exists");
             watermark.record(next).expect("recorded");
             assert_eq!(recorded(dir), Some(next));
             let whole = fs::read(&path).expect("a file");
@@ -132,7 +135,7 @@ mod tests {
         }
         for damaged in ["", "7\n", "no line\nat all\n"] {
             fs::write(&path, damaged).expect("written");
-            let error = WatermarkFile::open(dir).expect_err("damaged").to_string();
+            let error = SyncedOffsetFile::open(dir).expect_err("damaged").to_string();
             assert!(error.contains("end is damaged"), "{error}");
         }
     }

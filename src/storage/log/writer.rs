@@ -13,7 +13,7 @@ use super::error::LogError;
 use super::record::Record;
 use super::segment::{self, ClosedSegment, Location, Segment};
 use super::shared::{Batch, DurableCallback, Shared, WrittenBatch};
-use super::watermark::{LogOffset, WatermarkFile};
+use super::watermark::{LogOffset, SyncedOffsetFile};
 
 /// Writes to the end of the newest segment.
 pub(super) struct Writer {
@@ -28,7 +28,7 @@ pub(super) struct Writer {
     /// The length of the file. After `end` it consists of preallocated zeros.
     pub(super) allocated_len: u64,
     /// The file that stores the last fsynced offset, with which recovery detects a truncated log.
-    pub(super) watermark: WatermarkFile,
+    pub(super) synced_offset_file: SyncedOffsetFile,
     /// The buffer in which records are encoded. It is reused for each write.
     pub(super) buffer: Vec<u8>,
     /// The callbacks to call once the current write is durable, or has failed.
@@ -177,7 +177,7 @@ impl Writer {
         self.synced_len = self.end;
         let took = start.elapsed();
 
-        match self.watermark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
+        match self.synced_offset_file.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
             // A full disk is ignored here. The previously saved offset is still a valid lower bound, and an error would
             // make the caller write the synced records a second time.
             Err(error) if !error.is_disk_full() => Err(error),
@@ -197,7 +197,7 @@ impl Writer {
         let (segment, file, body_offset) =
             Segment::create(&self.dir, self.segment.number + 1, self.end, &state, Vec::new())?;
         self.shared.record_progress();
-        self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
+        self.synced_offset_file.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
         self.shared.record_progress();
 
         self.segment.closed.get_or_init(|| ClosedSegment { bytes: self.end, at: Instant::now() });

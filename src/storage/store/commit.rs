@@ -7,7 +7,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use tracing::debug;
 
-use super::database::{BATCH_BYTES_MIN, Database, Flush, SledChanges, release_reserved_space};
+use super::database::{BATCH_BYTES_MIN, Database, FlushMode, SledChanges, release_reserved_space};
 use super::key::Key;
 use super::segments::{Edit, Update};
 use super::{Change, Store, StoreError, layout};
@@ -22,7 +22,7 @@ pub(super) struct Writer {
     /// never written to: sled can open a damaged file without losing a row, and then append at an offset that it won't
     /// read again.
     pub(super) database: Option<Database>,
-    pub(super) flush: Flush,
+    pub(super) flush: FlushMode,
     /// The numbers of the segments that are on disk but not in the manifest. They are deleted only once the manifest
     /// lists no unreadable segment, since they might hold the only copy of its rows.
     pub(super) orphan_segments: Vec<u64>,

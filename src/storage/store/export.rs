@@ -39,7 +39,7 @@ const ROW_HEADER_BYTES: usize = 8;
 /// into memory.
 const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + ROW_HEADER_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// How many bytes a reader consumes before it [frees their disk space](Reader::freeing_as_read).
+/// How many bytes a reader consumes before it [frees their disk space](Reader::with_hole_punching).
 const HOLE_PUNCH_STEP_BYTES: u64 = 1024 * 1024;
 
 /// An exported file.
@@ -158,7 +158,7 @@ pub(super) struct Reader<'a> {
     /// The key of the previous row. Keys must be strictly increasing, which rules out duplicates.
     last_key: Option<Vec<u8>>,
     /// A writable handle to the file, and the offset up to which its disk space is freed. Only
-    /// [`Self::freeing_as_read`] sets this.
+    /// [`Self::with_hole_punching`] sets this.
     hole_punching: Option<(File, u64)>,
 }
 
@@ -178,12 +178,12 @@ impl<'a> Reader<'a> {
 
     /// Makes the reader free the disk space of what it has read by punching holes, if the file system supports that.
     /// This destroys the file.
-    pub(super) fn freeing_as_read(self) -> Result<Self, StoreError> {
+    pub(super) fn with_hole_punching(self) -> Result<Self, StoreError> {
         let file = OpenOptions::new().write(true).open(self.file).map_err(StoreError::io("cannot open", self.file))?;
         Ok(Self { hole_punching: Some((file, 0)), ..self })
     }
 
-    /// An upper bound on the disk space that the file still takes after it was read with [`Self::freeing_as_read`].
+    /// An upper bound on the disk space that the file still takes after it was read with [`Self::with_hole_punching`].
     pub(super) fn unfreed_bytes(&self) -> Result<u64, StoreError> {
         let file = OpenOptions::new().write(true).open(self.file).map_err(StoreError::io("cannot open", self.file))?;
         let bytes = file.metadata().map_err(StoreError::io("cannot read", self.file))?.len();

@@ -14,7 +14,7 @@ use super::scrub::ignore_damage;
 use super::segments::RowRef;
 use super::trim::EvictionBoundaries;
 use super::{Store, StoreError, bulk, layout};
-use crate::state::eviction::{self, LeftOut};
+use crate::state::eviction::{self, OmittedRecords};
 use crate::state::rows::{RESERVED_CONSENSUS, TOPIC_ROWS};
 use crate::storage::durable::write_atomically;
 
@@ -84,7 +84,7 @@ impl FrozenRows {
     ///
     /// # Errors
     /// [`StoreError::Io`], or [`StoreError::Damaged`] if the metadata row of a topic is damaged.
-    pub(crate) fn leave_out_damage(&mut self) -> Result<Vec<LeftOut>, StoreError> {
+    pub(crate) fn leave_out_damage(&mut self) -> Result<Vec<OmittedRecords>, StoreError> {
         let segments = &self.contents.segments;
         let newest_first = |keys: Range<Vec<u8>>| {
             let rows: Vec<_> = segments.range(&keys).collect();
@@ -97,7 +97,7 @@ impl FrozenRows {
         for (key, stored) in bulk::read(segments.range(&(TOPIC_ROWS.start.to_vec()..TOPIC_ROWS.end.to_vec()))) {
             let stored = stored?;
             let mut value = stored.clone();
-            left_out.extend(eviction::evict_lost(&key, &mut value, newest_first)?);
+            left_out.extend(eviction::evict_up_to_lost_records(&key, &mut value, newest_first)?);
             if value != stored {
                 overrides.insert(key.to_vec(), value);
             }

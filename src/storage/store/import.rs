@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::commit::WriteState;
 use super::contents::Contents;
-use super::database::{self, Database, Flush};
+use super::database::{self, Database, FlushMode};
 use super::export::Reader;
 use super::segment::disk_bytes;
 use super::{Store, StoreError};
@@ -49,7 +49,7 @@ impl Store {
     /// # Errors
     /// As [`Self::import`].
     pub(crate) fn begin_import(&self, file: &Path) -> Result<Import, StoreError> {
-        self.stage(Reader::open(file)?.freeing_as_read()?)
+        self.stage(Reader::open(file)?.with_hole_punching()?)
     }
 
     /// Atomically replaces the store with a staged import, and returns the new store. This needs no disk space.
@@ -59,7 +59,7 @@ impl Store {
     pub(crate) fn finish_import(&self, Import { contents, database }: Import) -> Result<Self, StoreError> {
         let mut writer = self.lock_writer()?;
         contents.segments.keep_files_on_drop();
-        let new = Self::new(contents, writer.generation, Flush::Synced, Arc::clone(&self.inner.directory));
+        let new = Self::new(contents, writer.generation, FlushMode::Synced, Arc::clone(&self.inner.directory));
 
         // If the installation fails, a restart may find either store, so the old one must accept no more commits.
         writer.state = WriteState::Failed;
@@ -77,7 +77,7 @@ impl Store {
         let directory = &self.inner.directory;
         let mut contents = Contents::default();
         contents.fill(directory, reader.rows())?;
-        let database = Database::create(&directory.temporary_path(), Flush::Synced, &contents)?;
+        let database = Database::create(&directory.temporary_path(), FlushMode::Synced, &contents)?;
         Ok(Import { contents, database })
     }
 }

@@ -57,7 +57,7 @@ use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
 
 use self::commit::{WriteState, Writer, to_half_open_range};
 use self::contents::Contents;
-use self::database::Flush;
+use self::database::FlushMode;
 use self::directory::Directory;
 use self::key::Key;
 use self::segments::Segments;
@@ -124,7 +124,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::Version`], [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_intact(dir, Flush::Synced)
+        Self::open_intact(dir, FlushMode::Synced)
     }
 
     /// Opens a store whose commits to sled are *not* durable, for tests that show that a missing sync is detected.
@@ -133,7 +133,7 @@ impl Store {
     /// As [`Self::open`].
     #[doc(hidden)]
     pub fn open_without_sync(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_intact(dir, Flush::SledOnly)
+        Self::open_intact(dir, FlushMode::SledOnly)
     }
 
     /// Opens a store that calls `synced` after each sync of sled's file, for tests that cut the power in between.
@@ -142,10 +142,10 @@ impl Store {
     /// As [`Self::open`].
     #[doc(hidden)]
     pub fn open_with_sync_hook(dir: &Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
-        Self::open_intact(dir, Flush::Notify(Arc::new(synced)))
+        Self::open_intact(dir, FlushMode::Notify(Arc::new(synced)))
     }
 
-    fn new(contents: Contents, generation: u64, flush: Flush, directory: Arc<Directory>) -> Self {
+    fn new(contents: Contents, generation: u64, flush: FlushMode, directory: Arc<Directory>) -> Self {
         let writer = Writer { state: WriteState::Open, generation, database: None, flush, orphan_segments: Vec::new() };
         Self { inner: Arc::new(Inner { contents: contents.into(), writer: writer.into(), directory }) }
     }

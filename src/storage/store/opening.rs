@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::contents::Contents;
-use super::database::{Flush, LoadedDatabase, SledChanges};
+use super::database::{FlushMode, LoadedDatabase, SledChanges};
 use super::directory::{Directory, TemporaryDir};
 use super::segments::Segments;
 use super::{Store, StoreError, migration};
@@ -34,7 +34,7 @@ impl Store {
         if Self::is_blank(dir) {
             return Ok(None);
         }
-        let (remains, _) = Self::read(open_directory(dir)?, Flush::Synced)?;
+        let (remains, _) = Self::read(open_directory(dir)?, FlushMode::Synced)?;
         Ok(Some(remains))
     }
 
@@ -48,15 +48,15 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::open`], or the error of `check`. If `check` fails, no file has changed.
-    pub(crate) fn open_if<E: From<StoreError>>(
+    pub(crate) fn open_with_check<E: From<StoreError>>(
         dir: &Path,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
-        Self::open_in(dir, Flush::Synced, check)
+        Self::open_in(dir, FlushMode::Synced, check)
     }
 
     /// Opens a store, and fails if any damage is found while opening it.
-    pub(super) fn open_intact(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
+    pub(super) fn open_intact(dir: &Path, flush: FlushMode) -> Result<Self, StoreError> {
         Self::open_in(dir, flush, |store| store.damage().map_or(Ok(()), Err))
     }
 
@@ -79,7 +79,7 @@ impl Store {
 
     fn open_in<E: From<StoreError>>(
         dir: &Path,
-        flush: Flush,
+        flush: FlushMode,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
         let directory = open_directory(dir)?;
@@ -99,14 +99,14 @@ impl Store {
         Ok(store)
     }
 
-    fn create(directory: Arc<Directory>, flush: Flush) -> Result<Self, StoreError> {
+    fn create(directory: Arc<Directory>, flush: FlushMode) -> Result<Self, StoreError> {
         let store = Self::new(Contents::default(), 0, flush, directory);
         store.renew_database()?;
         store.inner.directory.scan_for_leftover_segments(&[])?;
         Ok(store)
     }
 
-    fn read(directory: Arc<Directory>, flush: Flush) -> Result<(StoreRemains, LoadedDatabase), StoreError> {
+    fn read(directory: Arc<Directory>, flush: FlushMode) -> Result<(StoreRemains, LoadedDatabase), StoreError> {
         let Some(generation) = directory.newest_database_number()? else {
             return Err(directory.damaged("it has segments, but its database `state-<n>` is missing".to_owned()));
         };

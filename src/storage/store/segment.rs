@@ -101,7 +101,7 @@ pub(super) struct Damage {
     pub(super) rows: BTreeMap<u16, Key>,
     /// Whether damage was found in one of a metadata segment's two files.
     pub(super) copy: bool,
-    /// Whether a damaged row was found since the whole segment was last scanned.
+    /// Whether a row that was not yet known to be damaged failed a read since the whole segment was last scanned.
     pub(super) needs_rescan: bool,
 }
 

@@ -263,7 +263,7 @@ fn a_store_without_both_files_of_numbered_rows_is_refused_until_one_is_back() {
     let (expected, intact) = (rows(&store), fs::read(&pair[0]).expect("reads"));
     drop(store);
     pair.iter().for_each(|file| fs::remove_file(file).expect("removes"));
-    assert!(matches!(Store::open_if(dir.path(), |_| Ok(())), Err(StoreError::Damaged { .. })));
+    assert!(matches!(Store::open_with_check(dir.path(), |_| Ok(())), Err(StoreError::Damaged { .. })));
     fs::write(&pair[0], intact).expect("writes");
     assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
 }
@@ -322,7 +322,7 @@ fn a_leftover_stays_while_a_segment_is_missing() {
     fs::remove_file(&files(dir.path())[0]).and_then(|()| fs::write(&leftover, [3; 200])).expect("writes");
 
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
-    let store = Store::open_if(dir.path(), |_| Ok::<_, StoreError>(())).expect("opens");
+    let store = Store::open_with_check(dir.path(), |_| Ok::<_, StoreError>(())).expect("opens");
     assert!(store.unreadable().is_some() && leftover.exists());
     store.forget_unreadable().expect("commits");
     assert!(store.damage().is_none() && files(dir.path()).is_empty());

@@ -1,6 +1,6 @@
 //! Opening logs that are intact, torn or damaged.
 
-use super::super::watermark::WatermarkFile;
+use super::super::watermark::SyncedOffsetFile;
 use super::*;
 
 /// Checks the error of opening `dir`, and that the files are unchanged.
@@ -102,7 +102,7 @@ fn log_with_unsynced_write() -> (TempDir, u64) {
 
 /// Writes without updating the watermark.
 fn without_watermark_update<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
-    let path = WatermarkFile::path(dir.path());
+    let path = SyncedOffsetFile::path(dir.path());
     let watermark = fs::read(&path).expect("the file exists");
     let written = write();
     fs::write(path, watermark).expect("written");
@@ -231,13 +231,13 @@ fn a_torn_record_is_damage_if_the_watermark_covers_it() {
 #[test]
 fn a_missing_watermark_is_detected() {
     let dir = hundred_entries();
-    let watermark = WatermarkFile::path(dir.path());
+    let watermark = SyncedOffsetFile::path(dir.path());
     fs::remove_file(&watermark).expect("removed");
     let error = Log::open(dir.path(), small()).expect_err("the watermark is missing");
     assert!(matches!(&error, LogError::Missing { file } if *file == watermark), "{error}");
     // A crash right after a log was created may leave it without one.
     let dir = TempDir::new().expect("a directory");
     drop(Log::open(dir.path(), small()).expect("a new log"));
-    fs::remove_file(WatermarkFile::path(dir.path())).expect("removed");
+    fs::remove_file(SyncedOffsetFile::path(dir.path())).expect("removed");
     append(&reopen(&dir), 0..1, 256);
 }

@@ -7,7 +7,7 @@
 //! - *Written or [read](reading), never both.* A read makes sled split and merge nodes outside of any batch, and power
 //!   cuts after such reads have lost rows of old commits. All rows are therefore kept in memory, and each process
 //!   commits only to a database that it has created.
-//! - *Explicit fsync.* sled's own flush is not durable: see [`Flush::Synced`].
+//! - *Explicit fsync.* sled's own flush is not durable: see [`FlushMode::Synced`].
 //! - *Small values.* Larger ones are [split](layout), because sled never syncs what it stores in separate files.
 //! - *A backup copy.* sled discards everything after a damaged part of its file. Each commit therefore also writes a
 //!   [copy](CommittedContents) of all rows to a plain file.
@@ -64,7 +64,7 @@ pub(super) type SledChanges = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
 
 /// How a commit is flushed to disk.
 #[derive(Clone)]
-pub(super) enum Flush {
+pub(super) enum FlushMode {
     /// Makes the data durable. sled 0.34 only calls `sync_file_range` on Linux, which neither flushes the disk's cache
     /// nor syncs the length of the file. Simulated power cuts then lost acknowledged commits nearly every time.
     Synced,
@@ -74,7 +74,7 @@ pub(super) enum Flush {
     Notify(Arc<dyn Fn() + Send + Sync>),
 }
 
-impl fmt::Debug for Flush {
+impl fmt::Debug for FlushMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Flush")
     }
@@ -84,7 +84,7 @@ impl fmt::Debug for Flush {
 #[derive(Debug)]
 pub(super) struct Database {
     sled: Sled,
-    flush: Flush,
+    flush: FlushMode,
     committed: CommittedContents,
     checksum: StoreChecksum,
     /// The length of sled's file after the first commit.
@@ -105,7 +105,7 @@ pub(super) struct Batch {
 impl Database {
     /// Durably creates a database for `contents` in `dir`, which must not exist yet. Dropping the database deletes the
     /// directory, unless [`Self::install`] has run.
-    pub(super) fn create(dir: &Path, flush: Flush, contents: &Contents) -> Result<Self, StoreError> {
+    pub(super) fn create(dir: &Path, flush: FlushMode, contents: &Contents) -> Result<Self, StoreError> {
         let temporary = Some(TemporaryDir(dir.to_owned()));
         let space = Space::of(parent(dir)).map_err(StoreError::io("cannot read", parent(dir)))?;
         if space.free < BATCH_BYTES_MIN {
@@ -201,11 +201,11 @@ impl Database {
         self.committed = batch.committed;
         self.checksum = batch.checksum;
 
-        if !matches!(self.flush, Flush::SledOnly) {
+        if !matches!(self.flush, FlushMode::SledOnly) {
             self.sled.file.sync_data().map_err(StoreError::io("cannot sync", &self.sled.dir))?;
             self.committed.save(&self.sled.dir);
         }
-        if let Flush::Notify(synced) = &self.flush {
+        if let FlushMode::Notify(synced) = &self.flush {
             synced();
         }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::fuzz::Target;
 
 fn create(dir: &Path) -> Database {
-    let database = Database::create(&dir.join("new"), Flush::Synced, &Contents::default()).expect("creates");
+    let database = Database::create(&dir.join("new"), FlushMode::Synced, &Contents::default()).expect("creates");
     database.install(&dir.join("db")).expect("renames")
 }
 
