@@ -13,7 +13,7 @@ use super::{EnvVars, command, exit, ownership, report};
 use crate::config::Config;
 use crate::domain::{LogIndex, Timestamp};
 use crate::outbox;
-use crate::server::{Loss, RecoveredCluster, RecoveryPlan, RecoveryPoint};
+use crate::server::{RecoveredCluster, RecoveryDataLoss, RecoveryPlan, RecoveryPoint};
 
 const AFTER_HELP: &str = "\
 Use this command in any of these cases:
@@ -65,7 +65,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     }
     let plan = plan?;
     let RecoveryPoint { entry, time } =
-        plan.point().unwrap_or(RecoveryPoint { entry: LogIndex::default(), time: Timestamp::default() });
+        plan.recovery_point().unwrap_or(RecoveryPoint { entry: LogIndex::default(), time: Timestamp::default() });
     let losses: Vec<String> = plan.losses().iter().map(describe).collect();
     let RecoveredCluster { id, set_aside } = plan.carry_out()?;
     ownership::hand_back("recover", &config.data_dir);
@@ -91,7 +91,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
 
 /// Says what will be kept and lost, before anything changes.
 fn announce(plan: &RecoveryPlan) {
-    let kept = match plan.point() {
+    let kept = match plan.recovery_point() {
         Some(RecoveryPoint { entry, time }) => format!("the data up to entry {entry} ({time}); anything later is lost"),
         None => "nothing, since neither the store nor the log has readable data".to_owned(),
     };
@@ -101,23 +101,23 @@ fn announce(plan: &RecoveryPlan) {
     }
 }
 
-fn describe(loss: &Loss) -> String {
+fn describe(loss: &RecoveryDataLoss) -> String {
     match loss {
-        Loss::Checkpoint { before } => format!(
+        RecoveryDataLoss::Checkpoint { before } => format!(
             "all topics, messages, policies and revocations from before entry {before}, because the store is lost, and later \
              messages too unless a publish creates their topic. A backup probably has more"
         ),
-        Loss::Rows { topics, revocations, policies } => format!(
+        RecoveryDataLoss::Rows { topics, revocations, policies } => format!(
             "damaged records of the store. Topics, with their messages: {topics}. Revocations: {revocations}. Policies: {policies}"
         ),
-        Loss::Messages => {
+        RecoveryDataLoss::Messages => {
             "stored messages or idempotency keys that are damaged. After the start, `repl cluster status` names their topics".to_owned()
         }
-        Loss::Entries(indexes) => format!(
+        RecoveryDataLoss::Entries(indexes) => format!(
             "the writes in entries {} to {} of the log, because the first of them can't be read",
             indexes.start,
             indexes.end - 1
         ),
-        Loss::Unknown => "any writes that a damaged or missing part of the log has held".to_owned(),
+        RecoveryDataLoss::Unknown => "any writes that a damaged or missing part of the log has held".to_owned(),
     }
 }

@@ -63,12 +63,12 @@ use self::disk::log_storage::LogStorage;
 pub use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
 };
-pub(crate) use self::disk::plan::{Headroom, Room};
+pub(crate) use self::disk::plan::{FreeSpace, Headroom};
 pub use self::disk::recovery::{Recovered, RecoveryError, recover};
 pub(crate) use self::disk::recovery::{open_log, recover_reporting_disk_full};
 pub(crate) use self::disk::redundancy::MajorityCopy;
 pub use self::disk::replica::{CheckpointError, Progress, Replica};
-pub(crate) use self::disk::rescue::{Loss, Rescue};
+pub(crate) use self::disk::rescue::{RecoveryDataLoss, Rescue};
 pub use self::disk::snapshot::SnapshotError;
 use self::disk::state_machine::StateMachine;
 pub use self::disk::upkeep::CompactionError;

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Member, NodeState};
-use crate::consensus::{Headroom, Room};
+use crate::consensus::{FreeSpace, Headroom};
 use crate::domain::NodeId;
 use crate::storage::Space;
 
@@ -54,13 +54,13 @@ impl Disk {
     }
 
     /// The room for the log and the store. `refused_bytes` is the size of a publish that should fit.
-    pub(crate) fn room(self, refused_bytes: u64) -> Room {
+    pub(crate) fn room(self, refused_bytes: u64) -> FreeSpace {
         let headroom = match self.spare {
             spare if spare < COPIES * refused_bytes => Headroom::None,
             spare if spare < self.watermark() => Headroom::Low,
             _ => Headroom::Plenty,
         };
-        Room { free: self.free, spare: self.spare, headroom }
+        FreeSpace { free_bytes: self.free, bytes_above_watermark: self.spare, headroom }
     }
 
     /// Whether the operator should be warned, with so many bytes of stored messages.

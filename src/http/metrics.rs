@@ -223,13 +223,13 @@ impl Metrics {
         }
     }
 
-    pub(super) fn refused(&self, limit: Limit, client: &dyn Display) {
+    pub(super) fn record_limit_refusal(&self, limit: Limit, client: &dyn Display) {
         self.refusals.get_or_create(&LimitLabels { setting: limit.setting() }).inc();
         self.recent_refusals.record(limit, client);
     }
 
     /// The limits that have refused clients lately.
-    pub(crate) fn refusing(&self) -> BTreeMap<Limit, RecentRefusals> {
+    pub(crate) fn recent_refusals(&self) -> BTreeMap<Limit, RecentRefusals> {
         self.recent_refusals.recent()
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::limits::Limit;
-use super::quotas::Charge;
+use super::quotas::QuotaCharge;
 use super::requester::Requester;
 use super::{App, ErrorCode, Problem};
 use crate::domain::TopicName;
@@ -21,12 +21,12 @@ pub(super) struct PublishAdmission<'a> {
     pub(super) requester: &'a Requester,
     message_count: usize,
     creation_lock: Option<CreationLock<'a>>,
-    charge: Option<Charge<'a>>,
+    quota_charge: Option<QuotaCharge<'a>>,
 }
 
 /// A message that would create its topic.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Creation<'a> {
+pub(super) struct TopicToCreate<'a> {
     /// The index of the message in its request.
     pub(super) index: usize,
     pub(super) topic: &'a TopicName,
@@ -37,10 +37,10 @@ impl<'a> PublishAdmission<'a> {
     pub(super) fn begin(app: &'a App, requester: &'a Requester, message_count: usize) -> Result<Self, Problem> {
         let rates = &app.options.publish_rates;
         if rates.take(|| requester.limit_key(), message_count) {
-            return Ok(Self { app, requester, message_count, creation_lock: None, charge: None });
+            return Ok(Self { app, requester, message_count, creation_lock: None, quota_charge: None });
         }
 
-        app.metrics.refused(Limit::PublishRate, requester);
+        app.metrics.record_limit_refusal(Limit::PublishRate, requester);
         let detail = "This attempt has stored nothing, but an earlier one may have: send it again with the same keys. \
                       Publish more slowly: this exceeds the limit for one user (`--max-publish-rate`), which counts \
                       each message of earlier batches, too. A backend needs a token with `repl.service`.";
@@ -51,15 +51,15 @@ impl<'a> PublishAdmission<'a> {
     /// the first topic over the limit.
     pub(super) async fn admit_creations<'t>(
         &mut self,
-        mut creations: Vec<Creation<'t>>,
-    ) -> Result<(), (Creation<'t>, Problem)> {
+        mut creations: Vec<TopicToCreate<'t>>,
+    ) -> Result<(), (TopicToCreate<'t>, Problem)> {
         let Self { app, requester, .. } = *self;
         let topics = creations.iter().map(|creation| creation.topic.clone()).collect();
         self.creation_lock = app.lock_creation(requester, topics).await;
 
         // The previous holder of the lock may have created some of the topics.
         let mut seen = BTreeSet::new();
-        creations.retain(|&Creation { topic, .. }| {
+        creations.retain(|&TopicToCreate { topic, .. }| {
             seen.insert(topic) && !app.node.knows_topic(topic) && app.counts_as_creation(&requester.caller, topic)
         });
 
@@ -67,7 +67,7 @@ impl<'a> PublishAdmission<'a> {
         if let Some(max) = rates.burst(requester.limit_key().as_ref())
             && let Some(creation) = creations.get(max)
         {
-            app.metrics.refused(Limit::CreationRate, requester);
+            app.metrics.record_limit_refusal(Limit::CreationRate, requester);
             let detail =
                 format!("Nothing was stored. Create at most {max} topics in one request (`--max-creation-rate`).");
             return Err((*creation, Problem::of(ErrorCode::TooLarge, detail)));
@@ -87,21 +87,21 @@ impl<'a> PublishAdmission<'a> {
     /// Checks the cluster's free space, and charges the daily quotas. Call it just before the write.
     pub(super) fn admit_bytes(&mut self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
         self.admit_bytes_without_quota(messages_by_topic)?;
-        self.charge = Some(self.app.charge(self.requester, messages_by_topic)?);
+        self.quota_charge = Some(self.app.charge_daily_quotas(self.requester, messages_by_topic)?);
         Ok(())
     }
 
     /// Checks that the cluster has space for the messages, without charging daily quotas. Mercure publishers have no
     /// quotas.
     pub(super) fn admit_bytes_without_quota(&self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        Ok(self.app.node.capacity().check_room(messages_by_topic)?)
+        Ok(self.app.node.capacity().check_space_for_publish(messages_by_topic)?)
     }
 
     /// Records the outcome of the publish in the metrics. For messages that were certainly not stored, it refunds the
     /// quotas and any rate-limit debt, so that a retry isn't delayed.
     pub(super) fn settle(self, outcome: Result<&[Stored], &Problem>) {
-        if let Some(charge) = self.charge {
-            charge.settle_publish(outcome);
+        if let Some(quota_charge) = self.quota_charge {
+            quota_charge.settle_publish(outcome);
         }
 
         let unused = match outcome {
@@ -114,7 +114,7 @@ impl<'a> PublishAdmission<'a> {
             Err(_) => self.message_count,
         };
         if unused > 0 {
-            self.app.options.publish_rates.forgive(self.requester.limit_key(), self.message_count, unused);
+            self.app.options.publish_rates.refund_unused_tokens(self.requester.limit_key(), self.message_count, unused);
         }
     }
 }

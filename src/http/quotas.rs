@@ -15,11 +15,11 @@ use crate::state::TopicMessages;
 /// What a write has taken from its user's quotas. If the request is dropped, the write may still happen, so nothing is refunded.
 #[derive(Debug)]
 #[must_use = "settle it with the outcome of the write"]
-pub(super) struct Charge<'a> {
+pub(super) struct QuotaCharge<'a> {
     app: &'a App,
     /// The user who was charged, or `None` if the requester has no quotas.
     user: Option<RateLimitKey>,
-    addition: WriteGrowth,
+    estimated_growth: WriteGrowth,
 }
 
 impl App {
@@ -39,37 +39,41 @@ impl App {
     }
 
     /// Charges the bytes and topics that a write adds to the requester's daily quotas. Call it just before the write.
-    pub(super) fn charge(
+    pub(super) fn charge_daily_quotas(
         &self,
         requester: &Requester,
         messages_by_topic: &[TopicMessages<'_>],
-    ) -> Result<Charge<'_>, Problem> {
-        let addition = self.node.growth().estimate_growth(messages_by_topic);
+    ) -> Result<QuotaCharge<'_>, Problem> {
+        let estimated_growth = self.node.growth().estimate_growth(messages_by_topic);
         let user = if has_quotas(&requester.caller) { requester.limit_key() } else { None };
 
         if let Some(user) = &user {
             let reject = |limit, wait| {
-                self.metrics.refused(limit, requester);
+                self.metrics.record_limit_refusal(limit, requester);
                 Problem::quota_exceeded(limit, wait, Timestamp::now())
             };
             let bytes = &self.options.publish_rates.quota;
-            bytes.take(user, addition.bytes()).map_err(|wait| reject(Limit::DailyBytes, wait))?;
-            self.options.creation_rates.quota.take(user, addition.topics()).map_err(|wait| {
-                bytes.give_back(user, addition.bytes());
+            bytes.take(user, estimated_growth.bytes()).map_err(|wait| reject(Limit::DailyBytes, wait))?;
+            self.options.creation_rates.quota.take(user, estimated_growth.topics()).map_err(|wait| {
+                bytes.give_back(user, estimated_growth.bytes());
                 reject(Limit::DailyTopics, wait)
             })?;
         }
-        Ok(Charge { app: self, user, addition })
+        Ok(QuotaCharge { app: self, user, estimated_growth })
     }
 }
 
-impl Charge<'_> {
+impl QuotaCharge<'_> {
     /// Refunds the charge if the publish has certainly failed. After a success, refunds the bytes of messages that
     /// turned out to be duplicates.
     pub(super) fn settle_publish(self, outcome: Result<&[Stored], &Problem>) {
         if let (Some(user), Ok(stored)) = (&self.user, outcome) {
             let new_bytes = stored.iter().filter(|one| !one.repeated).map(|one| one.message.size_bytes()).sum();
-            self.app.options.publish_rates.quota.give_back(user, self.addition.bytes().saturating_sub(new_bytes));
+            self.app
+                .options
+                .publish_rates
+                .quota
+                .give_back(user, self.estimated_growth.bytes().saturating_sub(new_bytes));
         }
         self.record_or_refund(outcome.err());
     }
@@ -81,12 +85,12 @@ impl Charge<'_> {
     }
 
     fn record_or_refund(self, problem: Option<&Problem>) {
-        let Self { app, user, addition } = self;
+        let Self { app, user, estimated_growth } = self;
         if problem.is_none_or(|problem| problem.error_code() == ErrorCode::OutcomeUnknown) {
-            app.node.growth().record(user.map(|user| user.to_string()).as_deref(), &addition);
+            app.node.growth().record(user.map(|user| user.to_string()).as_deref(), &estimated_growth);
         } else if let Some(user) = user {
-            app.options.publish_rates.quota.give_back(&user, addition.bytes());
-            app.options.creation_rates.quota.give_back(&user, addition.topics());
+            app.options.publish_rates.quota.give_back(&user, estimated_growth.bytes());
+            app.options.creation_rates.quota.give_back(&user, estimated_growth.topics());
         }
     }
 }

@@ -14,7 +14,7 @@ use super::{App, ErrorCode, Problem, session};
 use crate::auth::{Grants, Principal, Rights};
 use crate::diagnosis::Allowed;
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
-use crate::node::Payer;
+use crate::node::CpuAccount;
 use crate::node::stream::{Subscriber, UnverifiedSession};
 use crate::node::write::WriteError;
 use crate::state::log::Refusal;
@@ -50,7 +50,7 @@ impl Requester {
             remote.rate_limit_ip = None;
         }
 
-        let unverified_session = session::missing_check(&caller, parts);
+        let unverified_session = session::unverified_session_reason(&caller, parts);
         Self {
             caller,
             kind: RequestKind::of(parts),
@@ -76,8 +76,8 @@ impl Requester {
         self.subject().cloned().map(RateLimitKey::Subject).or(ip.map(RateLimitKey::Ip))
     }
 
-    pub(super) fn payer(&self) -> Payer {
-        Payer(self.limit_key().map(lookup_hash))
+    pub(super) fn cpu_account(&self) -> CpuAccount {
+        CpuAccount(self.limit_key().map(lookup_hash))
     }
 
     pub(super) fn subscriber(&self) -> Subscriber {
@@ -89,7 +89,7 @@ impl Requester {
             key,
             allowed: self.subscribe_permissions(),
             address,
-            payer: self.payer(),
+            cpu_account: self.cpu_account(),
             unverified_session: self.unverified_session,
         }
     }
@@ -139,7 +139,7 @@ impl App {
         if self.options.creation_rates.take(|| requester.limit_key(), 1) {
             return Ok(());
         }
-        self.metrics.refused(Limit::CreationRate, requester);
+        self.metrics.record_limit_refusal(Limit::CreationRate, requester);
         Err(Problem::of(
             ErrorCode::CreationRate,
             "Nothing was created. Create topics and tickets more slowly: the request exceeds the limit for one user \
@@ -151,9 +151,9 @@ impl App {
     /// Records a write that a limit of the cluster has refused.
     pub(super) fn record_limit_refusal(&self, requester: &Requester, error: &WriteError) {
         match error {
-            WriteError::Refused(Refusal::TopicsFull) => self.metrics.refused(Limit::Topics, requester),
+            WriteError::Refused(Refusal::TopicsFull) => self.metrics.record_limit_refusal(Limit::Topics, requester),
             WriteError::Refused(Refusal::SubjectTicketsFull) => {
-                self.metrics.refused(Limit::TicketsPerSubject, requester);
+                self.metrics.record_limit_refusal(Limit::TicketsPerSubject, requester);
             }
             _ => {}
         }

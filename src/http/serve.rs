@@ -71,14 +71,14 @@ impl Service for ClientPort {
     }
 
     fn connection_delayed(&self, remote: Remote) {
-        self.metrics.refused(Limit::Connections, &remote);
+        self.metrics.record_limit_refusal(Limit::Connections, &remote);
         self.gate.record_rejection(CloseReason::TooManyConnections);
     }
 
     fn connection_closed(&self, remote: Remote, reason: CloseReason) {
         self.metrics.connection_closed(reason);
         if let Some(limit) = reason.limit() {
-            self.metrics.refused(limit, &remote);
+            self.metrics.record_limit_refusal(limit, &remote);
         }
         self.gate.record_rejection(reason);
     }

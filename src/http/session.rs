@@ -169,7 +169,7 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
 }
 
 /// If the request is a long poll that follows an earlier one, returns a key made of the id that those polls share and
-/// of what they subscribe to.
+/// of the query parameters that select topics and users. A topic in the URL's path is not included.
 fn poll_series_key(parts: &Parts) -> Option<String> {
     if !matches!(RequestKind::of(parts), RequestKind::Poll { .. }) {
         return None;
@@ -182,7 +182,7 @@ fn poll_series_key(parts: &Parts) -> Option<String> {
 
 /// If the caller is treated as anonymous only because their cookies can't be checked right now, returns whether the
 /// check failed or was skipped.
-pub(super) fn missing_check(caller: &Caller, parts: &Parts) -> Option<UnverifiedSession> {
+pub(super) fn unverified_session_reason(caller: &Caller, parts: &Parts) -> Option<UnverifiedSession> {
     if !matches!(caller, Caller::Unidentified(_, problem) if problem.error_code() == ErrorCode::NotReady) {
         return None;
     }
@@ -200,7 +200,7 @@ fn admit_pending_stream(app: &App, parts: &Parts) -> Result<Option<OwnedSemaphor
         return Ok(None);
     };
     connection.admit_pending_stream().map_err(|limit| {
-        app.metrics.refused(limit, remote);
+        app.metrics.record_limit_refusal(limit, remote);
         app.metrics.stream_requested(StreamResult::Full);
         app.node.overload().expect_retry();
         Problem::retry_later(RequestKind::of(parts))

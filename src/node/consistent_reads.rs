@@ -35,7 +35,7 @@ impl Node {
         tokio::select! {
             _ = Box::pin(timeout_at(deadline, caught_up)) => {}
             () = leader_lost => {}
-            () = self.inner.drain.detached.cancelled() => {}
+            () = self.inner.drain.applying_stopped.cancelled() => {}
         }
     }
 

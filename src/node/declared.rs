@@ -124,7 +124,7 @@ impl Declarations {
 
         writer.write(&Command::SetPolicy { pattern: pattern.clone(), policy: policy.clone() }, deadline).await?;
         info!(pattern = pattern.as_str(), "set a declared policy");
-        policy_drift::report(&self.consensus, pattern, policy).await;
+        policy_drift::warn_if_topics_differ(&self.consensus, pattern, policy).await;
         Ok(())
     }
 }

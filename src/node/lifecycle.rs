@@ -41,7 +41,7 @@ impl Node {
             presence: inner.presence.clone(),
             expiry: inner.presence_expiry.clone(),
             overload: inner.overload.clone(),
-            reports: inner.presence_reports.clone(),
+            changes_replicated: inner.presence_reports.clone(),
         };
         let start_watcher = StartingMemberWatcher {
             cluster: consensus.cluster(),

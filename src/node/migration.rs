@@ -55,7 +55,7 @@ pub(super) enum MigrationScope {
     /// newer streams alone, so that a client that comes back isn't moved again.
     Surplus {
         count: u64,
-        max_generation: Option<Generation>,
+        max_generation: Option<MigrationGeneration>,
     },
     /// Moves streams away because this node is cut off from the rest of the cluster.
     Isolated(Evacuation),
@@ -70,7 +70,7 @@ impl MigrationScope {
 /// The number of migrations that had begun at some moment. It tells whether a stream was opened before or after a given
 /// migration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
-pub(super) struct Generation(u32);
+pub(super) struct MigrationGeneration(u32);
 
 impl StreamMigration {
     /// The URLs of the target nodes, shuffled so that the moving clients spread evenly over them.
@@ -133,8 +133,8 @@ impl Default for StreamMigrations {
 }
 
 impl StreamMigrations {
-    pub(super) fn generation(&self) -> Generation {
-        Generation(self.count.load(Ordering::Acquire))
+    pub(super) fn generation(&self) -> MigrationGeneration {
+        MigrationGeneration(self.count.load(Ordering::Acquire))
     }
 
     /// How many more streams can be asked to move if this node has `surplus` streams too many.
@@ -259,10 +259,10 @@ impl StreamMigrations {
 pub(super) struct MigrationListener {
     notified: Pin<Box<OwnedNotified>>,
     group: u8,
-    generation_at_open: Generation,
+    generation_at_open: MigrationGeneration,
     /// The node's count of migrations when the stream last handled one, or was opened. A higher count means a new
     /// migration.
-    last_seen_generation: Generation,
+    last_seen_generation: MigrationGeneration,
     /// Whether this stream was last told to stay, move or close because its node is cut off from the cluster.
     action: StreamAction,
     _open_stream_token: TaskTrackerToken,

@@ -89,7 +89,7 @@ pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;
 pub(crate) use self::overload::Overload;
-pub(crate) use self::pacing::Payer;
+pub(crate) use self::pacing::CpuAccount;
 use self::presence::LocalPresence;
 use self::presence::expiry::PresenceExpiry;
 pub use self::presence::{PresenceTargets, PresenceUser};
@@ -116,7 +116,7 @@ pub use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
-pub(crate) use crate::consensus::{BackupOrigin, Erasure, Loss, MajorityCopy};
+pub(crate) use crate::consensus::{BackupOrigin, Erasure, MajorityCopy, RecoveryDataLoss};
 use crate::consensus::{Consensus, Leadership, Progress};
 pub use crate::control::NodeState;
 pub(crate) use crate::control::capacity::NoRoom;
@@ -161,7 +161,7 @@ struct Inner {
     rollout: parking_lot::Mutex<Rollout>,
     declarations: Arc<Declarations>,
     capacity: Arc<Capacity>,
-    upkeep: cluster::repair::Upkeep,
+    store_repair: cluster::repair::StoreRepairState,
     backups: Arc<cluster::backup::Backups>,
     /// Limits the CPU time that each client may use for long operations, such as searches.
     client_cpu_budgets: TokenBuckets<u64>,

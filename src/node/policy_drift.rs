@@ -14,8 +14,12 @@ use crate::state::Search;
 const SEARCH_STEPS_MAX: usize = 100;
 
 /// Checks the existing topics against a policy that was just set. If a topic's settings differ, logs a warning and
-/// returns its text.
-pub(super) async fn report(consensus: &Consensus, pattern: &Pattern, policy: &TopicPolicy) -> Option<String> {
+/// returns its text. The search stops after [`SEARCH_STEPS_MAX`] steps, so it may miss such a topic.
+pub(super) async fn warn_if_topics_differ(
+    consensus: &Consensus,
+    pattern: &Pattern,
+    policy: &TopicPolicy,
+) -> Option<String> {
     let topic = first_differing_topic(consensus, pattern, policy).await?;
     let warning = format!(
         "Existing topics, such as `{topic}`, keep their settings. To update them, run `repl topic set --match {} {}`.",

@@ -17,7 +17,7 @@ use super::cluster::divergence::DIVERGED;
 use super::cluster::drain::Drain;
 use super::cluster::full_disk::make_room_to_start;
 use super::cluster::join::join;
-use super::cluster::observer::{Observer, Sources};
+use super::cluster::observer::{ObservedComponents, Observer};
 use super::cluster::seeds::resolve;
 use super::creation_locks::CreationLocks;
 use super::declared::Declarations;
@@ -130,7 +130,7 @@ impl Node {
         }
 
         let planned = startup.planned_members(cluster)?;
-        let initial_members: Option<Members> = if planned.is_none() && node == FIRST_NODE {
+        let initial_members: Option<NodesById> = if planned.is_none() && node == FIRST_NODE {
             Some([(node, startup.settings.member.clone())].into())
         } else {
             planned.clone()
@@ -173,7 +173,7 @@ struct Startup {
     tasks: Supervisor,
 }
 
-type Members = BTreeMap<NodeId, ClusterNode>;
+type NodesById = BTreeMap<NodeId, ClusterNode>;
 
 impl Startup {
     /// Waits until the disk has room for a start. A member of a cluster, which has `peers`, may be able to make room itself.
@@ -260,7 +260,7 @@ impl Startup {
     }
 
     /// The initial voters, if this node has bootstrapped the cluster with others. A plan for another cluster is ignored.
-    fn planned_members(&self, cluster: Uuid) -> Result<Option<Members>, DataDirError> {
+    fn planned_members(&self, cluster: Uuid) -> Result<Option<NodesById>, DataDirError> {
         let plan = bootstrap::read_plan(&self.dir.plan_file())?;
         Ok(plan.filter(|plan| plan.cluster == *cluster.as_bytes()).map(|plan| plan.nodes().collect()))
     }
@@ -296,7 +296,11 @@ impl Startup {
 
     /// Saves the peers' addresses from the bootstrap plan, and deletes the plan, which isn't needed once the log has
     /// its first entry.
-    fn save_peers_and_delete_bootstrap_plan(&self, planned: Option<Members>, own: NodeId) -> Result<(), DataDirError> {
+    fn save_peers_and_delete_bootstrap_plan(
+        &self,
+        planned: Option<NodesById>,
+        own: NodeId,
+    ) -> Result<(), DataDirError> {
         if let Some(members) = planned {
             let others = members.into_iter().filter(|(id, _)| *id != own);
             self.dir.save_peers(&others.map(|(_, member)| member.peer).collect::<Vec<_>>())?;
@@ -323,7 +327,7 @@ impl Startup {
         let serving = CancellationToken::new();
         let drain = Drain::new(&tasks.stop);
 
-        let sources = Sources {
+        let sources = ObservedComponents {
             consensus: consensus.clone(),
             streams: Arc::clone(&streams),
             connections: settings.connections.clone(),
@@ -364,7 +368,7 @@ impl Startup {
             replay_memory_budget: Default::default(),
             last_commit_progress: Default::default(),
             read_ahead_rows: Default::default(),
-            upkeep: Default::default(),
+            store_repair: Default::default(),
             backups: Default::default(),
             presence: LocalPresence::default(),
             presence_reports: Default::default(),

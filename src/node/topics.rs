@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::cluster::wire::{CountStreams, CountSubscribers};
 use super::stream::LEADER_TIMEOUT;
-use super::{Node, Payer};
+use super::{CpuAccount, Node};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{Ending, NodeId, TopicName};
 use crate::rpc::Channel;
@@ -50,7 +50,7 @@ impl Node {
         mut search: Search,
         wanted: impl Fn(&TopicInfo) -> bool,
         limit: usize,
-        payer: Payer,
+        cpu_account: CpuAccount,
     ) -> Vec<TopicInfo> {
         let mut found = Vec::new();
         loop {
@@ -62,7 +62,7 @@ impl Node {
             });
 
             if work > Search::UNCHARGED_NAMES_MAX || !search.is_done() {
-                self.charge_cpu_time(payer, work).await;
+                self.charge_cpu_time(cpu_account, work).await;
             }
             if search.is_done() {
                 found.truncate(limit);
@@ -71,9 +71,9 @@ impl Node {
         }
     }
 
-    /// The idle time after which a topic ends, and the permission that is needed to end it, from its settings or its
-    /// policy.
-    pub(crate) fn ending(&self, name: &TopicName) -> Ending {
+    /// The settings for ending a topic, which closes it to further messages: the idle time after which it ends by itself,
+    /// and the permission that a client needs to end it. They come from the topic or from its policy.
+    pub(crate) fn topic_end_settings(&self, name: &TopicName) -> Ending {
         self.inner.consensus.replica().read(|machine| machine.topic_end_settings(name))
     }
 
@@ -112,9 +112,9 @@ impl Node {
     pub(crate) async fn cluster_stream_counts(
         &self,
         topics: Vec<TopicName>,
-        payer: Payer,
+        cpu_account: CpuAccount,
     ) -> Option<BTreeMap<TopicName, u64>> {
-        self.charge_cpu_time(payer, topics.len()).await;
+        self.charge_cpu_time(cpu_account, topics.len()).await;
 
         let mut sums = vec![0; topics.len()];
         let call = CountStreams { topics };

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::wire::AskWebhook;
 use super::write::WriteError;
-use super::{AdminCommandError, Node, Payer};
+use super::{AdminCommandError, CpuAccount, Node};
 use crate::domain::{Cursor, NodeId, Position, Selection, Timestamp, TopicName};
 use crate::rpc::Channel;
 use crate::state::log::Command;
@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// Why the message that a topic had at this position is gone. `None` if it isn't.
-    pub(crate) fn loss(&self, topic: &TopicName, position: Position) -> Option<Missed> {
+    pub(crate) fn message_loss_reason(&self, topic: &TopicName, position: Position) -> Option<Missed> {
         self.inner.consensus.replica().read(|machine| machine.loss_reason(topic, position))
     }
 
@@ -180,7 +180,7 @@ impl Node {
             HistoryScan::new(Arc::new(selection.clone()), WantedMessages::Since(since), self.cursor().position);
         let start = loop {
             match replica.read(|machine| survey.step(machine)) {
-                ControlFlow::Continue(work) => self.charge_cpu_time(Payer::default(), work).await,
+                ControlFlow::Continue(work) => self.charge_cpu_time(CpuAccount::default(), work).await,
                 ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.start_after },
             }
         };

@@ -1,7 +1,7 @@
 //! The outbox: publishes the rows that an application inserts into a table of its PostgreSQL database.
 //!
 //! The leader repeats three steps. It *settles* the last batch in the table: it deletes the rows that were stored, and marks
-//! those that were refused. It reads the next rows, by id. And it [feeds](Node::feed) them: one entry stores their messages,
+//! those that were refused. It reads the next rows, by id. And it [publishes](Node::publish_outbox_rows) them: one entry stores their messages,
 //! and makes them the last batch. The other nodes don't connect to the database.
 //!
 //! Invariants:

@@ -142,7 +142,7 @@ impl Relay {
         let (count, deadline) = (rows.len(), self.deadline());
         let mut lines = self.node.batch_items(messages, deadline).await?;
         let held = self.hold.admit(&self.node, &mut lines, deadline).await?;
-        let fed = self.node.feed(settled.number, rows, lines, deadline).await;
+        let fed = self.node.publish_outbox_rows(settled.number, rows, lines, deadline).await;
         self.hold.record_fed(&self.node, &mut permit);
         drop(permit);
         super::refusals::remember(&self.node, waiting, &invalid);

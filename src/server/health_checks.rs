@@ -33,7 +33,7 @@ impl HealthChecks {
     pub(super) fn run(self, node: Node, limits: &Limits) -> impl Future<Output = ()> + use<> {
         let id = node.cluster().node;
         node.clone().monitor(limits.stream_connections_max() as u64, move || -> (Counters, Vec<Finding>) {
-            let mut refusing = self.metrics.refusing();
+            let mut refusing = self.metrics.recent_refusals();
             let is_full = refusing.remove(&Limit::Connections).is_some();
             let lasting = refusing.into_iter().filter(|(_, refusing)| refusing.is_lasting());
             let lasting: Vec<_> = lasting.map(|(limit, refusing)| (limit.setting(), refusing.client)).collect();

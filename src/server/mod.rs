@@ -54,7 +54,7 @@ use crate::http::{self, Api};
 use crate::node::{Bootstrap, ClusterNode, Fault, MajorityCopy, Node, NodeError, NodeSettings};
 // `Expelled` is the reason why the cluster rejects a node.
 pub(crate) use crate::node::remedy::Remedy;
-pub(crate) use crate::node::{BackupOrigin, Loss, RecoveredCluster, RecoveryPlan, restore_stream};
+pub(crate) use crate::node::{BackupOrigin, RecoveredCluster, RecoveryDataLoss, RecoveryPlan, restore_stream};
 #[doc(inline)]
 pub use crate::node::{
     BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,

@@ -91,7 +91,7 @@ impl<'a> Intake<'a> {
             // A new stream has one gap for all that is lost meanwhile. It opens when it is first read.
             (self.chunks, self.is_caught_up) = (events::after(self.node, self.selection, self.read_up_to), false);
         }
-        self.queue.remove_lost(|message, position| match self.node.loss(&message.topic, position)? {
+        self.queue.remove_lost(|message, position| match self.node.message_loss_reason(&message.topic, position)? {
             Missed::Evicted { .. }
                 if !is_down && self.node.was_evicted_by_newer_messages(&message.topic, message.created_at) =>
             {
@@ -132,7 +132,8 @@ impl<'a> Intake<'a> {
         self.deleted_removed_at = Instant::now();
         let now = Timestamp::now();
         self.queue.remove_lost(|message, position| {
-            let is_deleted = || matches!(self.node.loss(&message.topic, position), Some(Missed::Deleted { .. }));
+            let is_deleted =
+                || matches!(self.node.message_loss_reason(&message.topic, position), Some(Missed::Deleted { .. }));
             (now.since(message.created_at) >= DELETED_KEPT_FOR && is_deleted()).then_some(Reason::Recreated)
         });
     }

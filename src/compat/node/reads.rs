@@ -8,7 +8,7 @@ use super::WriteError;
 use crate::broker::PayloadFormat;
 use crate::domain::{Pattern, Selection, TopicName, TopicPolicy};
 use crate::node::stream::{self, Subscriber};
-use crate::node::{Node, NotServing, Payer, PresenceTargets, PresenceUser, Start, Stream, StreamAuth};
+use crate::node::{CpuAccount, Node, NotServing, PresenceTargets, PresenceUser, Start, Stream, StreamAuth};
 use crate::state::{Search, TopicInfo, topics};
 
 /// A topic, as this node sees it.
@@ -80,8 +80,12 @@ impl Node {
         deadline: Instant,
     ) -> Result<Vec<TopicInfo>, WriteError> {
         self.read_barrier(deadline).await?;
-        let found =
-            self.search(Search::new([pattern.clone()]), |topic| wanted(&topic.clone().into()), limit, Payer::default());
+        let found = self.search(
+            Search::new([pattern.clone()]),
+            |topic| wanted(&topic.clone().into()),
+            limit,
+            CpuAccount::default(),
+        );
         Ok(found.await.into_iter().map(Into::into).collect())
     }
 

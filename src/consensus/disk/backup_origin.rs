@@ -28,7 +28,7 @@ impl BackupOrigin {
     pub(crate) fn read(backup: &Path) -> Result<(BackupSummary, Self), NewClusterError> {
         let mut cluster = None;
         let mut oldest_topic_created_at = None;
-        let (summary, metadata, _) = new_cluster::check(backup, |(key, value)| {
+        let (summary, metadata, _) = new_cluster::validate_backup(backup, |(key, value)| {
             if *key == [rows::RESERVED_CONSENSUS] {
                 cluster = decode_cluster(value);
             } else if oldest_topic_created_at.is_none() && key.starts_with(&rows::TOPIC_ROWS.start) {

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use super::checkpoint;
-use super::plan::Room;
+use super::plan::FreeSpace;
 use crate::consensus::Consensus;
 
 /// The duration of a write after which the disk counts as stalled. With default settings, publishes have timed out by
@@ -36,10 +36,10 @@ const OVERSIZED_SNAPSHOT_TTL: Duration = Duration::from_secs(10 * 60);
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct DiskSpace {
     is_full: watch::Sender<bool>,
-    room: watch::Sender<Room>,
+    free_space: watch::Sender<FreeSpace>,
     /// The size of the last snapshot, if it was refused for lack of space. Otherwise zero.
     refused_snapshot_bytes: AtomicU64,
-    oversized: watch::Sender<Option<OversizedSnapshot>>,
+    oversized_snapshot: watch::Sender<Option<OversizedSnapshot>>,
     /// Cancelled when the node stops, which ends every wait for disk space.
     stopping: CancellationToken,
 }
@@ -65,8 +65,8 @@ impl DiskSpace {
         self.is_full.send_if_modified(std::mem::take);
     }
 
-    pub(super) fn room(&self) -> Room {
-        *self.room.borrow()
+    pub(super) fn free_space(&self) -> FreeSpace {
+        *self.free_space.borrow()
     }
 
     pub(super) fn record_refused_snapshot(&self, bytes: u64) {
@@ -74,7 +74,11 @@ impl DiskSpace {
     }
 
     pub(super) fn record_oversized_snapshot(&self, bytes: u64, needed_bytes: u64) {
-        self.oversized.send_replace(Some(OversizedSnapshot { bytes, needed_bytes, rejected_at: Instant::now() }));
+        self.oversized_snapshot.send_replace(Some(OversizedSnapshot {
+            bytes,
+            needed_bytes,
+            rejected_at: Instant::now(),
+        }));
     }
 
     pub(super) fn refused_snapshot(&self) -> Option<u64> {
@@ -88,17 +92,17 @@ impl DiskSpace {
 
     /// Estimates the free space that is needed to fetch and import a snapshot of `bytes`.
     pub(super) fn needed_for_snapshot(&self, bytes: u64) -> u64 {
-        let oversized =
-            self.oversized.borrow().filter(|oversized| oversized.rejected_at.elapsed() < OVERSIZED_SNAPSHOT_TTL);
+        let oversized_snapshot =
+            self.oversized_snapshot.borrow().filter(|snapshot| snapshot.rejected_at.elapsed() < OVERSIZED_SNAPSHOT_TTL);
         let needed_bytes =
-            oversized.map_or(0, |oversized| scale_by_ratio(oversized.needed_bytes, bytes, oversized.bytes));
+            oversized_snapshot.map_or(0, |snapshot| scale_by_ratio(snapshot.needed_bytes, bytes, snapshot.bytes));
         needed_bytes.max(with_import_overhead(bytes))
     }
 }
 
 impl Consensus {
-    pub(crate) fn set_room(&self, room: Room) {
-        self.inner.replica.disk_space().room.send_replace(room);
+    pub(crate) fn set_free_space(&self, free_space: FreeSpace) {
+        self.inner.replica.disk_space().free_space.send_replace(free_space);
     }
 
     /// The size of a snapshot that this node needs, and has no room for.
@@ -125,7 +129,7 @@ impl Consensus {
     /// Whether this node can't catch up, because its log, a checkpoint or a snapshot doesn't fit.
     pub(crate) fn is_out_of_space(&self) -> bool {
         let space = self.inner.replica.disk_space();
-        let lacks_room = |bytes| space.room().free < space.needed_for_snapshot(bytes);
+        let lacks_room = |bytes| space.free_space().free_bytes < space.needed_for_snapshot(bytes);
         self.is_disk_full()
             || space.refused_snapshot().is_some_and(lacks_room) && self.inner.snapshot_install_lock.try_lock().is_ok()
     }

@@ -62,7 +62,10 @@ pub(super) fn salvage(store: &Store, mut salvage: Salvage) -> LoadResult {
 
 /// Checks that an exported file is whole, and that a node could start from its rows. Takes bounded memory, unless the
 /// file is a pipe. `visit` sees each row once.
-pub(super) fn check(file: &Path, mut visit: impl FnMut(&Row)) -> Result<(Contents, StoreMetadata), SnapshotError> {
+pub(super) fn validate_export(
+    file: &Path,
+    mut visit: impl FnMut(&Row),
+) -> Result<(Contents, StoreMetadata), SnapshotError> {
     let mut metadata_row = None;
     let rows = exported_rows(file)?.inspect(|row| row.iter().for_each(&mut visit));
     let mut rows = rows.inspect(|row| capture_raft_metadata_row(row, &mut metadata_row)).peekable();

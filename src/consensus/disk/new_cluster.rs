@@ -84,15 +84,15 @@ pub struct RecoveryPoint {
 /// # Errors
 /// The file is damaged, truncated, not a backup, or of another version.
 pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
-    Ok(check(backup, |_| {})?.0)
+    Ok(validate_backup(backup, |_| {})?.0)
 }
 
-pub(super) fn check(
+pub(super) fn validate_backup(
     backup: &Path,
     visit: impl FnMut(&Row),
 ) -> Result<(BackupSummary, StoreMetadata, LogId), NewClusterError> {
     let (Contents { applied: entry, position, time, topics, messages }, checkpoint_meta) =
-        loading::check(backup, visit)?;
+        loading::validate_export(backup, visit)?;
     let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
     Ok((BackupSummary { entry, position, time, topics, messages }, checkpoint_meta, applied))
 }
@@ -103,7 +103,7 @@ pub(super) fn check(
 /// # Errors
 /// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
-    let (summary, checkpoint_meta, applied) = check(backup, |_| {})?;
+    let (summary, checkpoint_meta, applied) = validate_backup(backup, |_| {})?;
     let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
 
     Store::open(state_dir)?.import(backup)?;

@@ -39,17 +39,17 @@ pub(crate) enum Headroom {
 
 /// The free space of a disk, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
-    pub(crate) free: u64,
+pub(crate) struct FreeSpace {
+    pub(crate) free_bytes: u64,
     /// The space that will be free above the watermark after the next checkpoint.
-    pub(crate) spare: u64,
+    pub(crate) bytes_above_watermark: u64,
     pub(crate) headroom: Headroom,
 }
 
 /// The free disk space is assumed to be unlimited until it is measured.
-impl Default for Room {
+impl Default for FreeSpace {
     fn default() -> Self {
-        Self { free: u64::MAX, spare: u64::MAX, headroom: Headroom::Plenty }
+        Self { free_bytes: u64::MAX, bytes_above_watermark: u64::MAX, headroom: Headroom::Plenty }
     }
 }
 
@@ -57,7 +57,7 @@ impl Default for Room {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StorageUsage {
     pub(super) limits: CheckpointOptions,
-    pub(super) room: Room,
+    pub(super) free_space: FreeSpace,
     /// The changes since the last checkpoint, or `None` if the store includes every applied entry.
     pub(super) pending: Option<PendingChanges>,
     pub(super) store_bytes: u64,
@@ -152,7 +152,7 @@ pub(super) enum MaintenanceStep {
 
 /// Returns the maintenance steps to run next, in order.
 pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &FollowerProgress) -> Vec<MaintenanceStep> {
-    let is_low = disk.room.headroom != Headroom::Plenty;
+    let is_low = disk.free_space.headroom != Headroom::Plenty;
 
     // `delay_max` is how long the next checkpoint and the next log rotation may be delayed.
     let delay_max = if ages.without_headroom >= DISK_SHORTAGE_BEFORE_FULL_PURGE {
@@ -163,7 +163,7 @@ pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &Foll
     let is_due = |pending: PendingChanges| {
         pending.logged_bytes.max(pending.freed_bytes) >= disk.limits.bytes
             || pending.rows >= disk.limits.rows
-            || pending.bytes >= disk.room.free / FREE_SPACE_TO_CHECKPOINT_RATIO
+            || pending.bytes >= disk.free_space.free_bytes / FREE_SPACE_TO_CHECKPOINT_RATIO
             || (pending.freed_bytes > 0 && is_low)
             || ages.checkpoint >= disk.limits.interval.min(delay_max)
     };
@@ -176,7 +176,8 @@ pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &Foll
 
     let bytes_max = if is_low { disk.store_bytes + disk.store_bytes / 4 } else { u64::MAX };
     // If nodes keep joining, their overlapping snapshots could keep deleted data on disk until the disk is full.
-    let holds_much = is_low && disk.bytes_pinned_by_exports > disk.room.spare.max(disk.store_bytes / 4);
+    let holds_much =
+        is_low && disk.bytes_pinned_by_exports > disk.free_space.bytes_above_watermark.max(disk.store_bytes / 4);
     let age_max = if holds_much { SNAPSHOT_AGE_MIN } else { SNAPSHOT_AGE_MIN.max(ages.erase_within / 4) };
 
     let steps = [
@@ -188,7 +189,7 @@ pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &Foll
         (ages.since_download_cleanup >= ages.erase_within / 4).then_some(MaintenanceStep::RemoveSnapshotDownloads),
         Some(MaintenanceStep::DropSnapshots { age_max, bytes_max }),
         Some(MaintenanceStep::RemoveDamagedStores { age, why }),
-        Some(MaintenanceStep::ReclaimSpace { spare_bytes: disk.room.spare, is_urgent: is_low }),
+        Some(MaintenanceStep::ReclaimSpace { spare_bytes: disk.free_space.bytes_above_watermark, is_urgent: is_low }),
         (ages.oldest_unswept_deletion > ages.erase_within / 2)
             .then_some(MaintenanceStep::Sweep { age: ages.erase_within / 2 }),
     ];
@@ -197,7 +198,7 @@ pub(super) fn plan(disk: &StorageUsage, ages: &MaintenanceAges, followers: &Foll
 
 fn purge_target_for_space(disk: &StorageUsage, followers: &FollowerProgress) -> Option<u64> {
     let is_smaller_than_snapshot = disk.log_bytes < disk.store_bytes;
-    let (upto, waits) = match disk.room.headroom {
+    let (upto, waits) = match disk.free_space.headroom {
         // The log is kept for a follower that is catching up. Otherwise it would need another snapshot as soon as it
         // has installed a large one.
         Headroom::Plenty => {
@@ -260,8 +261,13 @@ mod tests {
 
     const CHANGED: Given = |case| pending(case).bytes = MIB;
     const DELETED: Given = |case| pending(case).freed_bytes = 1;
-    const LOW: Given = |case| case.disk.room = Room { free: 12 * MIB, spare: 3 * MIB, headroom: Headroom::Low };
-    const FULL: Given = |case| case.disk.room = Room { free: 8 * MIB, spare: 0, headroom: Headroom::None };
+    const LOW: Given = |case| {
+        case.disk.free_space =
+            FreeSpace { free_bytes: 12 * MIB, bytes_above_watermark: 3 * MIB, headroom: Headroom::Low }
+    };
+    const FULL: Given = |case| {
+        case.disk.free_space = FreeSpace { free_bytes: 8 * MIB, bytes_above_watermark: 0, headroom: Headroom::None }
+    };
     const FOR_LONG: Given = |case| case.ages.without_headroom = seconds(2);
     const LATELY: Given = |case| (case.ages.checkpoint, case.ages.newest_log_segment) = (seconds(3), seconds(3));
     const LONG_LOG: Given = |case| {
@@ -334,6 +340,6 @@ mod tests {
         assert!(goes_soon(&[LOW, HELD]));
         assert!(!goes_soon(&[HELD]));
         assert!(!goes_soon(&[LOW, HELD, LARGE_STORE]));
-        assert!(!goes_soon(&[LOW, HELD, |case| case.disk.room.spare = 26 * MIB]));
+        assert!(!goes_soon(&[LOW, HELD, |case| case.disk.free_space.bytes_above_watermark = 26 * MIB]));
     }
 }

@@ -23,7 +23,7 @@ use crate::storage::{self, DataDir, Log, LogOptions, LogRemains, Store, StoreErr
 
 /// Data that a damaged data directory once had, or may have had, and that `repl recover` can't keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub(crate) enum RecoveryDataLoss {
     /// The state before the entry `before` is lost. The kept entries are applied to an empty state.
     Checkpoint { before: u64 },
     /// The checkpoint has lost this many metadata rows of each kind.
@@ -103,18 +103,18 @@ impl Rescue {
         self.last.map(|last| RecoveryPoint { entry: LogIndex::new(last.index), time: self.time })
     }
 
-    pub(crate) fn losses(&self) -> Vec<Loss> {
+    pub(crate) fn losses(&self) -> Vec<RecoveryDataLoss> {
         let Self { log, kept, .. } = self;
         let mut losses = match &self.checkpoint {
             Some(checkpoint) => checkpoint.losses(),
-            None if kept.start > 0 => vec![Loss::Checkpoint { before: kept.start }],
+            None if kept.start > 0 => vec![RecoveryDataLoss::Checkpoint { before: kept.start }],
             None => Vec::new(),
         };
 
         if kept.end < log.next_index() {
-            losses.push(Loss::Entries(kept.end..log.next_index()));
+            losses.push(RecoveryDataLoss::Entries(kept.end..log.next_index()));
         } else if !log.is_complete_from(kept.start) {
-            losses.push(Loss::Unknown);
+            losses.push(RecoveryDataLoss::Unknown);
         }
         losses
     }
@@ -260,7 +260,7 @@ impl Checkpoint {
             && (replayable.contains(&self.applied.index) || self.lacks_segments && is_whole_log)
     }
 
-    fn losses(&self) -> Vec<Loss> {
+    fn losses(&self) -> Vec<RecoveryDataLoss> {
         let Some(machine) = &self.salvaged_state else { return Vec::new() };
         let kept = machine.row_counts();
         let topics = self.row_counts.topics.saturating_sub(kept.topics);
@@ -269,10 +269,10 @@ impl Checkpoint {
 
         let mut losses = Vec::new();
         if topics + revocations + policies > 0 {
-            losses.push(Loss::Rows { topics, revocations, policies });
+            losses.push(RecoveryDataLoss::Rows { topics, revocations, policies });
         }
         if machine.has_placeholders() {
-            losses.push(Loss::Messages);
+            losses.push(RecoveryDataLoss::Messages);
         }
         losses
     }

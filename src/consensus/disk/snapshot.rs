@@ -111,7 +111,7 @@ pub(in crate::consensus) struct Received {
 impl Received {
     /// Verifies and stages a snapshot file, and then deletes the file. Does blocking I/O.
     pub(super) fn read(store: &Store, file: &Path) -> Result<Self, SnapshotError> {
-        let received = loading::check(file, |_| {})
+        let received = loading::validate_export(file, |_| {})
             .and_then(|(_, metadata)| Ok(Self { import: store.begin_import(file)?, metadata }));
         // Delete the file either way: if it is damaged, the next attempt must not resume it.
         std::fs::remove_file(file)?;
@@ -137,12 +137,12 @@ pub(in crate::consensus) async fn receive(
 ) -> Result<Received, SnapshotError> {
     let path = prepare_download_path(offer, dir).await?;
     let attempt = async {
-        make_room(space.needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
+        ensure_free_space(space.needed_for_snapshot(offer.bytes), dir, &path, &store).await?;
 
         // The exact space requirement is known only once the rows are downloaded. Only a failure of that check updates
         // the estimate: a failed write may just mean that another program took the space briefly.
         let needed_bytes = fetch(source, offer, &path).await?;
-        make_room(needed_bytes, dir, &path, &store)
+        ensure_free_space(needed_bytes, dir, &path, &store)
             .await
             .inspect_err(|_| space.record_oversized_snapshot(offer.bytes, needed_bytes))?;
 
@@ -167,7 +167,7 @@ pub(in crate::consensus) async fn receive(
 
 /// Fails unless `needed_bytes` are available in `dir`, counting the partial download at `path` as available. Deletes
 /// the damaged stores that were set aside, if that frees enough space.
-async fn make_room(
+async fn ensure_free_space(
     needed_bytes: u64,
     dir: &Path,
     path: &Path,

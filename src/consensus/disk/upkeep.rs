@@ -94,13 +94,13 @@ impl MaintenanceLoop {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         while stop.run_until_cancelled(rounds.tick()).await.is_some() {
-            let disk = self.usage();
+            let disk = self.storage_usage();
             let started = Instant::now();
-            if disk.room.headroom != Headroom::None {
+            if disk.free_space.headroom != Headroom::None {
                 self.had_headroom_at = Instant::now();
             }
 
-            for step in plan(&disk, &self.ages(), &self.followers()) {
+            for step in plan(&disk, &self.maintenance_ages(), &self.follower_progress()) {
                 self.run_step(step, started.elapsed().clamp(MAINTENANCE_INTERVAL, CHECKPOINT_WAIT)).await?;
             }
         }
@@ -112,7 +112,7 @@ impl MaintenanceLoop {
         Ok(())
     }
 
-    fn usage(&self) -> StorageUsage {
+    fn storage_usage(&self) -> StorageUsage {
         let Inner { raft, log, replica, .. } = &*self.consensus.inner;
         let stored = raft.metrics().borrow_watched().snapshot;
         let (rows, freed_bytes) = replica.read(|machine| (machine.changed_rows(), machine.freed_bytes()));
@@ -122,7 +122,7 @@ impl MaintenanceLoop {
 
         StorageUsage {
             limits: self.limits,
-            room: replica.disk_space().room(),
+            free_space: replica.disk_space().free_space(),
             pending: (replica.read_state(|state| state.applied) > stored).then_some(pending),
             store_bytes: replica.store().segments_bytes(),
             bytes_pinned_by_exports: replica.store().dead_bytes().held,
@@ -132,7 +132,7 @@ impl MaintenanceLoop {
         }
     }
 
-    fn ages(&self) -> MaintenanceAges {
+    fn maintenance_ages(&self) -> MaintenanceAges {
         let Inner { log, replica, .. } = &*self.consensus.inner;
         MaintenanceAges {
             erase_within: self.erase_within,
@@ -147,7 +147,7 @@ impl MaintenanceLoop {
         }
     }
 
-    fn followers(&self) -> FollowerProgress {
+    fn follower_progress(&self) -> FollowerProgress {
         let Inner { raft, exports, node, .. } = &*self.consensus.inner;
         let metrics = raft.metrics().borrow_watched().clone();
         let replicated = |silence_max| {

@@ -173,7 +173,7 @@ impl Clocks {
     /// last entry.
     fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> ClockReadings {
         let boot_time = wall.minus(now);
-        let jump = distance(boot_time, self.own_boot_time);
+        let jump = time_between(boot_time, self.own_boot_time);
         let jump_seen_at = *self.jump_seen_at.get_or_insert(now);
         if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jump_seen_at) >= jump / CLOCK_JUMP_TO_TRUST_DELAY_RATIO
         {
@@ -195,7 +195,7 @@ impl Clocks {
         all.sort_unstable();
         // With an even number of clocks, the earlier median is safer, since cluster time can't go back.
         let median = all.get((all.len() - 1) / 2).copied().unwrap_or(self.own_boot_time);
-        if distance(clock, median) > ClockOffset::TOLERANCE { median } else { clock }
+        if time_between(clock, median) > ClockOffset::TOLERANCE { median } else { clock }
     }
 
     /// Computes cluster time while it is ahead of the wall clocks. It then advances more slowly, so that they can catch
@@ -234,7 +234,7 @@ fn at_slewed_rate(time: Duration) -> Duration {
     time * 9 / 10
 }
 
-fn distance(one: Timestamp, other: Timestamp) -> Duration {
+fn time_between(one: Timestamp, other: Timestamp) -> Duration {
     one.since(other).max(other.since(one))
 }
 
@@ -360,7 +360,7 @@ mod tests {
                 let expires_at = readings.to_log_time(readings.wall.plus(24 * HOUR));
                 leader.lead(23 * HOUR, skew);
                 let readings = leader.read(skew);
-                assert!(distance(readings.to_wall_time(expires_at), readings.wall.plus(HOUR)) <= SECOND);
+                assert!(time_between(readings.to_wall_time(expires_at), readings.wall.plus(HOUR)) <= SECOND);
                 leader.lead(HOUR + SECOND, skew);
                 assert!(leader.log >= expires_at);
             }

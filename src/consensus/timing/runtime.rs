@@ -49,17 +49,17 @@ impl Clock {
     }
 
     /// This clock's reading at a given real time.
-    fn at(&self, time: Instant) -> Instant {
+    fn reading_at(&self, time: Instant) -> Instant {
         self.last_rate_change
             .map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale())
     }
 
     /// Applies `change` to the scale factors. The clock continues from its current reading at the new rate.
-    fn change(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
+    fn change_rate(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
         let before = *self;
         change(self);
         if self.timeout_scale() != before.timeout_scale() {
-            self.last_rate_change = Some((now, before.at(now)));
+            self.last_rate_change = Some((now, before.reading_at(now)));
         }
     }
 }
@@ -69,14 +69,14 @@ pub(in crate::consensus) fn network_scale() -> u32 {
 }
 
 pub(in crate::consensus) fn set_network_scale(scale: u32) {
-    CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.network_scale = scale);
+    CLOCK.write().expect(NOT_POISONED).change_rate(Instant::now(), |clock| clock.network_scale = scale);
 }
 
 pub(super) fn set_election_scale(scale: u32) {
     // Unit tests don't scale the clock, because it is global, and they run many nodes in one process, some on paused
     // time.
     if !cfg!(test) {
-        CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.election_scale = scale);
+        CLOCK.write().expect(NOT_POISONED).change_rate(Instant::now(), |clock| clock.election_scale = scale);
     }
 }
 
@@ -99,7 +99,7 @@ fn set_load_scale(scale: u32) {
     // Unit tests don't scale the clock, because it is global, and they run many nodes in one process, some on paused
     // time.
     if !cfg!(test) {
-        CLOCK.write().expect(NOT_POISONED).change(Instant::now(), |clock| clock.load_scale = scale);
+        CLOCK.write().expect(NOT_POISONED).change_rate(Instant::now(), |clock| clock.load_scale = scale);
     }
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct RaftInstant(Instant);
 
 impl openraft::Instant for RaftInstant {
     fn now() -> Self {
-        Self(CLOCK.read().expect(NOT_POISONED).at(Instant::now()))
+        Self(CLOCK.read().expect(NOT_POISONED).reading_at(Instant::now()))
     }
 
     fn checked_add(&self, duration: Duration) -> Option<Self> {
@@ -292,11 +292,11 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut clock = Clock::REAL;
-        assert_eq!(clock.at(at(100)), at(100));
-        clock.change(at(100), |clock| (clock.network_scale, clock.election_scale) = (2, 5));
-        assert_eq!([100, 200, 600].map(|ms| clock.at(at(ms))), [100, 120, 200].map(at));
-        clock.change(at(600), |clock| (clock.network_scale, clock.election_scale) = (1, 1));
-        assert_eq!([600, 700].map(|ms| clock.at(at(ms))), [200, 300].map(at));
-        assert_eq!(clock.at(at(500)), at(200), "read just before it changed");
+        assert_eq!(clock.reading_at(at(100)), at(100));
+        clock.change_rate(at(100), |clock| (clock.network_scale, clock.election_scale) = (2, 5));
+        assert_eq!([100, 200, 600].map(|ms| clock.reading_at(at(ms))), [100, 120, 200].map(at));
+        clock.change_rate(at(600), |clock| (clock.network_scale, clock.election_scale) = (1, 1));
+        assert_eq!([600, 700].map(|ms| clock.reading_at(at(ms))), [200, 300].map(at));
+        assert_eq!(clock.reading_at(at(500)), at(200), "read just before it changed");
     }
 }

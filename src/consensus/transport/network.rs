@@ -233,8 +233,8 @@ impl Connection {
         let begun = Instant::now();
         refused.offer.digest = [0; 32];
 
-        // There is no need to wait while a snapshot is still exported: offering it costs nothing, and its transfer can
-        // resume.
+        // The wait only serves to avoid the cost of a new export. So it ends if an exported snapshot exists: the leader
+        // can offer that snapshot again for free, and the follower can resume its download.
         while self.network.exports.current().is_none() && begun.elapsed() < DISK_SPACE_WAIT_MAX {
             refused.offer.bytes = scale_by_ratio(bytes, self.live_store_bytes().max(1), store_bytes_at_export).max(1);
             if !matches!(self.peer().ask(&refused, APPEND_TIMEOUT).await, Ok(Err(reason)) if reason == FILE_ERROR_TEXT)

@@ -74,8 +74,8 @@ impl CommitPiggyback {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteLoad {
     Light,
-    /// The last append only announced a commit. The time until the next entry decides whether the load is `Light` or
-    /// `Busy`.
+    /// The last append had no entries, as when it only announces a commit. The time until the next entry decides whether
+    /// the load is `Light` or `Busy`.
     JustCommitted,
     /// An entry followed the last commit within [`EMPTY_APPEND_DELAY_MAX`].
     Busy,

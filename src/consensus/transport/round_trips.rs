@@ -30,7 +30,7 @@ impl RoundTrips {
     }
 
     /// The farthest node that `include` accepts, and the round trip to it.
-    fn farthest(&self, include: impl Fn(NodeId) -> bool) -> Option<(Duration, NodeId)> {
+    fn farthest_node(&self, include: impl Fn(NodeId) -> bool) -> Option<(Duration, NodeId)> {
         let shortest = |(node, recent): (&NodeId, &VecDeque<Duration>)| Some((*recent.iter().min()?, *node));
         self.0.iter().filter(|(node, _)| include(**node)).filter_map(shortest).max()
     }
@@ -61,7 +61,7 @@ impl Consensus {
 
         let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
         round_trips.record(node, round_trip);
-        let Some((farthest, peer)) = round_trips.farthest(votes) else { return };
+        let Some((farthest, peer)) = round_trips.farthest_node(votes) else { return };
 
         let before = runtime::network_scale();
         let now = timeout_scale_for(before, farthest, timing.heartbeat);
@@ -99,7 +99,7 @@ mod tests {
     fn the_farthest_node_is_chosen_by_its_shortest_recent_round_trip() {
         let [near, far, learner] = [1, 2, 3].map(NodeId::new);
         let mut trips = RoundTrips::default();
-        let farthest = |trips: &RoundTrips| trips.farthest(|node| node != learner);
+        let farthest = |trips: &RoundTrips| trips.farthest_node(|node| node != learner);
         assert_eq!(farthest(&trips), None);
         for trip in [2, 900, 3] {
             trips.record(near, ms(trip));

@@ -32,7 +32,7 @@ use super::Problem;
 use super::query::{self, Parameters};
 use crate::broker::{Chunk, ChunkBuffer, Sink};
 use crate::domain::{Position, TopicName};
-use crate::node::{Node, Payer};
+use crate::node::{CpuAccount, Node};
 
 /// The headers of a compressed response.
 pub(super) const HEADERS: [(HeaderName, &str); 2] = [(CONTENT_ENCODING, "gzip"), (VARY, "accept-encoding")];
@@ -93,9 +93,9 @@ pub(super) fn may_share_dictionary(topic: &TopicName) -> bool {
     !topic.is_inbox()
 }
 
-/// Compresses a whole response body in slices, and charges the CPU time to `payer`. Only one slice is compressed at a
+/// Compresses a whole response body in slices, and charges the CPU time to `cpu_account`. Only one slice is compressed at a
 /// time in the whole process, so that compression delays a publish by at most one slice.
-pub(super) async fn compress(body: &[u8], node: &Node, payer: Payer) -> Vec<u8> {
+pub(super) async fn compress(body: &[u8], node: &Node, cpu_account: CpuAccount) -> Vec<u8> {
     const CANNOT_FAIL_REASON: &str = "writing to memory doesn't fail";
     static COMPRESSION_PERMIT: Semaphore = Semaphore::const_new(1);
 
@@ -105,7 +105,7 @@ pub(super) async fn compress(body: &[u8], node: &Node, payer: Payer) -> Vec<u8> 
         yield_now().await;
         encoder.write_all(slice).expect(CANNOT_FAIL_REASON);
         drop(permit);
-        node.charge_cpu_time(payer, slice.len() / COMPRESSED_BYTES_PER_MICROSECOND).await;
+        node.charge_cpu_time(cpu_account, slice.len() / COMPRESSED_BYTES_PER_MICROSECOND).await;
     }
     encoder.finish().expect(CANNOT_FAIL_REASON)
 }

@@ -43,8 +43,8 @@ async fn subscriptions_response(app: &App, context: &HubContext, parts: &Parts) 
         return Err(Problem::of(ErrorCode::RouteNotFound, "No subscription has such a long selector."));
     }
 
-    let payer = Requester::for_mercure_client(parts, Some(&grants)).payer();
-    let (members, cursor) = app.node.hub_subscriptions(&path, payer, app.write_deadline()).await?;
+    let cpu_account = Requester::for_mercure_client(parts, Some(&grants)).cpu_account();
+    let (members, cursor) = app.node.hub_subscriptions(&path, cpu_account, app.write_deadline()).await?;
     let last_event_id = event_id::format(cursor);
     let etag = format!("\"{last_event_id}\"");
     if parts.headers.get(IF_NONE_MATCH).is_some_and(|known| *known == etag) {

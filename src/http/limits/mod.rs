@@ -87,7 +87,7 @@ impl RateLimiter {
 
     /// Refunds up to `unused` of the `taken` tokens, but only those that exceeded the burst size and so put the client
     /// into debt.
-    pub(super) fn forgive(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
+    pub(super) fn refund_unused_tokens(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
         if let Some((buckets, key)) = self.buckets.as_ref().zip(key) {
             buckets.forgive(&key, taken, unused);
         }

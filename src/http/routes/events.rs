@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tracing::debug;
 
-use super::subscribe::Permits;
+use super::subscribe::StreamPermits;
 use crate::broker::{Chunk, Cut, Sink};
 use crate::domain::UserId;
 use crate::http::App;
@@ -45,7 +45,7 @@ pub(crate) struct Events {
     bytes_since_cpu_charge: usize,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
     _open_streams_gauge: GaugeGuard,
-    _permits: Permits,
+    _permits: StreamPermits,
     app: Arc<App>,
 }
 
@@ -54,7 +54,7 @@ impl Events {
         app: &Arc<App>,
         route: StreamRoute,
         stream: Stream,
-        permits: Permits,
+        permits: StreamPermits,
         preamble: &str,
         is_gzip: bool,
     ) -> Self {
@@ -93,7 +93,7 @@ impl Events {
 
         let chunk = tokio::select! {
             biased;
-            () = self.stop.as_mut() => return self.stream.conclude(&Cut::Stopping),
+            () = self.stop.as_mut() => return self.stream.final_chunk(&Cut::Stopping),
             // While this waits for a chunk, the broker may write live messages directly to `connection`.
             chunk = self.stream.next_or_send(connection) => chunk,
         };
@@ -119,8 +119,10 @@ impl Drop for Events {
 }
 
 impl Chunks for Events {
-    /// Returns `None` if the stream has ended, the server is stopping, or the replay limit was reached. The stream ends between
-    /// two events, unless it [is broken](Self::is_broken). If the future is dropped, its events are lost.
+    /// Returns the next chunk of the response body, or `None` if the stream has ended, the server is stopping, or the replay
+    /// limit was reached. [`Self::is_broken`] then tells whether the body stops in the middle of an event.
+    ///
+    /// This is not cancel-safe: dropping the future loses the events that it has already taken from the stream.
     async fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         if self.gzip.as_ref().is_some_and(|gzip| gzip.is_finished()) {
             return None;

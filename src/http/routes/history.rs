@@ -136,7 +136,7 @@ pub(crate) async fn page(
     page.push_str("}\n");
 
     if wants_gzip && accepts_gzip && gzip::may_share_dictionary(&topic.name) {
-        let page = gzip::compress(page.as_bytes(), &app.node, requester.payer()).await;
+        let page = gzip::compress(page.as_bytes(), &app.node, requester.cpu_account()).await;
         return Ok(([(CONTENT_TYPE, JSON)], AppendHeaders(gzip::HEADERS), page).into_response());
     }
     Ok(([(CONTENT_TYPE, JSON)], page).into_response())

@@ -61,7 +61,7 @@ pub(crate) async fn change(
 ) -> Result<Json<BulkResult>, Problem> {
     let change = change.into();
     app.prepare_presence_log_topic(&requester, &change, Selection::pattern(pattern.clone())).await?;
-    apply_to_matching_topics(&app, &requester, &pattern, Write::Change(change)).await
+    apply_to_matching_topics(&app, &requester, &pattern, TopicOperation::Change(change)).await
 }
 
 /// Delete many topics
@@ -76,11 +76,11 @@ pub(crate) async fn delete(
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
     _: Manager,
 ) -> Result<Json<BulkResult>, Problem> {
-    apply_to_matching_topics(&app, &requester, &pattern, Write::Delete).await
+    apply_to_matching_topics(&app, &requester, &pattern, TopicOperation::Delete).await
 }
 
 #[derive(Clone, Debug)]
-enum Write {
+enum TopicOperation {
     Change(SettingsChange),
     Delete,
 }
@@ -90,14 +90,14 @@ async fn apply_to_matching_topics(
     app: &Arc<App>,
     requester: &Requester,
     pattern: &Pattern,
-    write: Write,
+    write: TopicOperation,
 ) -> Result<Json<BulkResult>, Problem> {
     let caller = &requester.caller;
     // Matching topics may have just been created through other nodes.
     app.node.read_barrier(app.write_deadline()).await?;
     let search = Search::new(caller.visible_patterns_within(pattern)?);
     let mut topics =
-        app.node.search(search, |topic| write.would_change(topic), TOPICS_MAX + 1, requester.payer()).await;
+        app.node.search(search, |topic| write.would_change(topic), TOPICS_MAX + 1, requester.cpu_account()).await;
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
     let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
@@ -124,13 +124,14 @@ async fn apply_to_matching_topics(
         return Err(WriteError::Stopping.into());
     }
     if tried == 0 && count > 0 {
-        let temporary = app.node.capacity().shortage(1).filter(|shortage| matches!(shortage, NoRoom::VotersDown(_)));
+        let temporary =
+            app.node.capacity().space_shortage(1).filter(|shortage| matches!(shortage, NoRoom::VotersDown(_)));
         return Err(temporary.map_or_else(Problem::no_room_for_changes, Problem::from));
     }
     Ok(Json(BulkResult { topics, more: (has_more || is_stopping || tried < count).then_some(true) }))
 }
 
-impl Write {
+impl TopicOperation {
     fn would_change(&self, topic: &TopicInfo) -> bool {
         match self {
             Self::Change(change) => change.applied_to(&topic.settings) != topic.settings,

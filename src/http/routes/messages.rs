@@ -22,7 +22,7 @@ use crate::domain::{NewMessage, TopicName};
 use crate::http::access::Caller;
 use crate::http::body::{self, Json};
 use crate::http::limits::Limit;
-use crate::http::publish_admission::{Creation, PublishAdmission};
+use crate::http::publish_admission::{PublishAdmission, TopicToCreate};
 use crate::http::refusal::RefusedBatchTopics;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
@@ -150,7 +150,7 @@ async fn store_lines(
     };
 
     let lines = app.node.batch_items(messages, app.write_deadline()).await?;
-    let creation = |index: usize| Creation { index, topic: &lines.get(index).expect("one of the lines").topic };
+    let creation = |index: usize| TopicToCreate { index, topic: &lines.get(index).expect("one of the lines").topic };
     let creations = app.node.topic_creating_item_indexes(&lines).into_iter().map(creation).collect();
     admission.admit_creations(creations).await.map_err(|(at, problem)| at_line(problem, at.index, at.topic))?;
 
@@ -218,7 +218,7 @@ impl App {
             ItemRefusal::KeyReused => Refusal::KeyReused { line: index }.into(),
             ItemRefusal::TooLarge { bytes_max } => publish::exceeds_retention_bytes(bytes_max),
             ItemRefusal::TopicsFull => {
-                self.metrics.refused(Limit::Topics, requester);
+                self.metrics.record_limit_refusal(Limit::Topics, requester);
                 Refusal::TopicsFull.into()
             }
         }

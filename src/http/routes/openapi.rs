@@ -92,7 +92,7 @@ const PATTERN_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidQuery, ErrorCode::Inval
 const POLICY_ERRORS: &[ErrorCode] = &[ErrorCode::InvalidPattern, ErrorCode::PolicyNotFound];
 
 /// The error codes of an operation, without [`COMMON_ERRORS`] and [`ACCESS_ERRORS`]. Returns `None` for an unknown operation.
-fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
+fn error_codes_of(operation: &str) -> Option<Vec<ErrorCode>> {
     Some(match operation {
         "listTopics" => vec![ErrorCode::InvalidQuery, ErrorCode::InvalidTopicName],
         "listNodes" | "listStreams" => vec![ErrorCode::InvalidQuery],
@@ -166,7 +166,7 @@ fn problems(operation: &str) -> Option<Vec<ErrorCode>> {
 }
 
 /// How a client can authenticate for an operation. The list is empty if the operation is always public.
-fn schemes(operation: &str) -> &'static [&'static str] {
+fn auth_schemes_of(operation: &str) -> &'static [&'static str] {
     match operation {
         "live" | "ready" | "readDescription" => &[],
         "stream" | "streamTopic" => &["token", "cookie", "ticket"],
@@ -190,8 +190,8 @@ pub(crate) fn describe() -> OpenApi {
     let operations = document.paths.paths.values_mut().flat_map(operations);
     for operation in operations {
         let id = operation.operation_id.as_deref().unwrap_or_default();
-        let own = problems(id).expect("every operation has its problems");
-        let schemes = schemes(id);
+        let own = error_codes_of(id).expect("every operation has its problems");
+        let schemes = auth_schemes_of(id);
         let access = match schemes {
             [] => vec![],
             [.., "ticket"] => ACCESS_ERRORS.to_vec(),

@@ -27,7 +27,7 @@ use crate::domain::{
 use crate::http::access::{self, Caller, Topic};
 use crate::http::body::{self, JSON, Json};
 use crate::http::path::{HadUnescapedSlashes, TopicPath};
-use crate::http::publish_admission::{Creation, PublishAdmission};
+use crate::http::publish_admission::{PublishAdmission, TopicToCreate};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
 use crate::http::{App, ErrorCode, Problem};
@@ -161,7 +161,7 @@ async fn store_messages(
     };
 
     if !app.node.knows_topic(&topic) && (app.is_inbox(&topic) || app.node.creates_topic(&topic)) {
-        let creation = Creation { index: 0, topic: &topic };
+        let creation = TopicToCreate { index: 0, topic: &topic };
         admission.admit_creations(vec![creation]).await.map_err(|(_, problem)| problem)?;
     }
     if messages.iter().any(|message| message.end) {
@@ -402,7 +402,7 @@ impl App {
         if !std::mem::replace(has_caught_up_with_leader, true) {
             self.node.read_barrier(self.write_deadline()).await?;
         }
-        if self.node.ending(topic).permission == EndPermission::Manage { Err(refusal) } else { Ok(()) }
+        if self.node.topic_end_settings(topic).permission == EndPermission::Manage { Err(refusal) } else { Ok(()) }
     }
 
     /// Rejects a publish whose path looks like a mistaken route, such as `/topics/a/publish`, so that it doesn't create

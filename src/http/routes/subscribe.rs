@@ -329,17 +329,17 @@ pub(crate) enum OpenError {
 }
 
 /// A stream, and the permits that it holds until it ends.
-pub(crate) type Opened = (Stream, Permits);
+pub(crate) type StreamWithPermits = (Stream, StreamPermits);
 
 #[derive(Debug)]
-pub(crate) struct Permits {
+pub(crate) struct StreamPermits {
     _subject_permit: Option<Permit<RateLimitKey>>,
     _address_permit: Option<Permit<ClientIp>>,
     _connection: Option<ConnectionAdmission>,
 }
 
 impl App {
-    async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<Opened, OpenError> {
+    async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<StreamWithPermits, OpenError> {
         let permits = self.admit(requester)?;
         request.subscriber = requester.subscriber();
         self.node.ensure_inbox(&request).await;
@@ -347,9 +347,9 @@ impl App {
     }
 
     /// Acquires the permits for a new stream, if the limits allow it.
-    pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<Permits, OpenError> {
+    pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<StreamPermits, OpenError> {
         let refuse = |limit| {
-            self.metrics.refused(limit, requester);
+            self.metrics.record_limit_refusal(limit, requester);
             if limit == Limit::Connections {
                 self.node.overload().expect_retry();
             }
@@ -362,7 +362,7 @@ impl App {
         let connection = requester.connection.clone();
         let client = requester.remote.and_then(|remote| remote.rate_limit_ip);
         let address_permit = connection.as_ref().map(|one| one.admit_stream(client)).transpose().map_err(refuse)?;
-        Ok(Permits {
+        Ok(StreamPermits {
             _subject_permit: subject_permit,
             _address_permit: address_permit.flatten(),
             _connection: connection,
@@ -377,7 +377,7 @@ pub(crate) fn stream_response(
     route: StreamRoute,
     kind: RequestKind,
     requested_names: Option<Names>,
-    opened: Result<Opened, OpenError>,
+    opened: Result<StreamWithPermits, OpenError>,
     preamble: &str,
     is_gzip: bool,
 ) -> Response {

@@ -74,7 +74,7 @@ pub(crate) async fn list(
     let search =
         Search::new(requester.caller.visible_patterns_within(&Pattern::all())?).within(query.prefix, query.after);
     app.node.catch_up_for_read(app.write_deadline()).await;
-    let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.payer()).await;
+    let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.cpu_account()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
 
     let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::Unidentified(..)).then_some(true);
@@ -112,7 +112,7 @@ pub(crate) async fn create(
             .into();
     app.prepare_presence_log_topic(&requester, &settings, Selection::topic(name.clone())).await?;
 
-    let charge = app.charge(&requester, &[(&name, &[])])?;
+    let charge = app.charge_daily_quotas(&requester, &[(&name, &[])])?;
     let created = app.node.ensure_topic(name, settings, app.write_deadline()).await;
     let created = created.inspect_err(|error| app.record_limit_refusal(&requester, error)).map_err(Problem::from);
     match charge.settle(created)? {
@@ -173,7 +173,7 @@ impl App {
         let caller = &requester.caller;
         let may_count = |name: &TopicName| caller.is_admin() || caller.check(Some(Action::Subscribe), name).is_ok();
         let names = topics.iter().map(|topic| topic.name.clone()).filter(may_count).collect();
-        self.node.cluster_stream_counts(names, requester.payer()).await.unwrap_or_default()
+        self.node.cluster_stream_counts(names, requester.cpu_account()).await.unwrap_or_default()
     }
 
     /// If a settings change sets `presenceLog` (the topic that receives joins and leaves), checks the requester's

@@ -63,11 +63,12 @@ pub(super) struct PerIpCharges(Arc<Mutex<PerIpChargeState>>);
 #[derive(Debug)]
 struct PerIpChargeState {
     permit: Option<Permit<ClientIp>>,
-    /// Whether the connection still counts against its address's rate of new connections.
+    /// Each new connection takes a token from its IP address's rate limit. This becomes false when the token is refunded
+    /// because the client turns out to be a backend, so that it is refunded only once.
     counts_against_connection_rate: bool,
 }
 
-type Permits = (OwnedSemaphorePermit, Option<Permit<ClientIp>>);
+type ConnectionPermits = (OwnedSemaphorePermit, Option<Permit<ClientIp>>);
 
 impl Drop for AdmittedConnection {
     fn drop(&mut self) {
@@ -185,7 +186,7 @@ impl ConnectionLimit {
         }
     }
 
-    fn acquire(&self, ip: Option<ClientIp>) -> Result<Permits, CloseReason> {
+    fn acquire(&self, ip: Option<ClientIp>) -> Result<ConnectionPermits, CloseReason> {
         let global_permit = Arc::clone(&self.all).try_acquire_owned().map_err(|_| CloseReason::TooManyConnections)?;
         let ip_permit = ip.map(|ip| self.per_ip.acquire(ip).ok_or(CloseReason::TooManyFromAddress)).transpose()?;
         Ok((global_permit, ip_permit))
@@ -209,7 +210,7 @@ pub(crate) struct ConnectionAdmission(Arc<Connection>);
 struct Connection {
     admission: Arc<Admission>,
     address: Option<(ClientIp, PerIpCharges)>,
-    stream_permits: Mutex<Option<Permits>>,
+    stream_permits: Mutex<Option<ConnectionPermits>>,
 }
 
 impl ConnectionAdmission {

@@ -9,7 +9,7 @@ use axum::body::{Body, Bytes};
 use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 
-use super::connection_state::{ConnectionState, InFlight};
+use super::connection_state::{ConnectionState, InFlightRequestGuard};
 use super::{Chunks, CloseReason};
 use crate::broker::{Chunk, Sink};
 
@@ -58,17 +58,17 @@ pub(super) struct ResponseBody {
     /// The body for hyper to write. It is `None` for an SSE stream that writes directly to the socket after the
     /// headers.
     body: Option<Body>,
-    _in_flight: InFlight,
+    _in_flight: InFlightRequestGuard,
 }
 
 impl ResponseBody {
-    pub(super) fn new(body: Body, in_flight: InFlight) -> Self {
+    pub(super) fn new(body: Body, in_flight: InFlightRequestGuard) -> Self {
         Self { body: Some(body), _in_flight: in_flight }
     }
 
     /// Creates a body that never yields, so that hyper writes only the headers. The SSE stream then writes directly to
     /// the socket.
-    pub(super) fn head_only(in_flight: InFlight) -> Self {
+    pub(super) fn head_only(in_flight: InFlightRequestGuard) -> Self {
         Self { body: None, _in_flight: in_flight }
     }
 }

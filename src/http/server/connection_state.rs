@@ -163,12 +163,12 @@ impl ConnectionState {
     }
 
     /// Counts a request as in flight until the result is dropped.
-    pub(super) fn begin_request(self: &Arc<Self>, version: Version) -> InFlight {
+    pub(super) fn begin_request(self: &Arc<Self>, version: Version) -> InFlightRequestGuard {
         let mut activity = self.activity();
         activity.requests_in_flight += 1;
         activity.head_bytes = 0;
         drop(activity);
-        InFlight { state: Arc::clone(self), is_http1: version < Version::HTTP_2 }
+        InFlightRequestGuard { state: Arc::clone(self), is_http1: version < Version::HTTP_2 }
     }
 
     fn activity(&self) -> MutexGuard<'_, Activity> {
@@ -179,12 +179,12 @@ impl ConnectionState {
 
 /// A request in flight: from its head to the end of the response's body.
 #[derive(Debug)]
-pub(super) struct InFlight {
+pub(super) struct InFlightRequestGuard {
     state: Arc<ConnectionState>,
     is_http1: bool,
 }
 
-impl InFlight {
+impl InFlightRequestGuard {
     /// Records that the response that hyper is about to write is the head of a stream.
     pub(super) fn begin_stream(&self) {
         self.state.is_flushed.store(false, Ordering::Relaxed);
@@ -202,7 +202,7 @@ impl InFlight {
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightRequestGuard {
     fn drop(&mut self) {
         // The end of the response may still be buffered.
         self.state.is_flushed.store(false, Ordering::Relaxed);

@@ -46,7 +46,7 @@ struct State<I> {
     first_write_buffer: Vec<u8>,
     /// The bytes of the last write that the socket hasn't accepted yet, or the write's error. They are boxed, since
     /// most streams never have any.
-    unsent: Result<Option<Box<Unsent>>, CloseReason>,
+    unsent: Result<Option<Box<UnsentBytes>>, CloseReason>,
     discarded_input_bytes: usize,
     stall_timeout: Duration,
     /// Wakes the stream's task.
@@ -55,7 +55,7 @@ struct State<I> {
 
 /// The rest of a write, and the deadline for its next progress.
 #[derive(Debug)]
-struct Unsent {
+struct UnsentBytes {
     bytes: Bytes,
     stall_timer: Pin<Box<Sleep>>,
 }
@@ -163,7 +163,7 @@ impl<I: AsyncWrite + Unpin> State<I> {
             Some(written) => written.map(|()| None),
             None => {
                 let stall_timer = Box::pin(sleep(self.stall_timeout));
-                Ok(Some(Box::new(Unsent { bytes: bytes.slice_ref(rest), stall_timer })))
+                Ok(Some(Box::new(UnsentBytes { bytes: bytes.slice_ref(rest), stall_timer })))
             }
         };
     }

@@ -127,7 +127,7 @@ async fn the_limits_for_one_user_name_their_settings_and_spare_a_service() {
         for setting in ["--max-creation-rate", "--max-publish-rate", "--max-streams-per-subject"] {
             assert_eq!(responses.concat().contains(setting), !is_service, "{setting} in {responses:?}");
         }
-        assert_eq!(api.app().metrics.refusing().len(), if is_service { 0 } else { 3 });
+        assert_eq!(api.app().metrics.recent_refusals().len(), if is_service { 0 } else { 3 });
     }
 }
 

@@ -78,7 +78,7 @@ impl Node {
     /// Begins a backup. If there is a leader, it first waits until this node has caught up. A node with a damaged store
     /// refuses, unless it is the only node.
     pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
-        let caught_up = self.inner.drain.detached.run_until_cancelled(self.catch_up_for_backup());
+        let caught_up = self.inner.drain.applying_stopped.run_until_cancelled(self.catch_up_for_backup());
         let is_recent = caught_up.await.ok_or(BackupError::Stopping)??;
         if is_recent {
             self.apply_expiry().await;

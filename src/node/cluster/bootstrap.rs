@@ -227,8 +227,9 @@ impl Bootstrap {
         }
     }
 
-    /// The cluster to which the seeds belong, if it is not `own`, and the seed that said so. `None` if any seed belongs to
-    /// `own`, or if none is running. A seed that is starting doesn't count as another cluster, or the two nodes would stop each other.
+    /// Detects that the seed nodes belong to a cluster other than `own`, and returns a seed's address and its cluster id.
+    /// Returns `None` if any seed belongs to `own`, or if none is running. A starting seed of another cluster is ignored:
+    /// it makes the same check, so both nodes would refuse to start.
     pub(in crate::node) async fn other_cluster(
         &self,
         seeds: &[Seed],

@@ -52,7 +52,7 @@ impl Capacity {
     }
 
     /// Whether there is room for these messages. Duplicates are always admitted, so that a retry learns of its success.
-    pub(crate) fn check_room(&self, by_topic: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
+    pub(crate) fn check_space_for_publish(&self, by_topic: &[TopicMessages<'_>]) -> Result<(), NoRoom> {
         let consensus = &self.consensus;
         let bytes: u64 =
             by_topic.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
@@ -61,7 +61,7 @@ impl Capacity {
         {
             Some(NoRoom::Total(total_max))
         } else {
-            self.shortage(bytes).inspect(|_| self.last_refused_publish_bytes.store(bytes, Ordering::Relaxed))
+            self.space_shortage(bytes).inspect(|_| self.last_refused_publish_bytes.store(bytes, Ordering::Relaxed))
         };
 
         let are_duplicates =
@@ -88,7 +88,7 @@ impl Capacity {
     }
 
     /// Returns the reason if the disks have no room for this many more bytes.
-    pub(crate) fn shortage(&self, bytes: u64) -> Option<NoRoom> {
+    pub(crate) fn space_shortage(&self, bytes: u64) -> Option<NoRoom> {
         let written = self.consensus.written_bytes() + bytes;
         if written <= self.written_bytes_before_disk_full.load(Ordering::Relaxed) {
             return None;
@@ -123,7 +123,7 @@ impl Capacity {
         let no_snapshot =
             self.consensus.refused_snapshot().map(|bytes| Finding::no_room_for_snapshot(cluster.node, bytes));
 
-        let shortage = self.shortage(self.last_refused_publish_bytes.load(Ordering::Relaxed));
+        let shortage = self.space_shortage(self.last_refused_publish_bytes.load(Ordering::Relaxed));
         let refusing = shortage.map(|shortage| Finding::publishes_refused(matches!(shortage, NoRoom::VotersDown(_))));
         [no_snapshot.or(low), near_limit, refusing].into_iter().flatten()
     }
@@ -149,7 +149,7 @@ impl Capacity {
 
         let disk = Disk::new(space, unstored);
         self.observer.record_disk(DiskReading { disk, written_bytes });
-        self.consensus.set_room(disk.room(self.last_refused_publish_bytes.load(Ordering::Relaxed)));
+        self.consensus.set_free_space(disk.room(self.last_refused_publish_bytes.load(Ordering::Relaxed)));
 
         let cluster = self.observer.state();
         self.written_bytes_before_disk_full.store(first_full_at(&cluster), Ordering::Relaxed);

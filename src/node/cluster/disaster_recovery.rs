@@ -9,7 +9,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use super::bootstrap;
-use crate::consensus::{self, BackupSummary, Loss, NewClusterError, RecoveryPoint, Rescue};
+use crate::consensus::{self, BackupSummary, NewClusterError, RecoveryDataLoss, RecoveryPoint, Rescue};
 use crate::control::upgrade::UpgradeTimes;
 use crate::domain::{NodeId, Timestamp};
 use crate::node::startup::FIRST_NODE;
@@ -75,11 +75,11 @@ impl RecoveryPlan {
     }
 
     /// The last log entry that the recovery keeps, if it keeps any.
-    pub(crate) fn point(&self) -> Option<RecoveryPoint> {
+    pub(crate) fn recovery_point(&self) -> Option<RecoveryPoint> {
         self.rescue.recovery_point()
     }
 
-    pub(crate) fn losses(&self) -> Vec<Loss> {
+    pub(crate) fn losses(&self) -> Vec<RecoveryDataLoss> {
         self.rescue.losses()
     }
 
@@ -124,7 +124,7 @@ fn treat_damaged_as_missing<T>(
 /// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then the node doesn't start, and the
 /// directory can be removed.
 pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<BackupSummary, DisasterRecoveryError> {
-    check_vacant(data_dir)?;
+    check_data_dir_unused(data_dir)?;
     // Checks the backup before anything is created.
     consensus::inspect_backup(backup)?;
     restore_into(backup, &DataDir::open(data_dir)?)
@@ -136,7 +136,7 @@ pub(crate) fn restore_stream(
     backup: &mut dyn io::Read,
     data_dir: &Path,
 ) -> Result<BackupSummary, DisasterRecoveryError> {
-    check_vacant(data_dir)?;
+    check_data_dir_unused(data_dir)?;
     let dir = DataDir::open(data_dir)?;
     let path = dir.incoming_dir();
     let copy = NamedTempFile::with_prefix_in("input-", &path)
@@ -145,7 +145,7 @@ pub(crate) fn restore_stream(
     restore_into(copy.path(), &dir)
 }
 
-fn check_vacant(path: &Path) -> Result<(), DisasterRecoveryError> {
+fn check_data_dir_unused(path: &Path) -> Result<(), DisasterRecoveryError> {
     if DataDir::is_vacant(path) { Ok(()) } else { Err(DisasterRecoveryError::NotEmpty { path: path.to_owned() }) }
 }
 

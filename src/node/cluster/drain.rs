@@ -48,7 +48,7 @@ pub(in crate::node) struct Drain {
     /// The writes in flight, including those that other nodes have forwarded. The tracker is closed once new writes are rejected.
     pub(in crate::node) writes: TaskTracker,
     /// Cancelled when no more entries will be applied, because the node stops or the cluster has expelled it.
-    pub(in crate::node) detached: CancellationToken,
+    pub(in crate::node) applying_stopped: CancellationToken,
 }
 
 impl Drain {
@@ -57,7 +57,7 @@ impl Drain {
             requested: CancellationToken::new(),
             begun: stop.child_token(),
             writes: TaskTracker::new(),
-            detached: stop.child_token(),
+            applying_stopped: stop.child_token(),
         }
     }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::initial_format::Founding;
+use super::initial_format::InitialFormatGate;
 use super::monitor::HealthHistory;
 use super::observer::Observer;
 use super::wire::{GetStatus, StatusReply};
@@ -32,13 +32,13 @@ pub(crate) struct Formats {
     consensus: Consensus,
     observer: Arc<Observer>,
     upgrade_times: Mutex<UpgradeTimes>,
-    pub(in crate::node) founding: Founding,
+    pub(in crate::node) initial_format_gate: InitialFormatGate,
 }
 
 impl Formats {
     pub(in crate::node) fn new(consensus: Consensus, observer: Arc<Observer>, dir: &DataDir) -> Self {
         let upgrade_times = UpgradeTimes::from_saved(&dir.upgraded_at(), consensus.clock().now()).into();
-        Self { consensus, observer, upgrade_times, founding: Founding::of(dir) }
+        Self { consensus, observer, upgrade_times, initial_format_gate: InitialFormatGate::of(dir) }
     }
 
     /// The cluster's data format, as far as this node has applied the log.

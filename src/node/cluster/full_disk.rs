@@ -41,13 +41,15 @@ impl Node {
         drop(self);
         // A timeout is ignored here: if the data directory is still locked, opening it below fails with that error.
         super::ephemeral::wait_until_data_dir_unlocked(&path).await;
-        task::spawn_blocking(move || discard(&DataDir::open(&path)?, copy)).await.expect("discarding never panics")
+        task::spawn_blocking(move || discard_local_data(&DataDir::open(&path)?, copy))
+            .await
+            .expect("discarding never panics")
     }
 }
 
 /// Discards the data of a node that has no room to start, if that helps and is safe.
 pub(in crate::node) async fn make_room_to_start(dir: &DataDir, peers: &Peers) -> Result<(), DataDirError> {
-    find_majority_copy(dir.path(), peers, &dir.peers()).await.map_or(Ok(()), |copy| discard(dir, copy))
+    find_majority_copy(dir.path(), peers, &dir.peers()).await.map_or(Ok(()), |copy| discard_local_data(dir, copy))
 }
 
 async fn find_majority_copy(data_dir: &Path, peers: &Peers, addresses: &[String]) -> Option<MajorityCopy> {
@@ -62,7 +64,7 @@ fn room_after_discarding(space: Space, own_bytes: u64) -> Option<u64> {
     Some(own_bytes.checked_sub(Disk::new(space, 0).watermark())? + space.free)
 }
 
-fn discard(dir: &DataDir, copy: MajorityCopy) -> Result<(), DataDirError> {
+fn discard_local_data(dir: &DataDir, copy: MajorityCopy) -> Result<(), DataDirError> {
     let io_error = |source| DataDirError::Io { doing: "cannot make room", path: dir.path().to_owned(), source };
     if copy.discard_own_data(dir).map_err(io_error)? {
         warn!(

@@ -25,9 +25,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Tracks whether this node has created a new cluster, and is still waiting for it to reach its initial data format.
 #[derive(Debug)]
-pub(in crate::node) struct Founding(watch::Sender<bool>);
+pub(in crate::node) struct InitialFormatGate(watch::Sender<bool>);
 
-impl Founding {
+impl InitialFormatGate {
     pub(super) fn of(dir: &DataDir) -> Self {
         Self(watch::Sender::new(dir.is_founding()))
     }
@@ -48,9 +48,9 @@ impl Founding {
 /// Upgrades a cluster that this node has just created to its initial data format. Call this before the node serves.
 pub(in crate::node) async fn begin(node: &Node) {
     let Inner { formats, tasks, .. } = &*node.inner;
-    if formats.founding.is_under_way() {
+    if formats.initial_format_gate.is_under_way() {
         let _ = timeout(START_DELAY_MAX, tasks.spawn("initial format", upgrade_to_initial_format(node.clone()))).await;
-        formats.founding.0.send_replace(false);
+        formats.initial_format_gate.0.send_replace(false);
     }
 }
 

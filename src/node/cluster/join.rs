@@ -131,7 +131,7 @@ impl Node {
         match reply {
             AnnounceReply::Expelled(reason) => {
                 let _ = self.inner.expelled.set(reason);
-                self.inner.drain.detached.cancel();
+                self.inner.drain.applying_stopped.cancel();
                 self.finish_writes().await;
                 self.inner.tasks.stop.cancel();
             }

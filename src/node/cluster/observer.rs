@@ -32,7 +32,7 @@ use crate::text::with_causes;
 
 /// The components of this node from which the [`Observer`] builds its view of the cluster.
 #[derive(Debug)]
-pub(in crate::node) struct Sources {
+pub(in crate::node) struct ObservedComponents {
     pub(in crate::node) consensus: Consensus,
     pub(in crate::node) streams: Arc<StreamRegistry>,
     pub(in crate::node) connections: Connections,
@@ -43,7 +43,7 @@ pub(in crate::node) struct Sources {
 
 #[derive(Debug)]
 pub(in crate::node) struct Observer {
-    sources: Sources,
+    sources: ObservedComponents,
     detector: Mutex<FailureDetector>,
     cpu: Mutex<CpuMeter>,
     disk: Mutex<Option<DiskReading>>,
@@ -54,7 +54,7 @@ pub(in crate::node) struct Observer {
 }
 
 impl Observer {
-    pub(in crate::node) fn new(sources: Sources, saved_formats: BTreeMap<NodeId, u8>) -> Self {
+    pub(in crate::node) fn new(sources: ObservedComponents, saved_formats: BTreeMap<NodeId, u8>) -> Self {
         Self {
             sources,
             detector: FailureDetector::new(Instant::now()).into(),
@@ -82,7 +82,7 @@ impl Observer {
     /// Computes the current cluster state, for callers that can't wait for the next periodic update. It doesn't read
     /// the replica, so it never waits for a snapshot to load.
     pub(in crate::node) fn state(&self) -> ClusterState {
-        let Sources { consensus, serving, drain, .. } = &self.sources;
+        let ObservedComponents { consensus, serving, drain, .. } = &self.sources;
         let (raft, members) = consensus.leadership_and_members();
         let applied = consensus.progress().borrow().index.map_or(0, |index| index.get());
         let local = LocalState {

@@ -35,7 +35,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const TOPICS_PER_FINDING_MAX: usize = 50;
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct Upkeep {
+pub(in crate::node) struct StoreRepairState {
     /// Starts the next scrub early, because a disk with some damage probably has more.
     has_new_damage: Notify,
     /// The disk space of the damaged stores and logs that were set aside at startup, if there are any.
@@ -70,18 +70,20 @@ impl Node {
             }
 
             let pause = SCRUB_PAUSE_MIN.max(started.elapsed() * SCRUB_PAUSE_FACTOR);
-            let _ = timeout(pause, self.inner.upkeep.has_new_damage.notified()).await;
+            let _ = timeout(pause, self.inner.store_repair.has_new_damage.notified()).await;
             self.inner.consensus.renew_database().await;
         }
     }
 
     /// Repairs the damage that readers and the scrub have found, and measures the files that were set aside. Never completes.
     pub(in crate::node) async fn repair(self) {
-        let Inner { consensus, upkeep, .. } = &*self.inner;
+        let Inner { consensus, store_repair, .. } = &*self.inner;
         loop {
             let set_aside = consensus.replica().store().set_aside_dirs();
             let unrecovered = SetAside::unrecovered(self.inner.dir.path());
-            for (files, bytes) in [(set_aside, &upkeep.set_aside_bytes), (unrecovered, &upkeep.unrecovered_bytes)] {
+            for (files, bytes) in
+                [(set_aside, &store_repair.set_aside_bytes), (unrecovered, &store_repair.unrecovered_bytes)]
+            {
                 bytes.send_replace(task::spawn_blocking(move || files.bytes()).await.expect("measuring never panics"));
             }
 
@@ -94,7 +96,7 @@ impl Node {
 
     /// The disk space of all files that were set aside, if there are any.
     pub(crate) fn set_aside_bytes(&self) -> Option<u64> {
-        let Upkeep { set_aside_bytes, unrecovered_bytes, .. } = &self.inner.upkeep;
+        let StoreRepairState { set_aside_bytes, unrecovered_bytes, .. } = &self.inner.store_repair;
         [*set_aside_bytes.borrow(), *unrecovered_bytes.borrow()].into_iter().flatten().reduce(u64::saturating_add)
     }
 
@@ -111,7 +113,7 @@ impl Node {
         });
 
         let unrecovered =
-            self.inner.upkeep.unrecovered_bytes.borrow().map(|bytes| Finding::unrecovered_files(node, bytes));
+            self.inner.store_repair.unrecovered_bytes.borrow().map(|bytes| Finding::unrecovered_files(node, bytes));
         let set_aside =
             unrecovered.or_else(|| self.set_aside_bytes().map(|bytes| Finding::store_set_aside(node, bytes)));
 
@@ -156,7 +158,7 @@ impl Node {
         while let Some(damage) = consensus.replica().store().damage() {
             let store = consensus.replica().store();
             if task::spawn_blocking(move || store.assess_damage()).await.expect("a scrub never panics")? {
-                self.inner.upkeep.has_new_damage.notify_one();
+                self.inner.store_repair.has_new_damage.notify_one();
             }
 
             match consensus.repair(|missing| self.fetch_messages(missing)).await? {

@@ -11,7 +11,7 @@ use tokio::task::yield_now;
 
 use crate::domain::{Position, TopicName};
 use crate::mercure::{Candidates, Envelope, StreamFilter, UpdateIndex};
-use crate::node::{Node, Payer, ReadError, history};
+use crate::node::{CpuAccount, Node, ReadError, history};
 use crate::state::{HistoryRange, Machine, MessageRef, MessageSource, PageLimit};
 
 /// How much of the hub's history is read at a time to add it to the index.
@@ -35,7 +35,7 @@ impl Node {
         filter: &StreamFilter,
         mut after: Position,
         upto: Position,
-        payer: Payer,
+        cpu_account: CpuAccount,
     ) -> Result<(VecDeque<MessageRef>, Position), ReadError> {
         let mut found = VecDeque::new();
         while found.is_empty() && after < upto {
@@ -51,7 +51,7 @@ impl Node {
             drop(index);
 
             after = searched;
-            self.charge_cpu_time(payer, work).await;
+            self.charge_cpu_time(cpu_account, work).await;
         }
         Ok((found, after))
     }
@@ -65,7 +65,7 @@ impl Node {
         &self,
         id: &str,
         filter: &StreamFilter,
-        payer: Payer,
+        cpu_account: CpuAccount,
     ) -> Result<Option<Position>, ReadError> {
         let mut after = Position::ZERO;
         let mut oldest = BTreeMap::new();
@@ -79,7 +79,7 @@ impl Node {
                     return Ok(Some(oldest));
                 }
             }
-            self.charge_cpu_time(payer, updates.len() * filter.cost()).await;
+            self.charge_cpu_time(cpu_account, updates.len() * filter.cost()).await;
         }
 
         let Some((publisher, position)) = oldest.into_iter().min_by_key(|(_, position)| *position) else {
@@ -93,7 +93,7 @@ impl Node {
         // same id. Resume at the match only if that skips no other publisher's updates for this client.
         let mut after = Position::ZERO;
         loop {
-            let (skipped, _) = self.next_updates(filter, after, position, payer).await?;
+            let (skipped, _) = self.next_updates(filter, after, position, cpu_account).await?;
             let Some(last) = skipped.back() else { return Ok(Some(position)) };
             let index = self.inner.mercure_index.lock().await;
             let mut updates = skipped.iter().filter_map(|one| index.updates.update(one.position));

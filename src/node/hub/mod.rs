@@ -12,7 +12,7 @@ pub(super) use self::index::HubIndex;
 use super::presence::PresenceGuard;
 use super::stream::LEADER_TIMEOUT;
 use super::write::WriteError;
-use super::{Node, Payer, PresenceUser, ReadError, Start, Stored, ticker};
+use super::{CpuAccount, Node, PresenceUser, ReadError, Start, Stored, ticker};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{Cursor, MemberData, NewMessage, Position, Retention, RetentionChange, TopicName, UserId};
 use crate::mercure::{StreamFilter, SubscriptionsPath, event_id};
@@ -50,7 +50,12 @@ impl Node {
     }
 
     /// The resume point for a `Last-Event-ID`. `None` if this node can't determine it now.
-    pub(crate) async fn resume_hub(&self, id: &str, filter: &StreamFilter, payer: Payer) -> Option<ResumePoint> {
+    pub(crate) async fn resume_hub(
+        &self,
+        id: &str,
+        filter: &StreamFilter,
+        cpu_account: CpuAccount,
+    ) -> Option<ResumePoint> {
         let find = || async {
             // An id that the hub assigned holds the id of the cluster's history (epoch) and a position.
             if let Some(position) = event_id::parse(id, self.epoch()) {
@@ -58,7 +63,7 @@ impl Node {
                 return Some(is_applied.then_some(position));
             }
             let log = |error: &ReadError| error!(error = error as &dyn Error, "can't read the history of the hub");
-            self.find_update(id, filter, payer).await.inspect_err(log).ok()
+            self.find_update(id, filter, cpu_account).await.inspect_err(log).ok()
         };
 
         let mut position = find().await?;
@@ -102,7 +107,7 @@ impl Node {
     pub(crate) async fn hub_subscriptions(
         &self,
         path: &SubscriptionsPath,
-        payer: Payer,
+        cpu_account: CpuAccount,
         deadline: Instant,
     ) -> Result<(Vec<MemberData>, Cursor), WriteError> {
         self.read_barrier(deadline).await?;
@@ -131,7 +136,7 @@ impl Node {
             if after.is_none() {
                 return Ok((subscriptions, Cursor { epoch: self.epoch(), position }));
             }
-            self.charge_cpu_time(payer, SUBSCRIPTIONS_PER_PAGE).await;
+            self.charge_cpu_time(cpu_account, SUBSCRIPTIONS_PER_PAGE).await;
         }
     }
 

@@ -39,7 +39,7 @@ pub(in crate::node) struct PresenceReporter {
     pub(in crate::node) expiry: Arc<PresenceExpiry>,
     pub(in crate::node) overload: Arc<Overload>,
     /// Notified whenever changes were replicated.
-    pub(in crate::node) reports: watch::Sender<()>,
+    pub(in crate::node) changes_replicated: watch::Sender<()>,
 }
 
 impl PresenceReporter {
@@ -107,7 +107,7 @@ impl PresenceReporter {
     async fn report_or_requeue_changes(&self, mut changes: Vec<MembershipChange>) -> bool {
         prefer_newest_tokens(&self.consensus, &self.presence, &mut changes).await;
         match self.report(&changes).await {
-            Ok(0) => self.reports.send_replace(()),
+            Ok(0) => self.changes_replicated.send_replace(()),
             Ok(skipped) => warn!(passed_over = skipped, "presence limit reached, users not recorded"),
             // The next tick reports the changes again, which is harmless even if this write took effect.
             Err(_) => {
@@ -141,7 +141,8 @@ impl PresenceReporter {
         }
     }
 
-    /// Begins the grace period of the members that the state lists for this node, but that are unknown locally.
+    /// Finds the presence members that the replicated state lists on this node, but that this process doesn't know, as
+    /// after a restart. Begins their grace period, so that they leave unless they reconnect.
     async fn find_absent_members(&self, reconnect_by: Instant, ticks: &mut Interval) {
         let consensus = &self.consensus;
         let mut row = 0;

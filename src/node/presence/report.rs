@@ -34,7 +34,7 @@ struct MemberLimitCheck {
 }
 
 impl MemberLimitCheck {
-    fn admits(&mut self, machine: &Machine, topic: &TopicName, user: &UserId) -> bool {
+    fn admits_member(&mut self, machine: &Machine, topic: &TopicName, user: &UserId) -> bool {
         if machine.is_member(topic, user) {
             return true;
         }
@@ -88,7 +88,7 @@ impl PresenceReporter {
                             &mut report.joins_of_missing_topics,
                         )
                     };
-                    if has_presence && report.limit_check.admits(machine, topic, user) {
+                    if has_presence && report.limit_check.admits_member(machine, topic, user) {
                         joined.push(PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() });
                     }
                 }

@@ -27,12 +27,12 @@ const LARGE_FRAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The most recently encoded messages, as SSE frames.
 #[derive(Debug, Default)]
 pub(in crate::node) struct FrameCache {
-    rings: [Mutex<Ring>; Encoding::ALL.len()],
+    rings: [Mutex<FrameRingBuffer>; Encoding::ALL.len()],
 }
 
 /// A ring buffer of frames, in which new ones overwrite the oldest. Allocated on the first insert.
 #[derive(Debug, Default)]
-struct Ring {
+struct FrameRingBuffer {
     bytes: Vec<u8>,
     /// The offset at which the next frame is written. It only grows, and is taken modulo the buffer's size.
     end_offset: usize,
@@ -82,12 +82,12 @@ impl FrameCache {
         page
     }
 
-    fn ring(&self, format: Encoding) -> &Mutex<Ring> {
+    fn ring(&self, format: Encoding) -> &Mutex<FrameRingBuffer> {
         self.rings.get(format as usize).expect("there is one for each encoding")
     }
 }
 
-impl Ring {
+impl FrameRingBuffer {
     /// Returns the cached page for this position, or else caches and returns `page`.
     fn get_or_insert_large_frame(&mut self, position: Position, page: Chunk) -> Chunk {
         if let Some((_, known)) = self.large_frames.iter().rfind(|(known, _)| *known == position) {
@@ -136,7 +136,7 @@ impl Ring {
     }
 }
 
-/// The index of a position in [`Ring::entries`].
+/// The index of a position in [`FrameRingBuffer::entries`].
 fn entry_index(position: Position) -> usize {
     usize::try_from(position.get() % CACHED_FRAMES_MAX as u64).unwrap_or_default()
 }

@@ -45,7 +45,7 @@ impl Ending {
 impl Stream {
     /// Ends the stream, and discards its queued events. Each call returns the next chunk that is needed for a clean
     /// end.
-    pub(crate) fn conclude(&mut self, cut: &Cut) -> Option<Chunk> {
+    pub(crate) fn final_chunk(&mut self, cut: &Cut) -> Option<Chunk> {
         let last = self.conclude_raw(cut);
         self.pending.clear();
         self.registration.record_write_completed(self.stream_phase());

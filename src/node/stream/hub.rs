@@ -81,7 +81,7 @@ impl Stream {
             return Ok(());
         }
 
-        let (updates, searched_up_to) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
+        let (updates, searched_up_to) = self.node.next_updates(&hub.filter, after, upto, self.cpu_account).await?;
         hub.searched_up_to = searched_up_to;
         let damaged = if hub.has_reported_damage {
             Vec::new()

@@ -98,7 +98,7 @@ impl Stream {
                 }
                 if text.is_empty() { None } else { Some(text.as_bytes().into()) }
             }
-            Err(cut) => self.conclude(&cut),
+            Err(cut) => self.final_chunk(&cut),
         }
     }
 

@@ -66,7 +66,7 @@ pub(super) use self::window::ReplayMemoryBudget;
 use super::history::ReadError;
 use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceUser};
-use super::{Node, NotReady, Payer};
+use super::{CpuAccount, Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::control::readiness::serves_streams;
@@ -100,7 +100,7 @@ pub struct Stream {
     ends_with_topic: bool,
     /// The progress of reading history, or `None` while the stream is live.
     replay: Option<Box<Replay>>,
-    payer: Payer,
+    cpu_account: CpuAccount,
     /// Whether `repl.ready` was sent, which happens once.
     has_sent_ready_event: bool,
     /// Whether a resumed stream has reported a gap, for the metrics. `None` if the stream didn't resume from a cursor,
@@ -183,7 +183,7 @@ impl Node {
             gap_topics_max,
             subscriber,
         } = request;
-        let Subscriber { auth, key, allowed, address, payer, unverified_session } = subscriber;
+        let Subscriber { auth, key, allowed, address, cpu_account, unverified_session } = subscriber;
 
         let from = subscription.start_position();
         let selection = Arc::new(selection);
@@ -218,7 +218,7 @@ impl Node {
             ending: Ending::Open,
             ends_with_topic: false,
             replay: None,
-            payer,
+            cpu_account,
             has_sent_ready_event: false,
             resumed_with_gap: (matches!(start, Start::Cursor(_)) && poll.is_none()).then_some(false),
             history_bytes_max,
@@ -276,7 +276,7 @@ impl Stream {
     /// Charges `micros` of work to this stream's client. Yields to other tasks, and waits if the client has exceeded
     /// its budget.
     pub(crate) fn charge_cpu_time(&self, micros: usize) -> impl Future<Output = ()> + Send {
-        self.node.charge_cpu_time(self.payer, micros)
+        self.node.charge_cpu_time(self.cpu_account, micros)
     }
 
     /// Whether the stream has sent all messages so far. It then gets new messages from the broker, even if their topics
@@ -327,10 +327,10 @@ impl Stream {
                 continue;
             }
             if self.reached_replay_limit() {
-                return self.conclude(&Cut::ReplayLimit);
+                return self.final_chunk(&Cut::ReplayLimit);
             }
             if self.ending.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
-                return self.conclude(&Cut::Stopping);
+                return self.final_chunk(&Cut::Stopping);
             }
 
             // Control events carry a cursor, so they must wait while the stream is still searching for its start
@@ -358,7 +358,7 @@ impl Stream {
             };
             if let Err(error) = step {
                 error!(error = &error as &dyn std::error::Error, "can't read history, ending a stream");
-                return self.conclude(&Cut::Unreadable);
+                return self.final_chunk(&Cut::Unreadable);
             }
         }
     }

@@ -52,14 +52,14 @@ impl Stream {
         if was_concluded || self.is_within_event() || has_sent_all && self.has_topic_ended() {
             return None;
         }
-        Some(encode_cut(cut))
+        Some(encode_end_reason(cut))
     }
 
     /// Limits how long a raw stream waits for its topic to be created, since the publisher may die before its first
     /// message. The limit is the idle time after which the topic would end (`--end-after`).
     pub(crate) fn limit_wait_for_topic_creation(&mut self, topic: &TopicName) {
         let Kind::Raw(raw) = &mut self.kind else { return };
-        let seconds = self.node.ending(topic).after_seconds;
+        let seconds = self.node.topic_end_settings(topic).after_seconds;
         raw.topic_creation_deadline = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
         self.reset_timer();
     }
@@ -73,7 +73,7 @@ impl Stream {
             && raw.topic_creation_deadline.take_if(|due| *due <= Instant::now()).is_some()
             && self.selection.topics.iter().all(|topic| !self.node.knows_topic(topic))
         {
-            self.queue(encode_cut(&Cut::Ended { reason: "idle".to_owned(), cause: None }));
+            self.queue(encode_end_reason(&Cut::Ended { reason: "idle".to_owned(), cause: None }));
         }
     }
 
@@ -94,7 +94,7 @@ impl Stream {
     }
 }
 
-fn encode_cut(cut: &Cut) -> Chunk {
+fn encode_end_reason(cut: &Cut) -> Chunk {
     let mut event = String::new();
     cut.encode(&mut event);
     event.as_bytes().into()

@@ -7,7 +7,7 @@ use super::{KnownVersions, PollRequest, StreamAuth, UnverifiedSession};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
-use crate::node::{Payer, PresenceTargets, PresenceUser};
+use crate::node::{CpuAccount, PresenceTargets, PresenceUser};
 
 const GAP_TOPICS_MAX: u8 = 100;
 
@@ -68,7 +68,7 @@ pub(crate) struct Subscriber {
     pub(crate) allowed: Option<Allowed>,
     pub(crate) address: Option<SocketAddr>,
     /// The client whose CPU budget is charged for searching the stream's history.
-    pub(crate) payer: Payer,
+    pub(crate) cpu_account: CpuAccount,
     /// Why the subscriber's session cookies weren't verified, if they are served anonymously for that reason.
     pub(crate) unverified_session: Option<UnverifiedSession>,
 }

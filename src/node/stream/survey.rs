@@ -10,7 +10,7 @@ use super::window::{MemoryReservation, ReplayTopicWindow, UNRESERVED_TOPICS_MAX}
 use super::{Phase, Start, Stream};
 use crate::broker::frame::GapReason;
 use crate::domain::{Cursor, Position};
-use crate::node::Payer;
+use crate::node::CpuAccount;
 use crate::state::{HistoryScan, HistoryScanResult, WantedMessages};
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Stream {
 
         self.position = after;
         let pending_reservation = if topics > UNRESERVED_TOPICS_MAX {
-            Some(self.node.request_replay_memory(self.payer, topics, search_cost))
+            Some(self.node.request_replay_memory(self.cpu_account, topics, search_cost))
         } else {
             None
         };
@@ -136,7 +136,7 @@ impl Stream {
             ControlFlow::Continue(search_cost) => {
                 // If the stream has reserved memory for this search, its client was charged for the CPU time then, and
                 // isn't charged again.
-                let payer = if search.reservation.is_some() { Payer::default() } else { self.payer };
+                let cpu_account = if search.reservation.is_some() { CpuAccount::default() } else { self.cpu_account };
                 let found = &mut search.survey.found;
                 // Trimming the found topics to `topics_max` takes linear time, so it is done only once there are 25%
                 // too many.
@@ -154,7 +154,7 @@ impl Stream {
                 }
 
                 self.replay().search_cost += search_cost;
-                self.node.charge_cpu_time(payer, search_cost).await;
+                self.node.charge_cpu_time(cpu_account, search_cost).await;
                 self.keep_alive();
             }
             ControlFlow::Break(mut found) => {

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::sleep;
 
 use crate::domain::Position;
-use crate::node::{Node, Payer};
+use crate::node::{CpuAccount, Node};
 use crate::state::{MessageRef, Search, UnreadMessages};
 
 /// How many topics a replaying stream may hold in memory without reserving any of the node's budget. They take 64 KiB,
@@ -124,7 +124,7 @@ impl Node {
     /// charged for the coming search, so that it doesn't hold the memory while it is throttled.
     pub(super) fn request_replay_memory(
         &self,
-        payer: Payer,
+        cpu_account: CpuAccount,
         topics: usize,
         search_cost: usize,
     ) -> oneshot::Receiver<MemoryReservation> {
@@ -132,9 +132,9 @@ impl Node {
         let node = self.clone();
         let reservation = async move {
             for _ in 0..search_cost.div_ceil(Search::NAMES_PER_STEP) {
-                node.charge_cpu_time(payer, Search::NAMES_PER_STEP).await;
+                node.charge_cpu_time(cpu_account, Search::NAMES_PER_STEP).await;
             }
-            node.inner.replay_memory_budget.reserve(payer, topics).await
+            node.inner.replay_memory_budget.reserve(cpu_account, topics).await
         };
 
         self.inner.tasks.spawn("window request", async move {
@@ -150,10 +150,10 @@ impl Node {
 impl ReplayMemoryBudget {
     /// Reserves memory for `topics` topics from the user's budget and then from the node's. This order keeps one user's
     /// streams from filling the node's queue.
-    async fn reserve(&self, payer: Payer, topics: usize) -> MemoryReservation {
+    async fn reserve(&self, cpu_account: CpuAccount, topics: usize) -> MemoryReservation {
         let count = u32::try_from(topics).expect("no more than a user's");
         let mut permits = Vec::new();
-        for pool in [payer.0.map(|user| self.pool_of(user)), Some(Arc::clone(&self.node))].into_iter().flatten() {
+        for pool in [cpu_account.0.map(|user| self.pool_of(user)), Some(Arc::clone(&self.node))].into_iter().flatten() {
             let _waiting = Arc::clone(&pool.waiter_refcount);
             let permit = Arc::clone(&pool.topics).acquire_many_owned(count).await.expect("it is never closed");
             permits.push((pool, permit));
@@ -199,7 +199,7 @@ mod tests {
     use crate::domain::TopicName;
 
     fn whole_reservation(budget: &ReplayMemoryBudget, user: u64) -> Option<MemoryReservation> {
-        budget.reserve(Payer(Some(user)), RESERVED_TOPICS_PER_USER_MAX).now_or_never()
+        budget.reserve(CpuAccount(Some(user)), RESERVED_TOPICS_PER_USER_MAX).now_or_never()
     }
 
     /// A window of 5,000 topics whose stream reads nothing.
@@ -225,14 +225,14 @@ mod tests {
     async fn a_stalled_stream_gives_its_share_back_after_its_turn_to_one_that_waits_for_it() {
         let (budget, begun) = (ReplayMemoryBudget::default(), Instant::now());
         let [own, other] = [1, 2].map(|user| stalled(whole_reservation(&budget, user)));
-        let _next = budget.reserve(Payer(Some(1)), 5_000).await;
+        let _next = budget.reserve(CpuAccount(Some(1)), 5_000).await;
         assert_eq!(begun.elapsed(), RESERVATION_TIME_SLICE);
         sleep(10 * RESERVATION_TIME_SLICE).await;
         assert_eq!([&own, &other].map(|window| window.0.lock().unread.next.len()), [UNRESERVED_TOPICS_MAX, 5_000]);
         assert_eq!(own.into_next_start_and_size().map(|(after, _)| after.get()), Some(UNRESERVED_TOPICS_MAX as u64));
 
-        let _services = [(); 2].map(|()| budget.reserve(Payer(None), RESERVED_TOPICS_PER_USER_MAX).now_or_never());
-        budget.reserve(Payer(None), RESERVED_TOPICS_PER_USER_MAX).await;
+        let _services = [(); 2].map(|()| budget.reserve(CpuAccount(None), RESERVED_TOPICS_PER_USER_MAX).now_or_never());
+        budget.reserve(CpuAccount(None), RESERVED_TOPICS_PER_USER_MAX).await;
         assert_eq!(other.0.lock().unread.next.len(), UNRESERVED_TOPICS_MAX);
     }
 }

@@ -104,9 +104,9 @@ impl Node {
         self.inner.consensus.replica().read(Machine::outbox_batch)
     }
 
-    /// Counts how many of a batch's first messages can be published without evicting a message after `position` from
-    /// one of `topics`. `counts_as_eviction` selects the evictions that count, by the topic's retention and the new message's
-    /// size.
+    /// Counts the leading `items` that can be published before retention evicts a message of `topics` that is newer than
+    /// `position`. The outbox uses this to avoid evicting messages that the webhook has yet to deliver. An eviction is
+    /// ignored if `counts_as_eviction` returns false for the topic's retention and the new message's size.
     pub(crate) fn items_before_eviction(
         &self,
         items: &[BatchItem],
@@ -130,7 +130,7 @@ impl Node {
     ///
     /// Returns how many rows the batch has. It is shortened if space is short, and ends before a final message that
     /// would close a topic with a rejected row.
-    pub(crate) async fn feed(
+    pub(crate) async fn publish_outbox_rows(
         &self,
         after_batch: u64,
         rows: Vec<OutboxRow>,
@@ -147,7 +147,7 @@ impl Node {
         }
 
         while let Err(no_room) =
-            self.capacity().check_room(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
+            self.capacity().check_space_for_publish(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
         {
             if items.len() <= 1 {
                 return Err(OutboxPublishError::NoRoom(no_room));

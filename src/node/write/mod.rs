@@ -75,7 +75,7 @@ impl Node {
 
     /// Whether a publish may carry a writer seq, which needs a newer data format.
     async fn takes_writer_seqs(&self, deadline: Instant) -> Result<bool, WriteError> {
-        self.formats().founding.wait(deadline).await?;
+        self.formats().initial_format_gate.wait(deadline).await?;
         let format = FormatVersion::WRITER_SEQ;
         if self.formats().current() >= format
             || !self.has_started_serving() && self.writer().has_used_format(format, deadline).await?

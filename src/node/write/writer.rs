@@ -47,7 +47,8 @@ impl Writer {
     }
 
     /// Writes a command without checking that all nodes can read its data format, and waits until it is applied here.
-    /// Retries until the deadline, unless a retry could make the command take effect twice.
+    /// Retries until the deadline, unless a retry could make the command take effect twice, or the node is stopping and
+    /// the command has certainly not been written.
     pub(in crate::node) async fn submit(
         &self,
         command: &Command,
@@ -115,7 +116,7 @@ impl Writer {
     ) -> Result<Reply, WriteError> {
         // A stopping or removed node may never apply the committed entry. It acknowledges the write anyway, since
         // clients won't read from it much longer.
-        let applied = self.drain.detached.run_until_cancelled(self.wait_until_applied(Some(committed.index)));
+        let applied = self.drain.applying_stopped.run_until_cancelled(self.wait_until_applied(Some(committed.index)));
         if timeout_at(deadline, applied).await.is_err() && !self.drain.has_begun() {
             return Err(write.unknown_outcome());
         }
@@ -227,7 +228,7 @@ impl Writer {
 
         // This rarely used future is boxed, because it would otherwise enlarge the future of every publish, which is
         // copied several times.
-        let caught_up = Box::pin(timeout_at(deadline, self.drain.detached.run_until_cancelled(caught_up)));
+        let caught_up = Box::pin(timeout_at(deadline, self.drain.applying_stopped.run_until_cancelled(caught_up)));
         caught_up.await.map_err(|_| WriteError::NoLeader)?.ok_or(WriteError::Stopping)
     }
 
@@ -274,7 +275,7 @@ impl Writer {
         }
 
         if let Some(cause) = command.cause().filter(|cause| cause.format() > self.formats.current())
-            && !self.formats.founding.is_under_way()
+            && !self.formats.initial_format_gate.is_under_way()
         {
             info!("beginning data format {}: {}", cause.format().get(), cause.text());
         }

@@ -19,21 +19,21 @@ use super::shared::SharedConnection;
 use crate::broker::{Chunk, Sink};
 use crate::domain::Position;
 use crate::http::server::CloseReason;
-use crate::http::server::connection_state::InFlight;
+use crate::http::server::connection_state::InFlightRequestGuard;
 use crate::http::server::sse_writer::Transport;
 
 /// Writes the body of an HTTP/2 response whose headers have already been queued.
 pub(super) struct Responder<I> {
     stream: Mutex<SendStream<Data>>,
-    unsent: Arc<Unsent>,
+    unsent: Arc<UnsentBytes>,
     connection: Arc<SharedConnection<I>>,
     stall_timeout: Duration,
-    _in_flight: InFlight,
+    _in_flight: InFlightRequestGuard,
 }
 
 /// How much of the last chunk `h2` still holds, and who waits for that to change.
 #[derive(Default)]
-struct Unsent {
+struct UnsentBytes {
     bytes: AtomicUsize,
     /// Whether `h2` has dropped the chunk unsent. After a response's last chunk, this is the only sign that the client has
     /// gone.
@@ -44,7 +44,7 @@ struct Unsent {
 /// A chunk of a body, which reports how much of it `h2` has taken.
 pub(super) struct Data {
     bytes: Bytes,
-    unsent: Arc<Unsent>,
+    unsent: Arc<UnsentBytes>,
 }
 
 impl Buf for Data {
@@ -77,7 +77,7 @@ impl<I: Io> Responder<I> {
         stream: SendStream<Data>,
         connection: Arc<SharedConnection<I>>,
         stall_timeout: Duration,
-        in_flight: InFlight,
+        in_flight: InFlightRequestGuard,
     ) -> Self {
         Self { stream: Mutex::new(stream), unsent: Arc::default(), connection, stall_timeout, _in_flight: in_flight }
     }
