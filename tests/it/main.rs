@@ -15,9 +15,9 @@ mod backend_commands;
 mod backup_files;
 mod balance;
 mod bootstrap;
+mod busy_leader;
 #[path = "../../src/tls/tests/ca.rs"]
 mod ca;
-mod busy_leader;
 mod chaos;
 mod cli;
 mod client_commands;
