@@ -178,7 +178,8 @@ async fn store_messages(
 
     // A topic that records each message's sender, such as an inbox, has many publishers. It ignores `writerSeq`, so
     // that one publisher's high number can't block the others.
-    let first_writer_seq = if app.node.stamps_sender(&topic) { None } else { first_writer_seq };
+    let ignores_writer_seq = first_writer_seq.is_some() && app.node.stamps_sender(&topic);
+    let first_writer_seq = if ignores_writer_seq { None } else { first_writer_seq };
     let stored = app.node.publish_messages(topic, messages, first_writer_seq, deadline).await;
     stored.inspect_err(|error| app.record_limit_refusal(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line } | Refusal::WriterSeqReused { line }) => {
