@@ -271,7 +271,7 @@ mod tests {
     const FOR_LONG: Given = |case| case.ages.without_headroom = seconds(2);
     const LATELY: Given = |case| (case.ages.checkpoint, case.ages.newest_log_segment) = (seconds(3), seconds(3));
     const LONG_LOG: Given = |case| {
-        (case.disk.last_entry_before_kept_segments, case.disk.last_entry_before_newest_segment) = (Some(10), Some(40))
+        (case.disk.last_entry_before_kept_segments, case.disk.last_entry_before_newest_segment) = (Some(10), Some(40));
     };
     const LARGE_STORE: Given = |case| case.disk.store_bytes = 900 * MIB;
     const OLD_LOG: Given = |case| case.ages.last_entry_due_for_erasure = Some(20);

@@ -1,6 +1,6 @@
 //! The API's description in OpenAPI 3.1, generated from the code.
 //!
-//! Handlers describe their parameters, bodies and successes; [`problems`] lists each operation's errors.
+//! Handlers describe their parameters, bodies and successes; [`error_codes_of`] lists each operation's errors.
 //! Tests compare both with what the router does.
 
 use std::sync::LazyLock;
@@ -72,7 +72,7 @@ struct BaseDocument;
 
 /// Error codes of every operation.
 const COMMON_ERRORS: &[ErrorCode] = &[ErrorCode::HostNotAllowed, ErrorCode::Internal];
-/// Error codes of every operation with authentication [`schemes`]. All but streams also have [`ErrorCode::NotReady`]: a
+/// Error codes of every operation with [authentication schemes](auth_schemes_of). All but streams also have [`ErrorCode::NotReady`]: a
 /// token's verification key may have to be fetched first.
 const ACCESS_ERRORS: &[ErrorCode] =
     &[ErrorCode::Unauthenticated, ErrorCode::InvalidToken, ErrorCode::Forbidden, ErrorCode::OriginNotAllowed];

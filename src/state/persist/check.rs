@@ -207,7 +207,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> RowCursor<I> {
                     return Err(Inconsistency::Orphan(id).into());
                 }
                 RowKey::Tombstone(number) => {
-                    tombstones.add(number, &self.decode_and_advance(Tombstone::decode)?.name)?
+                    tombstones.add(number, &self.decode_and_advance(Tombstone::decode)?.name)?;
                 }
                 RowKey::Ticket(number) => {
                     let ticket: TicketItem = self.decode_and_advance(codec::decode_unversioned)?;
@@ -228,7 +228,7 @@ impl<E, I: Iterator<Item = RowResult<E>>> RowCursor<I> {
                     }
                 }
                 RowKey::Policy(number) => {
-                    policies.add(number, &self.decode_and_advance(rows::decode_policy)?.pattern)?
+                    policies.add(number, &self.decode_and_advance(rows::decode_policy)?.pattern)?;
                 }
                 RowKey::Consensus => break,
             }
