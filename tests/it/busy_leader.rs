@@ -8,14 +8,12 @@ use tokio::time::sleep;
 
 use crate::cluster::{Cluster, ReservedAddress, adjustable_link_to};
 
-/// Ten times the default timing, so that a busy test machine causes no election.
-const TIMING: [&str; 4] = ["--heartbeat", "600ms", "--election-timeout", "2s"];
+/// The leader's lease lasts 0.96 s, and a follower starts an election after at most 1.92 s.
+const TIMING: [&str; 4] = ["--heartbeat", "200ms", "--election-timeout", "600ms"];
 
-/// With this delay in each direction, every reply comes after the next heartbeat was due.
-const DELAY: Duration = Duration::from_millis(400);
-
-/// How long the fault lasts. It outlasts the leader's lease of 3.2 s, and then the follower's longest election timeout of 6.4 s.
-const FAULT_DURATION: Duration = Duration::from_secs(12);
+/// The round trip to the follower, and how long it applies. Replies are first late, and then take longer than the lease.
+const PHASES: [(Duration, Duration); 2] =
+    [(Duration::from_millis(400), Duration::from_secs(1)), (Duration::from_millis(1_200), Duration::from_secs(5))];
 
 #[tokio::test]
 async fn late_replies_to_heartbeats_cause_no_election() {
@@ -34,8 +32,12 @@ async fn late_replies_to_heartbeats_cause_no_election() {
     client.ensure_topic(cluster.url(0), "orders").await;
     let term = client.metric(cluster.url(0), "repl_raft_term").await.expect("a term");
 
-    delay.send_replace(DELAY);
-    sleep(FAULT_DURATION).await;
+    for (round_trip, duration) in PHASES {
+        delay.send_replace(round_trip / 2);
+        sleep(duration).await;
+    }
+
+    delay.send_replace(Duration::ZERO);
     client.publish(cluster.url(0), "orders", json!("paid")).await;
     assert_eq!(client.metric(cluster.url(0), "repl_raft_term").await, Some(term));
 }

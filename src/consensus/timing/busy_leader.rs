@@ -1,8 +1,8 @@
 //! Keeps a leader in office while it or its followers are short of CPU.
 //!
-//! openraft ignores a heartbeat's reply that takes longer than the heartbeat interval, 60 ms by default. A leader that gets no
-//! timely replies from a majority falls silent, so that another node can take over. But Linux enforces a limit of a quarter of a
-//! core by pausing a busy process for 75 ms at a time. Replies are then late, although every node is alive.
+//! A leader's lease ends 320 ms, by default, after it sent the last request that a majority has answered. The leader then rejects
+//! writes and falls silent, so that another node can take over. But Linux enforces a limit of a quarter of a core by pausing a
+//! busy process for 75 ms at a time. A few such pauses on both nodes use up the lease, although every node is alive.
 //!
 //! A late reply tells a busy node from a dead one. While the majority replies late, the leader therefore
 //! [slows its clock](super::runtime), but sends heartbeats as often as before. The followers' timeouts don't change, so a dead
@@ -14,13 +14,13 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::runtime;
 use crate::consensus::Consensus;
 
-/// The factor by which a leader extends its timeouts while heartbeat replies are late. With the default timing, a reply
-/// may then take 360 ms, which is just below the time after which a follower starts an election.
+/// The factor by which a leader extends its timeouts while heartbeat replies are late. With the default timing, its
+/// lease then lasts almost two seconds.
 const BUSY_TIMEOUT_FACTOR: u32 = 6;
 
 /// How long the majority's heartbeat replies must be on time before the leader returns to its normal timeouts.
@@ -38,22 +38,11 @@ impl LateReplies {
         Self { configured_heartbeat_interval: heartbeat_interval, late_reply_seen: Arc::default() }
     }
 
-    /// Waits for the reply to a heartbeat that was just sent. The wait has a task of its own, since openraft drops this future
-    /// when the reply is late. Returns `None` if the runtime shuts down.
-    pub(in crate::consensus) async fn observe<T: Send + 'static, E: Send + 'static>(
-        &self,
-        reply: impl Future<Output = Result<T, E>> + Send + 'static,
-    ) -> Option<Result<T, E>> {
-        let due = Instant::now() + self.heartbeat_interval();
-        let late_reply_seen = Arc::clone(&self.late_reply_seen);
-        let task = tokio::spawn(async move {
-            let reply = reply.await;
-            if reply.is_ok() && Instant::now() > due {
-                late_reply_seen.notify_one();
-            }
-            reply
-        });
-        task.await.ok()
+    /// Records how long the reply to a heartbeat took. The reply is late if the next heartbeat was already due.
+    pub(in crate::consensus) fn record_reply(&self, elapsed: Duration) {
+        if elapsed > self.heartbeat_interval() {
+            self.late_reply_seen.notify_one();
+        }
     }
 
     /// The real time between two heartbeats on this cluster's network.

@@ -300,15 +300,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                 })
                 .map(move |sent| async move {
                     let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                    let response = sent.map_err(error)?.response_with_rtt();
+                    let sent_at = Instant::now();
+                    let (reply, _) = sent.map_err(error)?.response_with_rtt().await.map_err(error)?;
+
                     let is_heartbeat = this.channel == Channel::Control;
-                    let response = if is_heartbeat {
-                        let observed = this.network.late_replies.observe(response).await;
-                        observed.ok_or_else(|| Unreachable::from_string("the node is stopping"))?
-                    } else {
-                        response.await
-                    };
-                    let (reply, _) = response.map_err(error)?;
+                    if is_heartbeat {
+                        this.network.late_replies.record_reply(sent_at.elapsed());
+                    }
                     Ok(reply.map_err(Into::into))
                 })
                 .buffered(APPENDS_IN_FLIGHT);
