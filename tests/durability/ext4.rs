@@ -4,8 +4,12 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+
+/// How long the kernel may take to release the loop device of an unmounted disk.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An ext4 file system in a file. Needs root and loop devices.
 pub(crate) struct Ext4 {
@@ -19,10 +23,9 @@ impl Ext4 {
     pub(crate) fn new(bytes: u64) -> Self {
         let dir = TempDir::new().expect("a directory");
         let disk = Self { image: dir.path().join("image"), mounted_at: dir.path().join("mounted"), _dir: dir };
-        fs::create_dir(&disk.mounted_at).expect("a directory");
         File::create(&disk.image).and_then(|file| file.set_len(bytes)).expect("a sparse file");
         let made = run("mkfs.ext4", &["-q", "-F", text(&disk.image)])
-            .and_then(|()| disk.mount())
+            .and_then(|_| disk.mount())
             .and_then(|()| run("perl", &["-e", "1"]));
         made.expect("a test disk needs root, loop devices, mkfs.ext4 and Perl");
         disk
@@ -80,11 +83,34 @@ impl Ext4 {
 
     /// Mounts the disk after a power cut. No process may still use it.
     pub(crate) fn restart(&self) {
-        run("umount", &[text(self.path())]).and_then(|()| self.mount()).expect("mounts again");
+        self.unmount_everywhere();
+        self.mount().expect("mounts again");
+    }
+
+    /// Unmounts the disk, including the copies in mount namespaces that other processes have created meanwhile.
+    /// While a copy exists, `mount` reuses the running file system instead of reading the image.
+    fn unmount_everywhere(&self) {
+        run("umount", &[text(self.path())]).expect("no process uses the disk");
+
+        // Removing a mount point detaches its mounts in all other namespaces. See mount_namespaces(7).
+        fs::remove_dir(self.path()).expect("it is unmounted");
+
+        // A namespace that is just being destroyed releases its copy by itself, which may be later.
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        while self.has_loop_device() {
+            assert!(Instant::now() < deadline, "the unmounted disk is still in use");
+        }
+    }
+
+    fn has_loop_device(&self) -> bool {
+        let devices = run("losetup", &["--associated", text(&self.image)]).expect("losetup comes with mount");
+        !devices.is_empty()
     }
 
     fn mount(&self) -> Result<(), String> {
-        run("mount", &["-o", "loop", text(&self.image), text(&self.mounted_at)])
+        fs::create_dir(&self.mounted_at).expect("a directory");
+        run("mount", &["-o", "loop", text(&self.image), text(&self.mounted_at)])?;
+        Ok(())
     }
 }
 
@@ -110,9 +136,10 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("the temporary directory is UTF-8")
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
+/// Runs a program and returns its standard output.
+fn run(program: &str, arguments: &[&str]) -> Result<Vec<u8>, String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     let reason = || format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    if output.status.success() { Ok(()) } else { Err(reason()) }
+    if output.status.success() { Ok(output.stdout) } else { Err(reason()) }
 }
