@@ -4,6 +4,7 @@ import {fileURLToPath} from 'node:url'
 
 import {REPL_BINARY} from '../../browser/support/broker.js'
 import {Shell} from '../../browser/support/shell.js'
+import {until} from '../../browser/support/until.js'
 
 const DEPLOY = fileURLToPath(new URL('../../../deploy', import.meta.url))
 const SYSTEMCTL = fileURLToPath(new URL('systemctl', import.meta.url))
@@ -40,7 +41,8 @@ export async function startWorkstation(t, env) {
     overlay /etc/ssl
     echo '${HOSTS_FILE}' >/run/hosts
     mount --bind /run/hosts /etc/hosts
-    ip link add name lan address 02:00:00:00:00:01 up type bridge
+    ip link add name lan address 02:00:00:00:00:01 type bridge
+    ${bringUp('lan')}
     ip address add ${PROXY_HOST}/24 dev lan
     ip address add ${APPLICATION_HOST}/24 dev lan
     ${PUBLIC_CERTIFICATE}`)
@@ -49,6 +51,7 @@ export async function startWorkstation(t, env) {
 
 /**
  * Starts a machine with what the Debian package installs, and returns root's terminal there. All of its processes end with the test.
+ * This changes the workstation's network, so call it before opening a browser.
  *
  * @param {import('node:test').TestContext} t
  * @param {Shell} workstation
@@ -69,7 +72,24 @@ export async function startMachine(t, workstation, host) {
     for folder in /var/lib /var/log /var/backups; do mount -t tmpfs -o mode=755 tmpfs $folder; done
     journalctl() { tail -n 50 /var/log/repl.log; }`)
 
-  await workstation.run(`ip link add name to-${host} master lan up type veth peer name eth0 netns ${terminal.pid}`)
+  const link = `to-${host}`
+  await workstation.run(`ip link add name ${link} master lan type veth peer name eth0 netns ${terminal.pid}
+    ${bringUp(link)}`)
   await terminal.run(`ip link set lo up; ip link set eth0 up; ip address add ${host}/24 dev eth0`)
+
+  // The kernel may announce a carrier up to a second late, which a browser would take for a change of the network.
+  for (const name of [link, 'lan']) {
+    await until(`the carrier of ${name}`, async () => (await workstation.run(`ip link show dev ${name}`)).includes('state UP'))
+  }
   return terminal
+}
+
+/**
+ * Returns the commands that bring an interface up without an IPv6 link-local address. That address would appear up to two seconds
+ * later, after duplicate address detection, and Chromium would then cancel its requests with ERR_NETWORK_CHANGED.
+ *
+ * @param {string} name
+ */
+function bringUp(name) {
+  return `ip link set dev ${name} addrgenmode none; ip link set dev ${name} up`
 }
