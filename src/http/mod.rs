@@ -47,6 +47,7 @@ mod routes;
 mod serve;
 mod server;
 mod session;
+mod session_probe;
 mod startup_gate;
 #[cfg(test)]
 mod tests;

@@ -50,7 +50,7 @@ impl Requester {
             remote.rate_limit_ip = None;
         }
 
-        let unverified_session = session::unverified_session_reason(&caller, parts);
+        let unverified_session = session::unverified_session(&caller, parts);
         Self {
             caller,
             kind: RequestKind::of(parts),
@@ -90,7 +90,7 @@ impl Requester {
             allowed: self.subscribe_permissions(),
             address,
             cpu_account: self.cpu_account(),
-            unverified_session: self.unverified_session,
+            unverified_session: self.unverified_session.clone(),
         }
     }
 

@@ -52,7 +52,7 @@ pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
 use self::raw::Raw;
 use self::recheck::Recheck;
-pub(crate) use self::recheck::UnverifiedSession;
+pub(crate) use self::recheck::{SessionProbe, UnverifiedSession};
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};

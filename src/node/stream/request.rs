@@ -69,7 +69,7 @@ pub(crate) struct Subscriber {
     pub(crate) address: Option<SocketAddr>,
     /// The client whose CPU budget is charged for searching the stream's history.
     pub(crate) cpu_account: CpuAccount,
-    /// Why the subscriber's session cookies weren't verified, if they are served anonymously for that reason.
+    /// The subscriber's session, if they are served anonymously because it couldn't be verified.
     pub(crate) unverified_session: Option<UnverifiedSession>,
 }
 

@@ -1,6 +1,7 @@
 //! A user whose session can't be checked gets public topics as a guest, but doesn't stay one.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use reqwest::Method;
@@ -59,4 +60,27 @@ async fn a_user_who_connected_while_the_application_was_down_becomes_a_member() 
     let site = Site::with_public_room().await;
     site.force_response(Some((502, "")));
     site.check_that_guests_become_members(1, || site.force_response(None)).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_guest_keeps_their_stream_while_the_application_is_down_and_after_it_has_recovered() {
+    let site = Site::with_public_room().await;
+    site.force_response(Some((502, "")));
+    let url = format!("{}/sse?topic=public", site.cluster.url(0));
+    let request = site.cluster.client.request(Method::GET, &url).header("cookie", "session=nobody");
+    let mut stream = request.timeout(Duration::from_secs(120)).send().await.expect("a response");
+
+    wait_until("a second check fails", async || (site.calls() >= 2).then_some(())).await;
+    site.force_response(None);
+    wait_until("a third check finds a guest", async || (site.calls() >= 3).then_some(())).await;
+
+    // The heartbeat that follows this message shows that the node has had time to act on the last check.
+    site.send(Method::POST, "/topics/public", &[]).await.expect(201);
+    let mut text = String::new();
+    while !text.split_once(r#""value":1"#).is_some_and(|(_, rest)| rest.contains("\n:")) {
+        let chunk = stream.chunk().await.expect("the stream is readable").expect("the stream stays open");
+        text.push_str(&String::from_utf8_lossy(&chunk));
+    }
+    assert!(!text.contains("repl.move"), "{text}");
 }
