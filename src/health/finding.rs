@@ -394,14 +394,14 @@ impl Finding {
     }
 
     /// A message of `topic`, or else a gap, fails in a request of its own. Only operators get to see which.
-    /// `accepts_others`: whether a request without it succeeds, so that skipping it would help.
+    /// `receiver_accepts_other_messages`: whether a request without it succeeds, so that skipping it would help.
     pub(crate) fn webhook_stuck(
         node: NodeId,
         lag: Duration,
         id: Cursor,
         topic: Option<&TopicName>,
         error: &str,
-        accepts_others: bool,
+        receiver_accepts_other_messages: bool,
     ) -> Self {
         let what = match topic {
             Some(topic) => format!("message {id} of topic {:?}", topic.as_str()),
@@ -409,7 +409,7 @@ impl Finding {
         };
         let failing = Self::webhook_failing(node, lag, Some(format!("{error}, for {what}")));
         let advice = "Check your application. If it can't use this one message, run `repl webhook skip ID`.";
-        if accepts_others { Self { advice: advice.to_owned(), ..failing } } else { failing }
+        if receiver_accepts_other_messages { Self { advice: advice.to_owned(), ..failing } } else { failing }
     }
 
     pub(crate) fn webhook_messages_lost(node: NodeId, at: Timestamp, cause: String) -> Self {

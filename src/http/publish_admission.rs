@@ -55,7 +55,7 @@ impl<'a> PublishAdmission<'a> {
     ) -> Result<(), (TopicToCreate<'t>, Problem)> {
         let Self { app, requester, .. } = *self;
         let topics = creations.iter().map(|creation| creation.topic.clone()).collect();
-        self.creation_lock = app.lock_creation(requester, topics).await;
+        self.creation_lock = app.lock_topic_creation(requester, topics).await;
 
         // The previous holder of the lock may have created some of the topics.
         let mut seen = BTreeSet::new();
@@ -94,7 +94,7 @@ impl<'a> PublishAdmission<'a> {
     /// Checks that the cluster has space for the messages, without charging daily quotas. Mercure publishers have no
     /// quotas.
     pub(super) fn admit_bytes_without_quota(&self, messages_by_topic: &[TopicMessages<'_>]) -> Result<(), Problem> {
-        Ok(self.app.node.capacity().check_space_for_publish(messages_by_topic)?)
+        Ok(self.app.node.disk_capacity().check_space_for_publish(messages_by_topic)?)
     }
 
     /// Records the outcome of the publish in the metrics. For messages that were certainly not stored, it refunds the

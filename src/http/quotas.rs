@@ -25,7 +25,7 @@ pub(super) struct QuotaCharge<'a> {
 impl App {
     /// Waits for other writes that are creating these missing topics, so that only one is charged for each. Call it before the
     /// limits on creations are checked, and keep the result until the write has ended.
-    pub(super) async fn lock_creation(
+    pub(super) async fn lock_topic_creation(
         &self,
         requester: &Requester,
         topics: Vec<TopicName>,
@@ -35,7 +35,7 @@ impl App {
         }
         // The wait for the lock is bounded. Without a leader, each holder keeps it until its write times out, and these
         // delays would add up.
-        timeout(self.options.write_timeout / 2, self.node.lock_creation(topics)).await.ok()
+        timeout(self.options.write_timeout / 2, self.node.lock_topic_creation(topics)).await.ok()
     }
 
     /// Charges the bytes and topics that a write adds to the requester's daily quotas. Call it just before the write.

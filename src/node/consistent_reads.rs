@@ -1,4 +1,5 @@
-//! Read-your-writes on every node: a read waits until this node has applied what the leader had committed when it began.
+//! Read-your-writes on every node: a read waits until this node has applied what the leader had committed when it
+//! began.
 
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -9,8 +10,8 @@ use crate::consensus::Progress;
 impl Node {
     /// Waits until this node has every write that was acknowledged before the call, or until `deadline`.
     ///
-    /// Unlike [`Self::read_barrier`] it never fails, so that reads stay available: after [`LEADER_TIMEOUT`] it waits only
-    /// while this node hears from a leader. A permanent learner doesn't wait, since it may be far from the leader.
+    /// Unlike [`Self::read_barrier`] it never fails, so that reads stay available: after [`LEADER_TIMEOUT`] it waits
+    /// only while this node hears from a leader. A permanent learner doesn't wait, since it may be far from the leader.
     /// Neither does a node that can't write to its disk, or that [has no leader](Self::is_leaderless).
     pub(crate) async fn catch_up_for_read(&self, deadline: Instant) {
         let consensus = &self.inner.consensus;
@@ -39,8 +40,8 @@ impl Node {
         }
     }
 
-    /// Whether this node has been without a leader for longer than an election takes. Time in which its process was paused
-    /// doesn't count, since the leader may be there as soon as the node runs again.
+    /// Whether this node has been without a leader for longer than an election takes. Time in which its process was
+    /// paused doesn't count, since the leader may be there as soon as the node runs again.
     pub(super) fn is_leaderless(&self) -> bool {
         // Leader contact is checked first because it is cheap, so most reads never compute the cluster state.
         !self.inner.consensus.has_leader_contact() && self.inner.observer.state().local.is_leaderless

@@ -1,7 +1,7 @@
 //! Serializes the writes that would create the same topic.
 //!
-//! A write is charged to its user's limits before it is proposed, by what this node knows at that time. Without these locks,
-//! each of several concurrent writes to a missing topic would be charged for creating it.
+//! A write is charged to its user's limits before it is proposed, by what this node knows at that time. Without these
+//! locks, each of several concurrent writes to a missing topic would be charged for creating it.
 
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ pub(crate) struct CreationLock<'a> {
 
 impl Node {
     /// Waits until no other write is creating any of `topics`, and then locks the topics that still don't exist.
-    pub(crate) async fn lock_creation(&self, mut topics: Vec<TopicName>) -> CreationLock<'_> {
+    pub(crate) async fn lock_topic_creation(&self, mut topics: Vec<TopicName>) -> CreationLock<'_> {
         loop {
             topics.retain(|topic| !self.knows_topic(topic));
             match self.inner.creation_locks.try_lock(&topics) {

@@ -30,13 +30,13 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(25);
 const STARTUP_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct Declarations {
+pub(super) struct DeclaredPolicyWriter {
     consensus: Consensus,
     settings: Arc<NodeSettings>,
     rollout: Mutex<PolicyRollout>,
 }
 
-impl Declarations {
+impl DeclaredPolicyWriter {
     pub(super) fn new(consensus: Consensus, settings: Arc<NodeSettings>) -> Self {
         // Nodes compare their declared policies by hash. The policies are hashed as encoded commands, because that
         // encoding is stable and doesn't depend on how the configuration spells a policy.
@@ -83,7 +83,7 @@ impl Declarations {
 
     /// Waits until the declared policies are set or their rollout is blocked, for at most [`STARTUP_WAIT_MAX`]. A topic
     /// that is created before then wouldn't get its policy's settings.
-    pub(super) async fn wait_until_settled(&self) {
+    pub(super) async fn wait_for_rollout(&self) {
         let settled = async {
             while self.next_unset_policy().is_some() && !self.rollout.lock().is_blocked() {
                 sleep(STARTUP_POLL_INTERVAL).await;
@@ -136,11 +136,11 @@ impl Node {
     }
 
     /// Delays a write that may create a topic while this node's startup [waits for the declared
-    /// policies](Declarations::wait_until_settled).
+    /// policies](DeclaredPolicyWriter::wait_for_rollout).
     pub(super) async fn wait_for_declared_policies(&self, deadline: Instant) -> Result<(), WriteError> {
         if self.inner.settings.policies.is_empty()
             || self.has_started_serving()
-            || self.inner.declarations.next_unset_policy().is_none()
+            || self.inner.declared_policy_writer.next_unset_policy().is_none()
         {
             return Ok(());
         }

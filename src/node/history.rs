@@ -96,7 +96,7 @@ pub(super) async fn load(
     }
 
     let replica = replica.clone();
-    task::spawn_blocking(move || read(&replica, sources)).await.expect("reading never panics")
+    task::spawn_blocking(move || load_blocking(&replica, sources)).await.expect("reading never panics")
 }
 
 /// Like [`load`], but returns only the messages before the first damaged one. Also returns the position at which that
@@ -111,7 +111,7 @@ pub(super) async fn load_up_to_damage(
         let mut last_lost = None;
         for source in sources {
             let position = source.position();
-            match read(&replica, vec![source]) {
+            match load_blocking(&replica, vec![source]) {
                 Err(error) if error.is_damage() => last_lost = Some(position),
                 Ok(Some(_)) if last_lost.is_some() => break,
                 Ok(Some(message)) => messages.extend(message),
@@ -131,7 +131,7 @@ fn in_memory(source: MessageSource) -> Option<Arc<Message>> {
     }
 }
 
-fn read(replica: &Replica, sources: Vec<MessageSource>) -> Result<Option<Vec<Arc<Message>>>, ReadError> {
+fn load_blocking(replica: &Replica, sources: Vec<MessageSource>) -> Result<Option<Vec<Arc<Message>>>, ReadError> {
     let store = replica.store();
     let mut messages = Vec::with_capacity(sources.len());
     // A row of the store holds several messages. Each topic's last decoded row is cached here, so that it is decoded

@@ -1,4 +1,5 @@
-//! The commands that a leader writes without a request: to expire messages, and to set and enforce the limits of the state.
+//! The commands that a leader writes without a request: to expire messages, and to set and enforce the limits of the
+//! state.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use tracing::warn;
 
 use super::stream::LEADER_TIMEOUT;
 use super::write::Writer;
-use super::{Capacity, ticker};
+use super::{DiskCapacity, ticker};
 use crate::consensus::{CheckpointOptions, Consensus};
 use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
@@ -21,9 +22,9 @@ const EXPIRY_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 const LIMITS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// While this node is the leader, proposes a tick, which advances the state machine's time, whenever something has expired.
-/// Never completes.
-pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<Capacity>) {
+/// While this node is the leader, proposes a tick, which advances the state machine's time, whenever something has
+/// expired. Never completes.
+pub(super) async fn expire_messages(consensus: Consensus, capacity: Arc<DiskCapacity>) {
     let mut ticks = ticker(EXPIRY_CHECK_INTERVAL);
     loop {
         ticks.tick().await;
@@ -55,7 +56,7 @@ pub(super) async fn enforce_limits(writer: Arc<Writer>) {
     let mut ticks = ticker(LIMITS_CHECK_INTERVAL);
     loop {
         ticks.tick().await;
-        apply_limits(&writer).await;
+        replicate_configured_limits(&writer).await;
         while consensus.is_leader()
             && let Some(command) =
                 consensus.replica().read(|machine| machine.next_maintenance_command(settings.keys_max))
@@ -68,7 +69,7 @@ pub(super) async fn enforce_limits(writer: Arc<Writer>) {
 /// On the leader, writes the configured limits (such as `--max-members`) to the replicated state if they differ from
 /// it. Also writes them if a limit is reached, since that enables the data format in which eviction is fair. If the
 /// write fails, the next call tries again.
-pub(super) async fn apply_limits(writer: &Writer) {
+pub(super) async fn replicate_configured_limits(writer: &Writer) {
     static OLD_NODE_WARNING: Once = Once::new();
     let Writer { consensus, formats, settings, .. } = writer;
     if !consensus.is_leader() {
@@ -89,7 +90,7 @@ pub(super) async fn apply_limits(writer: &Writer) {
             });
     }
 
-    let is_readable = || formats.current() >= format || formats.is_read_by_all(format);
+    let is_readable = || formats.current() >= format || formats.is_readable_by_all_nodes(format);
     if (differ || is_full) && is_readable() && (differ || formats.may_use_automatically(format).await) {
         let _ = Box::pin(writer.write(&Command::SetLimits(limits), Instant::now() + LEADER_TIMEOUT)).await;
     }

@@ -27,7 +27,7 @@ impl Node {
             settings,
             observer,
             writer,
-            capacity,
+            disk_capacity,
             balancer,
             health_history,
             serving,
@@ -41,7 +41,7 @@ impl Node {
             presence: inner.presence.clone(),
             expiry: inner.presence_expiry.clone(),
             overload: inner.overload.clone(),
-            changes_replicated: inner.presence_reports.clone(),
+            changes_replicated: inner.presence_changes_replicated.clone(),
         };
         let start_watcher = StartingMemberWatcher {
             cluster: consensus.cluster(),
@@ -57,17 +57,17 @@ impl Node {
             "connection checks",
             check_connections(consensus.peers().clone(), observer.clone(), health_history.clone()),
         );
-        tasks.spawn("catch-up", self.clone().catch_up());
+        tasks.spawn("catch-up", self.clone().catch_up_and_start_serving());
         tasks.spawn("divergence", self.clone().stop_if_diverged());
-        tasks.spawn("announcements", self.clone().announce());
+        tasks.spawn("announcements", self.clone().announce_and_save_peers());
         tasks.spawn(
             "leadership log",
             watch_leadership(consensus.clone(), health_history.clone(), serving.clone(), tasks.stop.clone()),
         );
         tasks.spawn("format log", inner.formats.clone().log_changes(serving.clone(), health_history.clone()));
-        tasks.spawn("message expiry", housekeeping::expire_messages(consensus.clone(), capacity.clone()));
+        tasks.spawn("message expiry", housekeeping::expire_messages(consensus.clone(), disk_capacity.clone()));
         tasks.spawn("limits", housekeeping::enforce_limits(writer.clone()));
-        tasks.spawn("declared policies", inner.declarations.clone().run(observer.clone(), writer.clone()));
+        tasks.spawn("declared policies", inner.declared_policy_writer.clone().run(observer.clone(), writer.clone()));
         tasks.spawn("presence reports", presence_reporter.run(serving.clone()));
         tasks.spawn("presence expiry", inner.presence_expiry.clone().run(inner.presence.clone(), tasks.clone()));
         {
@@ -78,10 +78,10 @@ impl Node {
         tasks.spawn("migration pacing", balancer.clone().pace_migrations());
         tasks.spawn("rebalancer", balancer.clone().rebalance_to_new_nodes());
         tasks.spawn("isolation", balancer.clone().evacuate_when_isolated());
-        tasks.spawn("capacity", capacity.clone().run(dir.path().to_owned(), dir.ballast()));
-        tasks.spawn("stalled backups", inner.backups.clone().end_stalled(observer.clone(), capacity.clone()));
+        tasks.spawn("capacity", disk_capacity.clone().run(dir.path().to_owned(), dir.ballast()));
+        tasks.spawn("stalled backups", inner.backups.clone().abort_stalled(observer.clone(), disk_capacity.clone()));
         tasks.spawn("scrub", self.clone().scrub());
-        tasks.spawn("repair", self.clone().repair());
+        tasks.spawn("repair", self.clone().run_store_repair());
         tasks.spawn(
             "absent nodes",
             remove_absent_nodes(consensus.clone(), observer.clone(), settings.ephemeral_timeout),
@@ -123,10 +123,10 @@ impl Node {
     }
 
     /// Allows streams once everything committed before startup is applied, so that they don't get replayed entries.
-    async fn catch_up(self) {
+    async fn catch_up_and_start_serving(self) {
         self.inner.consensus.caught_up().await;
-        initial_format::begin(&self).await;
-        self.inner.declarations.wait_until_settled().await;
+        initial_format::upgrade_new_cluster(&self).await;
+        self.inner.declared_policy_writer.wait_for_rollout().await;
         info!(node = self.inner.consensus.node().get(), "serving");
         self.inner.serving.cancel();
     }

@@ -1,12 +1,12 @@
 //! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer, and most
 //! of them when this node is [isolated](crate::control::isolation).
 //!
-//! Each stream gets a `repl.move` event with the target nodes, which begins its window. A client that supports it reconnects
-//! in the first third. Streams that are still open in the second half are closed one by one, and their clients reconnect
-//! elsewhere as after any other disconnect.
+//! Each stream gets a `repl.move` event with the target nodes, which begins its *window*, the time that it has to move.
+//! A client that supports the event reconnects in the first third of the window. Streams that are still open in the
+//! second half are closed one by one, and their clients reconnect elsewhere as after any other disconnect.
 //!
-//! About [`MOVING_STREAMS_MAX`] streams move at a time. The rest are notified in *groups* as the moving streams close. A
-//! client closes its stream once it has opened the next one, so streams move no faster than the target nodes accept
+//! About [`MOVING_STREAMS_MAX`] streams move at a time. The rest are notified in *groups* as the moving streams close.
+//! A client closes its stream once it has opened the next one, so streams move no faster than the target nodes accept
 //! them.
 
 use std::mem;
@@ -37,14 +37,14 @@ const NEXT_GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) struct StreamMigration {
     /// URLs of the target nodes.
-    nodes: Mutex<Vec<String>>,
-    pub(super) streams: MigrationScope,
+    target_urls: Mutex<Vec<String>>,
+    pub(super) scope: MigrationScope,
     pub(super) window: Duration,
     started_at: Instant,
     /// How many streams this migration has told to reconnect to another node.
     streams_told_to_move: AtomicU64,
     /// The streams that were told to move and are still open. All rebalancings share one tracker.
-    moving: TaskTracker,
+    moving_streams: TaskTracker,
 }
 
 /// Selects the streams that a migration sends to other nodes.
@@ -62,7 +62,7 @@ pub(super) enum MigrationScope {
 }
 
 impl MigrationScope {
-    fn count_max(self) -> u64 {
+    fn stream_count_max(self) -> u64 {
         if let Self::Surplus { count, .. } = self { count } else { u64::MAX }
     }
 }
@@ -74,14 +74,14 @@ pub(super) struct MigrationGeneration(u32);
 
 impl StreamMigration {
     /// The URLs of the target nodes, shuffled so that the moving clients spread evenly over them.
-    pub(super) fn nodes(&self) -> Vec<String> {
-        let mut nodes = self.nodes.lock().expect(LOCK_NOT_POISONED).clone();
+    pub(super) fn shuffled_target_urls(&self) -> Vec<String> {
+        let mut nodes = self.target_urls.lock().expect(LOCK_NOT_POISONED).clone();
         fastrand::shuffle(&mut nodes);
         nodes
     }
 
-    pub(super) fn set_nodes(&self, nodes: Vec<String>) {
-        *self.nodes.lock().expect(LOCK_NOT_POISONED) = nodes;
+    pub(super) fn set_target_urls(&self, nodes: Vec<String>) {
+        *self.target_urls.lock().expect(LOCK_NOT_POISONED) = nodes;
     }
 
     pub(super) fn streams_told_to_move(&self) -> u64 {
@@ -95,7 +95,7 @@ impl StreamMigration {
     }
 
     fn can_move_more_streams(&self) -> bool {
-        self.moving.len() < MOVING_STREAMS_MAX as usize
+        self.moving_streams.len() < MOVING_STREAMS_MAX as usize
     }
 }
 
@@ -107,10 +107,10 @@ pub(super) struct StreamMigrations {
     count: AtomicU32,
     /// One notifier per group of streams. It wakes the group's streams when it is their turn to move.
     group_notifiers: Vec<Arc<Notify>>,
-    next_group: AtomicU8,
+    group_for_next_stream: AtomicU8,
     /// How many groups of streams have yet to be told of the latest migration. Groups are told in descending order.
     pending_groups: watch::Sender<u16>,
-    streams: TaskTracker,
+    open_streams: TaskTracker,
     /// Counts the streams that are exempt from load rebalancing, such as raw streams.
     exempt_from_rebalancing: TaskTracker,
     /// The open streams that a rebalancing has told to move.
@@ -123,9 +123,9 @@ impl Default for StreamMigrations {
             latest: Mutex::default(),
             count: AtomicU32::default(),
             group_notifiers: (0..STREAM_GROUP_COUNT).map(|_| Arc::default()).collect(),
-            next_group: AtomicU8::default(),
+            group_for_next_stream: AtomicU8::default(),
             pending_groups: watch::Sender::default(),
-            streams: TaskTracker::new(),
+            open_streams: TaskTracker::new(),
             exempt_from_rebalancing: TaskTracker::new(),
             rebalancing_streams: TaskTracker::new(),
         }
@@ -139,31 +139,32 @@ impl StreamMigrations {
 
     /// How many more streams can be asked to move if this node has `surplus` streams too many.
     pub(super) fn movable_stream_count(&self, surplus: u64) -> u64 {
-        let unpinned = self.streams.len().saturating_sub(self.exempt_from_rebalancing.len()) as u64;
+        let unpinned = self.open_streams.len().saturating_sub(self.exempt_from_rebalancing.len()) as u64;
         surplus.min(unpinned).saturating_sub(self.rebalancing_streams.len() as u64)
     }
 
-    /// Starts a migration of `streams` to the given node URLs. Each notified stream has `window` to reconnect.
-    pub(super) fn begin(&self, nodes: Vec<String>, streams: MigrationScope, window: Duration) -> Arc<StreamMigration> {
+    /// Starts a migration of the streams in `scope` to the given node URLs. Each notified stream has `window` to
+    /// reconnect.
+    pub(super) fn begin(&self, nodes: Vec<String>, scope: MigrationScope, window: Duration) -> Arc<StreamMigration> {
         let migration = Arc::new(StreamMigration {
-            nodes: Mutex::new(nodes),
-            streams,
+            target_urls: Mutex::new(nodes),
+            scope,
             window,
             started_at: Instant::now(),
             streams_told_to_move: AtomicU64::default(),
-            moving: if matches!(streams, MigrationScope::Surplus { .. }) {
+            moving_streams: if matches!(scope, MigrationScope::Surplus { .. }) {
                 self.rebalancing_streams.clone()
             } else {
                 TaskTracker::new()
             },
         });
 
-        // Notify as many groups of streams right away as fit into `MOVING_STREAMS_MAX`. `notify_pending_groups` notifies
-        // the others later.
-        let open = self.streams.len() as u64;
+        // Notify as many groups of streams right away as fit into `MOVING_STREAMS_MAX`. `notify_pending_groups`
+        // notifies the others later.
+        let open = self.open_streams.len() as u64;
         let notified_streams = |pending_groups: u16| {
             (open * u64::from(STREAM_GROUP_COUNT - pending_groups) / u64::from(STREAM_GROUP_COUNT))
-                .min(streams.count_max())
+                .min(scope.stream_count_max())
         };
         let fits = |pending_groups: &u16| notified_streams(*pending_groups) <= u64::from(MOVING_STREAMS_MAX);
         let pending_groups = (0..STREAM_GROUP_COUNT).find(fits).unwrap_or(STREAM_GROUP_COUNT);
@@ -183,15 +184,15 @@ impl StreamMigrations {
     /// Waits until all streams are closed, or until `window` has passed since the last group was notified. No new
     /// streams may be opened.
     pub(super) async fn wait_for_streams(&self, window: Duration) {
-        self.streams.close();
+        self.open_streams.close();
         tokio::select! {
-            () = self.streams.wait() => {}
-            () = self.wait_for_last_window(window) => {}
+            () = self.open_streams.wait() => {}
+            () = self.wait_for_last_move_deadline(window) => {}
         }
     }
 
     /// Waits until all streams have been told of the latest migration, and the last ones have had `window` to move.
-    pub(super) async fn wait_for_last_window(&self, window: Duration) {
+    pub(super) async fn wait_for_last_move_deadline(&self, window: Duration) {
         let _ = self.pending_groups.subscribe().wait_for(|pending_groups| *pending_groups == 0).await;
         sleep(window).await;
     }
@@ -200,27 +201,28 @@ impl StreamMigrations {
     /// the listener.
     pub(super) fn listen(&self) -> MigrationListener {
         let generation_at_open = self.generation();
-        let group = self.next_group.fetch_add(1, Ordering::Relaxed);
-        let notified = self.group_notified(group);
-        let open = self.streams.token();
+        let stream_group = self.group_for_next_stream.fetch_add(1, Ordering::Relaxed);
+        let notified = self.group_notification(stream_group);
+        let open = self.open_streams.token();
         MigrationListener {
             notified,
-            group,
+            stream_group,
             generation_at_open,
             last_seen_generation: generation_at_open,
-            action: StreamAction::Keep,
+            isolation_action: StreamAction::Keep,
             _open_stream_token: open,
             exempt_from_rebalancing: None,
-            moving: None,
+            moving_stream_token: None,
         }
     }
 
-    fn group_notified(&self, group: u8) -> Pin<Box<OwnedNotified>> {
+    fn group_notification(&self, group: u8) -> Pin<Box<OwnedNotified>> {
         Box::pin(Arc::clone(self.group_notifiers.get(usize::from(group)).expect("one for each byte")).notified_owned())
     }
 
-    /// Notifies the waiting groups one at a time, whenever few enough streams are moving and the target nodes
-    /// `targets_have_room` more. The last group's window ends within `window_max` in any case. Never completes.
+    /// Notifies the waiting groups one at a time, whenever few enough streams are moving and `targets_have_room` says
+    /// that the target nodes can take more. The last group's time to move ends within `window_max` in any case. Never
+    /// completes.
     pub(super) async fn notify_pending_groups<F: Future<Output = bool>>(
         &self,
         window_max: Duration,
@@ -258,24 +260,24 @@ impl StreamMigrations {
 #[derive(Debug)]
 pub(super) struct MigrationListener {
     notified: Pin<Box<OwnedNotified>>,
-    group: u8,
+    stream_group: u8,
     generation_at_open: MigrationGeneration,
     /// The node's count of migrations when the stream last handled one, or was opened. A higher count means a new
     /// migration.
     last_seen_generation: MigrationGeneration,
     /// Whether this stream was last told to stay, move or close because its node is cut off from the cluster.
-    action: StreamAction,
+    isolation_action: StreamAction,
     _open_stream_token: TaskTrackerToken,
     exempt_from_rebalancing: Option<TaskTrackerToken>,
-    moving: Option<TaskTrackerToken>,
+    moving_stream_token: Option<TaskTrackerToken>,
 }
 
 impl MigrationListener {
     /// Completes when the stream's group is told of a migration.
     pub(super) async fn wait_for_migration(&mut self, migrations: &StreamMigrations) {
         self.notified.as_mut().await;
-        // Re-armed before the stream checks for the migration, so that none is missed.
-        self.notified = migrations.group_notified(self.group);
+        // Listen again before the stream reads the latest migration, so that it can't miss the next one.
+        self.notified = migrations.group_notification(self.stream_group);
     }
 
     /// Returns the latest migration once, when it is this stream's turn to move. Skips a rebalancing that has moved
@@ -286,12 +288,12 @@ impl MigrationListener {
         }
 
         let latest = migrations.latest.lock().expect(LOCK_NOT_POISONED);
-        if u16::from(self.group) < *migrations.pending_groups.borrow() {
+        if u16::from(self.stream_group) < *migrations.pending_groups.borrow() {
             return None;
         }
 
         self.last_seen_generation = migrations.generation();
-        latest.clone().filter(|migration| match migration.streams {
+        latest.clone().filter(|migration| match migration.scope {
             MigrationScope::Surplus { count, max_generation } => {
                 migration.streams_told_to_move() < count
                     && max_generation.is_none_or(|max_generation| self.generation_at_open <= max_generation)
@@ -301,22 +303,22 @@ impl MigrationListener {
     }
 
     /// Returns whether the migration needs another stream. If so, this stream counts as moving until it is closed.
-    pub(super) fn try_enlist_in(&mut self, migration: &StreamMigration) -> bool {
+    pub(super) fn try_join_migration(&mut self, migration: &StreamMigration) -> bool {
         let one_more = |streams_told_to_move| {
-            (streams_told_to_move < migration.streams.count_max()).then_some(streams_told_to_move + 1)
+            (streams_told_to_move < migration.scope.stream_count_max()).then_some(streams_told_to_move + 1)
         };
         let is_needed =
             migration.streams_told_to_move.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
         if is_needed {
-            self.moving = Some(migration.moving.token());
+            self.moving_stream_token = Some(migration.moving_streams.token());
         }
         is_needed
     }
 
     /// Records whether a node that is cut off from the cluster keeps, moves or closes this stream. Returns whether that
     /// differs from the previous decision.
-    pub(super) fn update_action(&mut self, action: StreamAction) -> bool {
-        mem::replace(&mut self.action, action) != action
+    pub(super) fn update_isolation_action(&mut self, action: StreamAction) -> bool {
+        mem::replace(&mut self.isolation_action, action) != action
     }
 
     /// Counts the stream as exempt from load rebalancing.
@@ -342,7 +344,7 @@ mod tests {
         streams
             .iter_mut()
             .filter_map(|stream| {
-                stream.take_new_migration(migrations).filter(|migration| stream.try_enlist_in(migration))
+                stream.take_new_migration(migrations).filter(|migration| stream.try_join_migration(migration))
             })
             .count()
     }
@@ -384,8 +386,8 @@ mod tests {
         }
     }
 
-    /// The most of 25,600 streams that are on the move at a time, and the seconds until all were told. Each second, up to
-    /// `rate` of them close.
+    /// The most of 25,600 streams that are on the move at a time, and the seconds until all were told. Each second, up
+    /// to `rate` of them close.
     async fn drain(rate: usize, targets_have_room: bool, window_max: Duration) -> (usize, u64) {
         let migrations = StreamMigrations::default();
         let (mut waiting, mut moving) = (Vec::from_iter((0..25_600).map(|_| migrations.listen())), Vec::new());
@@ -395,7 +397,9 @@ mod tests {
             while !waiting.is_empty() {
                 let mut pending_groups = migrations.pending_groups.subscribe();
                 let is_told = |stream: &mut MigrationListener| {
-                    stream.take_new_migration(&migrations).is_some_and(|migration| stream.try_enlist_in(&migration))
+                    stream
+                        .take_new_migration(&migrations)
+                        .is_some_and(|migration| stream.try_join_migration(&migration))
                 };
                 moving.extend(waiting.extract_if(.., is_told));
                 most = most.max(moving.len());
@@ -424,7 +428,8 @@ mod tests {
     async fn a_migration_that_replaces_another_does_not_wait_for_the_targets_of_that_one() {
         let migrations = StreamMigrations::default();
         let _streams = Vec::from_iter((0..25_600).map(|_| migrations.listen()));
-        let targets_have_room = |migration: Arc<StreamMigration>| ready(migration.nodes.lock().unwrap()[0] == "empty");
+        let targets_have_room =
+            |migration: Arc<StreamMigration>| ready(migration.target_urls.lock().unwrap()[0] == "empty");
         let replace = async {
             migrations.begin(vec!["overloaded".to_owned()], MigrationScope::All, WINDOW);
             sleep(3 * NEXT_GROUP_CHECK_INTERVAL / 2).await;

@@ -1,7 +1,8 @@
 //! A node of the cluster, as the HTTP API and the peer port use it.
 //!
 //! Writes become commands, which a node forwards to the leader if it isn't the leader itself. Reads are local: topics,
-//! history and streams come from this node alone. The node knows nothing of HTTP, and leaves Raft to [`crate::consensus`].
+//! history and streams come from this node alone. The node knows nothing of HTTP, and leaves Raft to
+//! [`crate::consensus`].
 //!
 //! | file | content |
 //! |---|---|
@@ -13,10 +14,10 @@
 //! | `topics`, `history`, `consistent_reads`, `stream` | reads |
 //! | `pacing` | charges long searches to their clients |
 //! | `overload` | admits new clients as far as the CPU allows, and sheds the others |
-//! | `housekeeping` | expiry, and limits that take a command to enforce, or to set |
+//! | `housekeeping` | the leader's commands that expire messages, and set and enforce limits |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online, and when they leave |
-//! | `users` | what lately happened to a user, on all nodes |
+//! | `users` | a user's recent events, collected from all nodes |
 //! | `webhook`, `read_ahead` | how far the webhook has delivered; what it delivers before a planned leader change |
 //! | `creation_locks` | which missing topics are being created |
 //! | `growth` | which users and topics have added the most |
@@ -68,7 +69,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::cluster::admin_command::AdminCommandError;
 use self::cluster::balancer::Balancer;
 pub use self::cluster::bootstrap::Bootstrap;
-use self::cluster::capacity::Capacity;
+use self::cluster::capacity::DiskCapacity;
 pub use self::cluster::disaster_recovery::{DisasterRecoveryError, force_new_cluster, restore_backup};
 pub(crate) use self::cluster::disaster_recovery::{RecoveredCluster, RecoveryPlan, restore_stream};
 use self::cluster::drain::Drain;
@@ -82,7 +83,7 @@ pub use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
 pub(crate) use self::creation_locks::CreationLock;
 use self::creation_locks::CreationLocks;
-use self::declared::Declarations;
+use self::declared::DeclaredPolicyWriter;
 use self::growth::GrowthTracker;
 pub(crate) use self::growth::WriteGrowth;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
@@ -93,7 +94,7 @@ pub(crate) use self::pacing::CpuAccount;
 use self::presence::LocalPresence;
 use self::presence::expiry::PresenceExpiry;
 pub use self::presence::{PresenceTargets, PresenceUser};
-pub(crate) use self::read_ahead::ReadAheadRows;
+pub(crate) use self::read_ahead::BufferedOutboxRows;
 pub(crate) use self::settings::NodeSettings;
 pub use self::settings::{Connections, TopicDefaults};
 pub use self::startup::NodeError;
@@ -158,9 +159,9 @@ struct Inner {
     observer: Arc<Observer>,
     formats: Arc<Formats>,
     health_history: Arc<HealthHistory>,
-    rollout: parking_lot::Mutex<Rollout>,
-    declarations: Arc<Declarations>,
-    capacity: Arc<Capacity>,
+    rolling_restart: parking_lot::Mutex<Rollout>,
+    declared_policy_writer: Arc<DeclaredPolicyWriter>,
+    disk_capacity: Arc<DiskCapacity>,
     store_repair: cluster::repair::StoreRepairState,
     backups: Arc<cluster::backup::Backups>,
     /// Limits the CPU time that each client may use for long operations, such as searches.
@@ -171,9 +172,9 @@ struct Inner {
     presence: LocalPresence,
     presence_expiry: Arc<PresenceExpiry>,
     /// Notified whenever this node has replicated presence changes.
-    presence_reports: watch::Sender<()>,
+    presence_changes_replicated: watch::Sender<()>,
     webhook: WebhookState,
-    read_ahead_rows: Mutex<ReadAheadRows>,
+    buffered_outbox_rows: Mutex<BufferedOutboxRows>,
     mercure_index: Mutex<HubIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
@@ -315,8 +316,8 @@ impl Node {
         &self.inner.writer
     }
 
-    pub(crate) fn capacity(&self) -> &Capacity {
-        &self.inner.capacity
+    pub(crate) fn disk_capacity(&self) -> &DiskCapacity {
+        &self.inner.disk_capacity
     }
 
     pub(crate) fn growth(&self) -> &GrowthTracker {

@@ -1,4 +1,5 @@
-//! A policy applies only to new topics. This tells whoever sets one how to update the existing topics.
+//! A policy applies only to new topics. This module tells the operator who sets a policy how to update the existing
+//! topics.
 
 use std::ops::ControlFlow;
 

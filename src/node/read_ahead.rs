@@ -1,6 +1,7 @@
 //! Outbox rows that exist only in the webhook's read-ahead buffer, because their topics have evicted them.
 //!
-//! The next leader couldn't deliver them. So a planned leader change pauses the outbox, and first waits for the webhook.
+//! The next leader couldn't deliver them. So a planned leader change pauses the outbox, and first waits for the
+//! webhook.
 
 use std::future::pending;
 use std::time::Duration;
@@ -18,15 +19,15 @@ const FLUSH_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Tracks the published outbox rows that their topics may have evicted, so that only the webhook's buffer still has
 /// them. The outbox locks this value while it publishes, so holding the lock pauses the outbox.
 #[derive(Debug, Default)]
-pub(crate) struct ReadAheadRows {
+pub(crate) struct BufferedOutboxRows {
     /// An upper bound for the positions of the outbox rows that only the webhook's buffer still has.
     pub(crate) last: Position,
 }
 
 impl Node {
     /// Waits until the outbox may publish. On a stopping node it never completes: the rows are safe in their table.
-    pub(crate) async fn wait_until_outbox_may_publish(&self) -> MutexGuard<'_, ReadAheadRows> {
-        let rows = self.inner.read_ahead_rows.lock().await;
+    pub(crate) async fn wait_until_outbox_may_publish(&self) -> MutexGuard<'_, BufferedOutboxRows> {
+        let rows = self.inner.buffered_outbox_rows.lock().await;
         if self.inner.drain.has_begun() {
             drop(rows);
             return pending().await;
@@ -36,9 +37,9 @@ impl Node {
 
     /// Waits until the webhook has delivered its buffered outbox rows, its receiver is down, or `time` has passed. The
     /// outbox pauses until the returned guard is dropped.
-    pub(super) async fn flush_read_ahead(&self, time: Duration) -> Option<MutexGuard<'_, ReadAheadRows>> {
+    pub(super) async fn flush_webhook_buffer(&self, time: Duration) -> Option<MutexGuard<'_, BufferedOutboxRows>> {
         let deadline = Instant::now() + time;
-        let rows = timeout_at(deadline, self.inner.read_ahead_rows.lock()).await.ok()?;
+        let rows = timeout_at(deadline, self.inner.buffered_outbox_rows.lock()).await.ok()?;
         let is_pending = || self.inner.consensus.is_leader() && self.webhook_position() < rows.last;
         if is_pending() {
             info!("waiting for the webhook to deliver outbox rows that their topics no longer keep");

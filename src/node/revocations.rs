@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Node;
-use super::housekeeping::apply_limits;
+use super::housekeeping::replicate_configured_limits;
 use super::write::WriteError;
 use crate::domain::{ClockOffset, RevocationTarget, Timestamp, TokenIdentity};
 use crate::state::log::Command;
@@ -36,7 +36,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<(), WriteError> {
         // A new leader may not have replicated `--max-revocations` yet, against which this write is checked.
-        apply_limits(self.writer()).await;
+        replicate_configured_limits(self.writer()).await;
         let until = self.inner.consensus.clock().to_log_time(until);
         self.write(&Command::Revoke { whom: target, until }, deadline).await.map(|_| ())
     }

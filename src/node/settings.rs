@@ -116,7 +116,7 @@ impl TopicDefaults {
     }
 
     /// The settings of a topic that a publish creates. `None` if a publish doesn't create it.
-    pub(super) fn on_publish(&self, machine: &Machine, name: &TopicName) -> Option<DefaultSettings> {
+    pub(super) fn auto_create_settings(&self, machine: &Machine, name: &TopicName) -> Option<DefaultSettings> {
         let by_policy = || machine.policy_for(name)?.auto_create;
         let is_created = self.inboxes && name.is_inbox() || by_policy().unwrap_or(self.auto_create);
         if is_created { Some(self.settings(name)) } else { None }
@@ -124,7 +124,11 @@ impl TopicDefaults {
 
     /// Whether the subscribers of a topic that doesn't exist count as its presence members, given these defaults.
     pub(super) fn missing_topic_has_presence(&self, machine: &Machine, name: &TopicName) -> bool {
-        machine.missing_topic_has_presence(name, self.settings(name), self.on_publish(machine, name).is_some())
+        machine.missing_topic_has_presence(
+            name,
+            self.settings(name),
+            self.auto_create_settings(machine, name).is_some(),
+        )
     }
 }
 

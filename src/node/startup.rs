@@ -20,7 +20,7 @@ use super::cluster::join::join;
 use super::cluster::observer::{ObservedComponents, Observer};
 use super::cluster::seeds::resolve;
 use super::creation_locks::CreationLocks;
-use super::declared::Declarations;
+use super::declared::DeclaredPolicyWriter;
 use super::growth::GrowthTracker;
 use super::migration::StreamMigrations;
 use super::overload::Overload;
@@ -28,7 +28,7 @@ use super::pacing::WORK_UNITS_PER_SECOND;
 use super::presence::LocalPresence;
 use super::stream::FrameCache;
 use super::write::forward::Forwarder;
-use super::{Balancer, Capacity, Formats, HealthHistory, Inner, Node, NodeSettings, PresenceExpiry, Writer};
+use super::{Balancer, DiskCapacity, Formats, HealthHistory, Inner, Node, NodeSettings, PresenceExpiry, Writer};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
     ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, open_log, recover_reporting_disk_full,
@@ -176,7 +176,8 @@ struct Startup {
 type NodesById = BTreeMap<NodeId, ClusterNode>;
 
 impl Startup {
-    /// Waits until the disk has room for a start. A member of a cluster, which has `peers`, may be able to make room itself.
+    /// Waits until the disk has enough free space to start. A node that belongs to a cluster, and thus has `peers`, may
+    /// free space by discarding data that a majority also has.
     async fn wait_for_space(&self, peers: Option<Peers>, lacks_space: &AtomicBool) -> Result<(), DataDirError> {
         if self.dir.is_full() {
             error!("disk full, waiting for space to start");
@@ -206,7 +207,7 @@ impl Startup {
         if !Log::exists(&self.dir.log_dir()) {
             return Err(NodeError::LogMissing { dir, node: identity.node });
         }
-        match self.unless_stopped(bootstrap.other_cluster(&self.settings.join, peers, own)).await? {
+        match self.unless_stopped(bootstrap.find_other_cluster_among_seeds(&self.settings.join, peers, own)).await? {
             Some((seed, other)) => Err(NodeError::OtherCluster { dir, own, other, seed }),
             None => Ok(identity),
         }
@@ -242,7 +243,7 @@ impl Startup {
     async fn bootstrap_or_join(&self, bootstrap: &Bootstrap, peers: &Peers) -> Result<Identity, NodeError> {
         let NodeSettings { join: seeds, member, .. } = &self.settings;
         let plan = bootstrap.run(seeds, peers, self.dir.plan_file()).await?;
-        match plan.and_then(|plan| bootstrap::identity(&plan, member)) {
+        match plan.and_then(|plan| bootstrap::planned_identity(&plan, member)) {
             Some(identity) => Ok(identity),
             None => Ok(join(peers, &self.settings, bootstrap.log()).await),
         }
@@ -259,13 +260,14 @@ impl Startup {
         open_log(&self.dir, LogOptions { segment_bytes, ..default })
     }
 
-    /// The initial voters, if this node has bootstrapped the cluster with others. A plan for another cluster is ignored.
+    /// The initial voters, if this node has bootstrapped the cluster with others. A plan for another cluster is
+    /// ignored.
     fn planned_members(&self, cluster: Uuid) -> Result<Option<NodesById>, DataDirError> {
         let plan = bootstrap::read_plan(&self.dir.plan_file())?;
         Ok(plan.filter(|plan| plan.cluster == *cluster.as_bytes()).map(|plan| plan.nodes().collect()))
     }
 
-    /// Loads the checkpoint. A damaged one is replaced with the help of any node that is known.
+    /// Loads the checkpoint. To replace a damaged checkpoint, it may ask the saved peers and the `--join` addresses.
     async fn recover(&self, log: Log, peers: &Peers, lacks_space: &AtomicBool) -> Result<Recovered, RecoveryError> {
         let addresses: Vec<String> = self.dir.peers().into_iter().chain(resolve(&self.settings.join).await).collect();
         recover_reporting_disk_full(
@@ -350,9 +352,9 @@ impl Startup {
             creation_locks: CreationLocks::default(),
             growth: GrowthTracker::new(consensus.clone()),
             refused_publishes: RefusedPublishes::new(settings.user_history_bytes > 0, Timestamp::now()).into(),
-            declarations: Declarations::new(consensus.clone(), settings.clone()).into(),
-            rollout: Rollout::new(has_joined && !settings.member.is_permanent_learner()).into(),
-            capacity: Capacity::new(consensus.clone(), observer.clone(), settings.total_bytes_max).into(),
+            declared_policy_writer: DeclaredPolicyWriter::new(consensus.clone(), settings.clone()).into(),
+            rolling_restart: Rollout::new(has_joined && !settings.member.is_permanent_learner()).into(),
+            disk_capacity: DiskCapacity::new(consensus.clone(), observer.clone(), settings.total_bytes_max).into(),
             balancer: Balancer {
                 observer: observer.clone(),
                 migrations: migrations.clone(),
@@ -367,11 +369,11 @@ impl Startup {
             rollback_warning: Default::default(),
             replay_memory_budget: Default::default(),
             last_commit_progress: Default::default(),
-            read_ahead_rows: Default::default(),
+            buffered_outbox_rows: Default::default(),
             store_repair: Default::default(),
             backups: Default::default(),
             presence: LocalPresence::default(),
-            presence_reports: Default::default(),
+            presence_changes_replicated: Default::default(),
             webhook: Default::default(),
             mercure_index: Default::default(),
             join_log: bootstrap.log().clone(),

@@ -3,7 +3,7 @@
 use tokio::time::{Instant, timeout};
 
 use super::Node;
-use super::housekeeping::apply_limits;
+use super::housekeeping::replicate_configured_limits;
 use super::stream::LEADER_TIMEOUT;
 use super::write::WriteError;
 use crate::domain::{TicketId, Timestamp};
@@ -24,7 +24,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<(), WriteError> {
         // A new leader may not have replicated `--max-tickets` yet, against which this write is checked.
-        apply_limits(self.writer()).await;
+        replicate_configured_limits(self.writer()).await;
 
         // Convert the ticket's times to cluster time, which may differ from this machine's clock.
         let ticket = Ticket { bearer: self.with_issue_time_in_cluster_time(&ticket.bearer), ..ticket };
@@ -32,8 +32,9 @@ impl Node {
         self.write(&Command::CreateTicket { id, ticket, expires_at }, deadline).await.map(|_| ())
     }
 
-    /// A ticket, and when it expires. `Some(None)` if there is none, `None` if that can't be determined now. A ticket that
-    /// this node doesn't know may have been created elsewhere a moment ago, so it first catches up with the leader.
+    /// Looks up a ticket and its expiry time. Returns `Some(None)` if there is no such ticket, and `None` if that can't
+    /// be determined now. A ticket that this node doesn't know may have been created elsewhere a moment ago, so the
+    /// node first catches up with the leader.
     pub async fn ticket(&self, id: TicketId) -> Option<Option<(Ticket, Timestamp)>> {
         let look_up = || {
             let consensus = &self.inner.consensus;

@@ -44,7 +44,7 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.topic_infos(prefix, after, limit))
     }
 
-    /// The first topics of a search that are `wanted`, at most `limit`.
+    /// Runs a search for topics, and returns the first `limit` results that satisfy `wanted`.
     pub(crate) async fn search(
         &self,
         mut search: Search,
@@ -71,8 +71,8 @@ impl Node {
         }
     }
 
-    /// The settings for ending a topic, which closes it to further messages: the idle time after which it ends by itself,
-    /// and the permission that a client needs to end it. They come from the topic or from its policy.
+    /// The settings for ending a topic, which closes it to further messages: the idle time after which it ends by
+    /// itself, and the permission that a client needs to end it. They come from the topic or from its policy.
     pub(crate) fn topic_end_settings(&self, name: &TopicName) -> Ending {
         self.inner.consensus.replica().read(|machine| machine.topic_end_settings(name))
     }
@@ -82,7 +82,8 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.has_ended_and_expired(name))
     }
 
-    /// Whether a topic exists. Catches up with the leader if this node doesn't know it. `None` if that isn't possible now.
+    /// Whether a topic exists. Catches up with the leader if this node doesn't know it. `None` if that isn't possible
+    /// now.
     pub async fn has_topic(&self, name: &TopicName) -> Option<bool> {
         if !self.knows_topic(name) {
             let committed = self.writer().fetch_commit_progress().await?;

@@ -1,4 +1,5 @@
-//! Collects what the nodes know about one user, and about a message that they miss, for a [diagnosis](crate::diagnosis).
+//! Collects what the nodes know about one user, and about a message that they miss, for a
+//! [diagnosis](crate::diagnosis).
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -160,7 +161,7 @@ impl Node {
     }
 
     /// Finds the topic of the message at `position`. There is no index by position, so unless the message is recent or
-    /// in the `likely_topic` topic, this searches all topics in steps.
+    /// in `likely_topic`, this searches all topics in steps.
     async fn topic_of(&self, position: Position, likely_topic: Option<&TopicName>) -> Option<TopicName> {
         let replica = self.inner.consensus.replica();
         let has_message = |machine: &Machine, topic: &TopicName| machine.published_at(topic, position).is_some();

@@ -24,7 +24,7 @@ const STATUS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct WebhookState {
     status: Mutex<WebhookStatus>,
     /// The undeliverable message or gap that the operator has asked the webhook to skip.
-    skip: Mutex<Option<StuckDelivery>>,
+    delivery_to_skip: Mutex<Option<StuckDelivery>>,
     skip_requested: Notify,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct WebhookStatus {
     /// Whether the receiver accepts requests without the message or gap that keeps failing, so that skipping it would
     /// help. This field isn't sent to other nodes.
     #[serde(skip)]
-    pub(crate) accepts_others: bool,
+    pub(crate) receiver_accepts_other_messages: bool,
     /// Whether the receiver has failed for so long that the webhook no longer buffers messages that their topics have
     /// evicted. This field isn't sent to other nodes.
     #[serde(skip)]
@@ -97,7 +97,7 @@ impl WebhookState {
 
     /// Consumes the operator's skip request, and returns whether it names `first`, the next message or gap to deliver.
     pub(crate) fn take_skip_request(&self, first: &StuckDelivery) -> bool {
-        lock(&self.skip).take().is_some_and(|skip| skip == *first)
+        lock(&self.delivery_to_skip).take().is_some_and(|skip| skip == *first)
     }
 
     /// Returns the webhook's status. If `skip` is the position of the message or gap that blocks delivery, also tells
@@ -105,7 +105,7 @@ impl WebhookState {
     pub(crate) fn answer(&self, AskWebhook { skip }: AskWebhook) -> WebhookStatus {
         let status = self.status();
         if let Some(stuck) = status.stuck.as_ref().filter(|stuck| Some(stuck.position) == skip) {
-            *lock(&self.skip) = Some(stuck.clone());
+            *lock(&self.delivery_to_skip) = Some(stuck.clone());
             self.skip_requested.notify_one();
         }
         status
@@ -176,10 +176,10 @@ impl Node {
         }
 
         let replica = self.inner.consensus.replica();
-        let mut survey =
+        let mut scan =
             HistoryScan::new(Arc::new(selection.clone()), WantedMessages::Since(since), self.cursor().position);
         let start = loop {
-            match replica.read(|machine| survey.step(machine)) {
+            match replica.read(|machine| scan.step(machine)) {
                 ControlFlow::Continue(work) => self.charge_cpu_time(CpuAccount::default(), work).await,
                 ControlFlow::Break(found) => break Cursor { epoch: self.epoch(), position: found.start_after },
             }

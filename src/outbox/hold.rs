@@ -16,7 +16,7 @@ use tracing::warn;
 
 use crate::domain::{Position, Selection, TopicName};
 use crate::node::write::WriteError;
-use crate::node::{Node, ReadAheadRows};
+use crate::node::{BufferedOutboxRows, Node};
 use crate::state::BatchItem;
 use crate::webhook::{Reading, keeps_a_request};
 
@@ -94,7 +94,7 @@ impl Hold {
     }
 
     /// Notes what only the read-ahead has, after the admitted lines were fed.
-    pub(super) fn record_fed(&mut self, node: &Node, read_ahead: &mut ReadAheadRows) {
+    pub(super) fn record_fed(&mut self, node: &Node, read_ahead: &mut BufferedOutboxRows) {
         read_ahead.last = read_ahead.last.max(take_last_position(node, &mut self.evicting_topics));
     }
 

@@ -197,7 +197,7 @@ impl Service {
     /// A node reports its addresses. If it is no longer a member, or too old to become one, `Expelled` tells it to stop.
     async fn announce(&self, announce: Announce, deadline: Instant) -> AnnounceReply {
         let (node, url) = (announce.node, announce.member.client.clone());
-        if let Err(too_old) = self.node.check_format_of(&announce).await {
+        if let Err(too_old) = self.node.check_announced_node_format(&announce).await {
             return AnnounceReply::Expelled(too_old);
         }
         let is_ephemeral = announce.member.kind == NodeKind::Ephemeral;

@@ -204,7 +204,7 @@ fn log(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 }
 
 fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let (replica, disk) = (node.consensus().replica(), node.capacity().disk_of(view.node).unwrap_or_default());
+    let (replica, disk) = (node.consensus().replica(), node.disk_capacity().disk_of(view.node).unwrap_or_default());
     out.gauge("retained_bytes", "Size of the retained messages of all topics", replica.read(Machine::retained_bytes))?;
     out.gauge(
         "store_disk_bytes",

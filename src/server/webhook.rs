@@ -31,7 +31,14 @@ pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {
     let failing = match (status.failure, status.stuck) {
         (Some(failure), Some(StuckDelivery { position, topic })) => {
             let stuck = Cursor { epoch: node.epoch(), position };
-            Some(Finding::webhook_stuck(id, lag, stuck, topic.as_ref(), &failure, status.accepts_others))
+            Some(Finding::webhook_stuck(
+                id,
+                lag,
+                stuck,
+                topic.as_ref(),
+                &failure,
+                status.receiver_accepts_other_messages,
+            ))
         }
         (failure, _) => (failure.is_some() || lag > LAG_MAX).then(|| Finding::webhook_failing(id, lag, failure)),
     };

@@ -49,8 +49,9 @@ impl<'a> Courier<'a> {
                 webhook.update(|status| status.is_down = true);
                 self.intake.remove_lost(true);
             }
-            let accepts_others = is_down && webhook.status().stuck.is_some() && self.accepts_empty_batch().await;
-            webhook.update(|status| status.accepts_others = accepts_others);
+            let receiver_accepts_other_messages =
+                is_down && webhook.status().stuck.is_some() && self.accepts_empty_batch().await;
+            webhook.update(|status| status.receiver_accepts_other_messages = receiver_accepts_other_messages);
             self.intake.during(sleep(least)).await;
             let _ = self.intake.during(timeout(more, webhook.skip_requested())).await;
             if self.intake.queue.first().is_some_and(|first| webhook.take_skip_request(&first)) {

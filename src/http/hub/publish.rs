@@ -58,7 +58,7 @@ async fn store_update(app: &App, context: &HubContext, request: Request) -> Resu
     let key = key.map_or_else(|| IdempotencyKey::parse(&Uuid::new_v4().to_string()), Ok)?;
     let mut message = update.to_message(key, scope.clone());
     if has_key {
-        app.node.derive_keys(&TopicName::hub(), slice::from_mut(&mut message), scope.as_ref());
+        app.node.derive_idempotency_keys(&TopicName::hub(), slice::from_mut(&mut message), scope.as_ref());
     }
 
     if message.size_bytes() > STORED_BYTES_MAX {

@@ -189,7 +189,7 @@ async fn resolve_start(
     requester: &Requester,
 ) -> Result<(Start, Option<HeaderValue>), Problem> {
     let Some(id) = id else { return Ok((Start::Now, None)) };
-    let resumption = app.node.resume_hub(&id, filter, requester.cpu_account()).await;
+    let resumption = app.node.hub_resume_point(&id, filter, requester.cpu_account()).await;
     let resumption = resumption.ok_or_else(|| Problem::retry_later(RequestKind::HubStream))?;
     let after = if resumption.is_complete { &id } else { event_id::EARLIEST };
     Ok((resumption.start, HeaderValue::from_str(after).ok()))

@@ -115,7 +115,7 @@ impl FormatBody {
 
 impl NodeBody {
     fn new(node: &Node, view: NodeView, is_admin: bool) -> Self {
-        let disk = if is_admin && view.state.is_reachable() { node.capacity().disk_of(view.id) } else { None };
+        let disk = if is_admin && view.state.is_reachable() { node.disk_capacity().disk_of(view.id) } else { None };
         Self {
             id: view.id.get(),
             role: Open::Known(match view.role {

@@ -106,7 +106,7 @@ impl Events {
 
 impl Drop for Events {
     fn drop(&mut self) {
-        let reason = self.stream.record_end_for_user();
+        let reason = self.stream.record_end_in_user_history();
         debug!(
             user = self.stream.user().map(UserId::as_str),
             topic = self.stream.names().to_string(),

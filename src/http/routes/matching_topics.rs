@@ -104,7 +104,7 @@ async fn apply_to_matching_topics(
     let count = topics.len();
 
     let admitted =
-        stream::iter(topics).take_while(|_| app.node.capacity().admit_topic_change(app.write_deadline())).boxed();
+        stream::iter(topics).take_while(|_| app.node.disk_capacity().admit_topic_change(app.write_deadline())).boxed();
     let mut writes =
         admitted.map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(CONCURRENT_WRITES_MAX);
     let mut topics = 0;
@@ -125,7 +125,7 @@ async fn apply_to_matching_topics(
     }
     if tried == 0 && count > 0 {
         let temporary =
-            app.node.capacity().space_shortage(1).filter(|shortage| matches!(shortage, NoRoom::VotersDown(_)));
+            app.node.disk_capacity().space_shortage(1).filter(|shortage| matches!(shortage, NoRoom::VotersDown(_)));
         return Err(temporary.map_or_else(Problem::no_room_for_changes, Problem::from));
     }
     Ok(Json(BulkResult { topics, more: (has_more || is_stopping || tried < count).then_some(true) }))

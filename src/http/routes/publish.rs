@@ -371,7 +371,7 @@ impl App {
             }
             scope = caller.credential().map(|one| one.key_scope(topic));
         }
-        self.node.derive_keys(topic, messages, scope.as_ref());
+        self.node.derive_idempotency_keys(topic, messages, scope.as_ref());
     }
 
     /// Clears the seq of messages sent to inboxes that the caller may not inspect. Returns 200 if all messages were

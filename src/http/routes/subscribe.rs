@@ -396,7 +396,7 @@ pub(crate) fn stream_response(
         Err(OpenError::Limit(limit)) => return RetryLater::new(kind).at_limit(limit).into_response(),
     };
 
-    stream.record_start_for_user(requested_names);
+    stream.record_start_in_user_history(requested_names);
     let events = Events::new(app, route, stream, permits, preamble, is_gzip);
     let encoding = is_gzip.then_some(AppendHeaders(gzip::HEADERS));
     let time = [(REPL_TIME, app.node.leader_time().to_string())];

@@ -105,7 +105,7 @@ pub(crate) async fn create(
     let name = TopicName::parse(&name)?;
     requester.caller.check_creation(&name)?;
 
-    let _lock = app.lock_creation(&requester, vec![name.clone()]).await;
+    let _lock = app.lock_topic_creation(&requester, vec![name.clone()]).await;
     app.check_creation_rate_if_new(&requester, &name)?;
     let settings =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }

@@ -220,8 +220,8 @@ async fn a_change_of_many_topics_is_refused_while_no_checkpoint_would_fit() {
     let node = Api::with_topics(&["user:1"]).await.app().node.clone();
     let mut app = app_of(node.clone(), Options::default());
     app.options.write_timeout = SHORT_TIMEOUT;
-    node.capacity().simulated_free_bytes.set(0).expect("it is set once");
-    while node.capacity().disk_of(node.cluster().node).is_none_or(|disk| disk.free > 0) {
+    node.disk_capacity().simulated_free_bytes.set(0).expect("it is set once");
+    while node.disk_capacity().disk_of(node.cluster().node).is_none_or(|disk| disk.free > 0) {
         tokio::task::yield_now().await;
     }
     let response = Api::new(app).patch("/topics?match=user:*", r#"{"retention":{"maxMessages":7}}"#).await;

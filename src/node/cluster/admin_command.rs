@@ -37,7 +37,7 @@ const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 const EFFECT_VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between checks for the effect of a command.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const EFFECT_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
     /// Executes a command on the leader or on the node that it names, and waits until its effect is visible on this
@@ -80,7 +80,7 @@ impl Node {
         // The command has succeeded even if this node doesn't see its effect in time.
         let visible = async {
             while !self.is_effect_visible(command, leader_before) {
-                sleep(CHECK_INTERVAL).await;
+                sleep(EFFECT_CHECK_INTERVAL).await;
             }
         };
         let _ = timeout(EFFECT_VISIBLE_TIMEOUT, visible).await;
@@ -100,7 +100,7 @@ impl Node {
                 Ok(())
             }
             command if self.ends_leadership(command) => {
-                let _outbox_paused = self.flush_read_ahead(WEBHOOK_FLUSH_TIMEOUT).await;
+                let _outbox_paused = self.flush_webhook_buffer(WEBHOOK_FLUSH_TIMEOUT).await;
                 self.inner.consensus.execute_locally(command).await
             }
             command => self.inner.consensus.execute_locally(command).await,

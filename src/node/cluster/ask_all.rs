@@ -13,8 +13,8 @@ use crate::rpc::Channel;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Returns the answers sorted by node id, with `None` for a node that is silent or doesn't know the call. `local` computes
-    /// this node's answer.
+    /// Returns the answers sorted by node id, with `None` for a node that is silent or doesn't know the call. `local`
+    /// computes this node's answer.
     pub(in crate::node) async fn ask_all<C: Call>(
         &self,
         call: &C,

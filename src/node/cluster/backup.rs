@@ -14,7 +14,7 @@ use crate::consensus::{Headroom, SnapshotError};
 use crate::control::backup::{CatchUp, CatchUpError, ENDED_AFTER, Stall, stall};
 use crate::domain::NodeId;
 use crate::health::Finding;
-use crate::node::{Capacity, Node, Observer};
+use crate::node::{DiskCapacity, Node, Observer};
 use crate::state::Machine;
 use crate::state::eviction::OmittedRecords;
 use crate::state::log::Command;
@@ -85,7 +85,7 @@ impl Node {
         }
 
         let (export, left_out) = match self.inner.consensus.export().await {
-            Err(SnapshotError::Store(StoreError::Damaged { .. })) if self.is_alone() => {
+            Err(SnapshotError::Store(StoreError::Damaged { .. })) if self.is_only_node() => {
                 self.inner.consensus.export_intact().await?
             }
             export => (export?, Vec::new()),
@@ -135,7 +135,7 @@ impl Node {
         // the leader's time, which may be behind this node's.
         let mut now = consensus.clock().now();
         while consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now)
-            && self.capacity().admit_topic_change(deadline()).await
+            && self.disk_capacity().admit_topic_change(deadline()).await
             && Box::pin(self.write(&Command::Tick, deadline())).await.is_ok()
         {
             now = now.min(consensus.replica().read(Machine::time));
@@ -168,15 +168,16 @@ impl Drop for Backup {
 
 impl Backups {
     pub(super) fn finding(&self, node: NodeId) -> Option<Finding> {
-        let has_stalled = self.idle_times().iter().any(|(_, idle)| stall(*idle, Headroom::Plenty).is_some());
+        let has_stalled =
+            self.open_backups_with_idle_time().iter().any(|(_, idle)| stall(*idle, Headroom::Plenty).is_some());
         has_stalled.then(|| Finding::backup_stalled(node, ENDED_AFTER))
     }
 
     /// Aborts the backups whose clients have stopped reading, since they keep deleted data on disk. Never completes.
-    pub(in crate::node) async fn end_stalled(self: Arc<Self>, observer: Arc<Observer>, capacity: Arc<Capacity>) {
+    pub(in crate::node) async fn abort_stalled(self: Arc<Self>, observer: Arc<Observer>, capacity: Arc<DiskCapacity>) {
         loop {
             observer.next_state().await;
-            for (read_state, idle) in self.idle_times() {
+            for (read_state, idle) in self.open_backups_with_idle_time() {
                 if stall(idle, capacity.headroom()) == Some(Stall::End) {
                     warn!(
                         "ended a backup that was not read for {} s: it kept deleted messages on disk",
@@ -189,7 +190,7 @@ impl Backups {
     }
 
     /// The open backups, each with the time since its reader took a chunk.
-    fn idle_times(&self) -> Vec<(Arc<Mutex<BackupReadState>>, Duration)> {
+    fn open_backups_with_idle_time(&self) -> Vec<(Arc<Mutex<BackupReadState>>, Duration)> {
         let mut all = lock(&self.0);
         all.retain(|read_state| read_state.strong_count() > 0);
         let open = all.iter().filter_map(Weak::upgrade).filter(|read_state| lock(read_state).export.is_some());

@@ -1,27 +1,27 @@
 //! Load balancing: which node takes a new stream.
 //!
-//! Nodes learn of each other's load only once a second. So small differences are ignored, or all new streams of a second
-//! would go to the same node.
+//! Nodes learn of each other's load only once a second. So small differences are ignored, or all new streams of a
+//! second would go to the same node.
 //!
-//! Clients choose a node themselves. They are not redirected, since a browser would reconnect to the target of the redirect
-//! from then on.
+//! Clients choose a node themselves. They are not redirected, since a browser would reconnect to the target of the
+//! redirect from then on.
 
 use std::cmp::Ordering;
 
 use crate::node::{Node, NodeState, NodeView};
 
 /// Differences in CPU usage (0 to 1) below this are ignored.
-const CPU_TOLERANCE: f64 = 0.15;
+const CPU_USAGE_TOLERANCE: f64 = 0.15;
 
 /// Relative differences in connections per core below this are ignored.
-const CONNECTIONS_TOLERANCE: f64 = 0.1;
+const CONNECTIONS_RELATIVE_TOLERANCE: f64 = 0.1;
 
 /// Absolute differences in connections per core below this are ignored.
-const CONNECTIONS_DIFFERENCE_MIN: f64 = 8.0;
+const CONNECTIONS_ABSOLUTE_TOLERANCE: f64 = 8.0;
 
 impl Node {
-    /// The nodes that take streams, the best one for a new stream first. The order is random within limits, so that clients
-    /// that all take the first don't all go to one node.
+    /// The nodes that take streams, the best one for a new stream first. The order is random within limits, so that
+    /// clients that all take the first don't all go to one node.
     #[must_use]
     pub fn nodes_for_stream(&self) -> Vec<NodeView> {
         rank_for_new_stream(self.cluster().nodes)
@@ -48,14 +48,14 @@ fn rank_for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
 /// Compares the load of two nodes.
 fn compare_load(one: &NodeView, other: &NodeView) -> Ordering {
     if let (Some(one), Some(other)) = (one.cpu, other.cpu)
-        && (one - other).abs() > CPU_TOLERANCE
+        && (one - other).abs() > CPU_USAGE_TOLERANCE
     {
         return one.total_cmp(&other);
     }
 
     let one = connections_per_core(one);
     let other = connections_per_core(other);
-    let tolerance = CONNECTIONS_DIFFERENCE_MIN.max(CONNECTIONS_TOLERANCE * one.max(other));
+    let tolerance = CONNECTIONS_ABSOLUTE_TOLERANCE.max(CONNECTIONS_RELATIVE_TOLERANCE * one.max(other));
     if (one - other).abs() > tolerance { one.total_cmp(&other) } else { Ordering::Equal }
 }
 

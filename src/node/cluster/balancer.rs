@@ -48,7 +48,7 @@ impl Balancer {
                 Some(Action::Begin) => max_generation = Some(self.migrations.generation()),
                 Some(Action::Round(Transfer { streams: count, nodes })) => {
                     let round = self.migrations.begin(nodes, MigrationScope::Surplus { count, max_generation }, window);
-                    self.migrations.wait_for_last_window(window).await;
+                    self.migrations.wait_for_last_move_deadline(window).await;
                     self.yield_to_stream_tasks().await;
 
                     // Wait until the other nodes have reported their new stream counts, on which the next round of
@@ -87,17 +87,18 @@ impl Balancer {
         let with_room = drain_targets_with_room(&cluster);
         // A stopping node refreshes the list of nodes to which it sends its streams. In a rolling restart, a node
         // without streams may have come up since the stop began.
-        if migration.streams == MigrationScope::All && !with_room.is_empty() {
-            migration.set_nodes(with_room);
+        if migration.scope == MigrationScope::All && !with_room.is_empty() {
+            migration.set_target_urls(with_room);
         }
 
-        let targets = migration.nodes();
+        let targets = migration.shuffled_target_urls();
         !cluster
             .others()
             .any(|node| targets.contains(&node.addresses.client) && node.reports(|report| report.overloaded))
     }
 
-    /// Queues an empty task on the streams' threads and waits for it, which gives streams that were woken earlier time to run.
+    /// Queues an empty task on the streams' threads and waits for it, which gives streams that were woken earlier time
+    /// to run.
     async fn yield_to_stream_tasks(&self) {
         // The task fails only if the runtime shuts down.
         let _ = self.settings.fan_out.spawn(async {}).await;

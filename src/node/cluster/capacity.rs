@@ -20,13 +20,14 @@ use crate::storage::{Ballast, DeadBytes, Space};
 use crate::task;
 
 #[derive(Debug)]
-pub(crate) struct Capacity {
+pub(crate) struct DiskCapacity {
     consensus: Consensus,
     observer: Arc<Observer>,
     total_bytes_max: Option<u64>,
     /// The disks certainly have room until the log has written this many bytes, so most publishes skip the full check.
     written_bytes_before_disk_full: AtomicU64,
-    /// The size of the last publish that was rejected for lack of disk space. The finding lasts until such a publish fits.
+    /// The size of the last publish that was rejected for lack of disk space. The health warning about rejected
+    /// publishes lasts until such a publish fits.
     last_refused_publish_bytes: AtomicU64,
     /// Topics may be changed or deleted until this many rows have changed since the last checkpoint. The limit ensures
     /// that the next checkpoint fits on disk.
@@ -37,7 +38,7 @@ pub(crate) struct Capacity {
     pub(crate) simulated_free_bytes: std::sync::OnceLock<u64>,
 }
 
-impl Capacity {
+impl DiskCapacity {
     pub(in crate::node) fn new(consensus: Consensus, observer: Arc<Observer>, total_bytes_max: Option<u64>) -> Self {
         Self {
             consensus,
@@ -128,7 +129,7 @@ impl Capacity {
         [no_snapshot.or(low), near_limit, refusing].into_iter().flatten()
     }
 
-    /// Measures the disk of the data directory at every tick. Never completes.
+    /// Measures the disk of the data directory at every update of the cluster state. Never completes.
     pub(in crate::node) async fn run(self: Arc<Self>, path: PathBuf, ballast: Ballast) {
         loop {
             self.measure(path.clone(), ballast.clone()).await;

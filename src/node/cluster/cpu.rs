@@ -26,7 +26,8 @@ impl CpuMeter {
     }
 }
 
-/// The number of cores that this process may use. It is cached, because the lookup reads files and every new stream needs it.
+/// The number of cores that this process may use. It is cached, because the lookup reads files and every new stream
+/// needs it.
 pub(super) fn cores() -> u32 {
     static CORES: OnceLock<u32> = OnceLock::new();
     *CORES.get_or_init(|| available_parallelism().ok().and_then(|cores| u32::try_from(cores.get()).ok()).unwrap_or(1))

@@ -121,8 +121,8 @@ fn treat_damaged_as_missing<T>(
 /// Restores a backup to a data directory, for the only node of a new cluster. Blocks.
 ///
 /// # Errors
-/// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then the node doesn't start, and the
-/// directory can be removed.
+/// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then the node doesn't start, and
+/// the directory can be removed.
 pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<BackupSummary, DisasterRecoveryError> {
     check_data_dir_unused(data_dir)?;
     // Checks the backup before anything is created.

@@ -1,5 +1,6 @@
-//! A graceful stop, up to the end of consensus. First new clients are sent to other nodes, another node becomes the leader,
-//! and open streams move; writes are served meanwhile. Then new writes are refused, and those in flight are answered.
+//! A graceful stop, up to the end of consensus. First new clients are sent to other nodes, another node becomes the
+//! leader, and open streams move; writes are served meanwhile. Then new writes are refused, and those in flight are
+//! answered.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ const VOTER_CHANGE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the webhook may delay a stop, to deliver the outbox rows that only this node has.
 const WEBHOOK_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long writes in flight may delay a stop: each waits for up to three flushes, and a disk that takes 5 s for one is stalled.
+/// How long writes in flight may delay a stop: a write waits for up to three disk flushes, and a disk that takes 5 s
+/// for a flush counts as stalled.
 const IN_FLIGHT_WRITES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long another node may take to confirm that it forwards no more writes to this one.
@@ -42,10 +44,11 @@ const PEER_PORT_CLOSE_MARGIN: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Drain {
     /// Cancelled when an operator requests the stop.
-    requested: CancellationToken,
+    stop_requested: CancellationToken,
     /// Cancelled when the node begins to drain or stop. New clients are then sent elsewhere.
     pub(in crate::node) begun: CancellationToken,
-    /// The writes in flight, including those that other nodes have forwarded. The tracker is closed once new writes are rejected.
+    /// The writes in flight, including those that other nodes have forwarded. The tracker is closed once new writes are
+    /// rejected.
     pub(in crate::node) writes: TaskTracker,
     /// Cancelled when no more entries will be applied, because the node stops or the cluster has expelled it.
     pub(in crate::node) applying_stopped: CancellationToken,
@@ -54,7 +57,7 @@ pub(in crate::node) struct Drain {
 impl Drain {
     pub(in crate::node) fn new(stop: &CancellationToken) -> Self {
         Self {
-            requested: CancellationToken::new(),
+            stop_requested: CancellationToken::new(),
             begun: stop.child_token(),
             writes: TaskTracker::new(),
             applying_stopped: stop.child_token(),
@@ -66,24 +69,24 @@ impl Drain {
     }
 
     pub(super) fn request_stop(&self) {
-        self.requested.cancel();
+        self.stop_requested.cancel();
     }
 }
 
 impl Node {
     /// Completes shortly after an operator tells this node to stop.
     pub async fn stop_requested(&self) {
-        self.inner.drain.requested.cancelled().await;
+        self.inner.drain.stop_requested.cancelled().await;
         sleep(DRAIN_RESPONSE_GRACE).await;
     }
 
-    /// Lets a change of voters finish and the webhook deliver the outbox rows that only this node has. Then it transfers
-    /// leadership, and sends the streams to other nodes. Returns once all of them are closed, at the latest when the last has
-    /// had the drain window; at once if there is no other node.
+    /// Lets a change of voters finish and the webhook deliver the outbox rows that only this node has. Then transfers
+    /// leadership, and sends the streams to other nodes. Returns once all streams are closed or have used up their time
+    /// to move, or immediately if no other node can take them.
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
         let voters_changed = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change());
-        let _ = tokio::join!(voters_changed, self.flush_read_ahead(WEBHOOK_FLUSH_TIMEOUT));
+        let _ = tokio::join!(voters_changed, self.flush_webhook_buffer(WEBHOOK_FLUSH_TIMEOUT));
         self.inner.consensus.transfer_leadership().await;
 
         let nodes = urls(drain_targets(&self.inner.observer.state()));
@@ -114,7 +117,8 @@ impl Node {
         }
     }
 
-    /// Tells the other nodes to forward no more writes. A write that arrived while the port closes would have an unknown outcome.
+    /// Tells the other nodes to forward no more writes. A write that arrived while the port closes would have an
+    /// unknown outcome.
     async fn send_stop_notice(&self) {
         let ClusterView { node, nodes, .. } = self.cluster();
         let others = nodes.iter().filter(|other| other.id != node && other.state != NodeState::Down);
@@ -147,7 +151,8 @@ impl Node {
         });
     }
 
-    /// Waits until no change of voters is under way. While a dead voter is being replaced, the majority may need this node.
+    /// Waits until no change of voters is under way. While a dead voter is being replaced, the majority may need this
+    /// node.
     async fn wait_for_voter_change(&self) {
         let consensus = &self.inner.consensus;
         let mut checks = ticker(VOTER_CHANGE_CHECK_INTERVAL);

@@ -1,8 +1,9 @@
 //! A node that comes and goes without an operator (`--ephemeral`).
 //!
-//! An ephemeral node is a learner with a flag in the membership, which releases before [`REQUIRED_DATA_FORMAT`] would overlook. The cluster
-//! therefore upgrades to that format before the first such node joins. A removed node's data is of no use, so the node
-//! records the removal in its directory. Its next start discards the data and joins under a new id.
+//! An ephemeral node is a learner with a flag in the membership, which releases before [`REQUIRED_DATA_FORMAT`] would
+//! overlook. The cluster therefore upgrades to that format before the first such node joins. A removed node's data is
+//! of no use, so the node records the removal in its directory. Its next start discards the data and joins under a new
+//! id.
 
 use std::mem;
 use std::path::Path;
@@ -30,7 +31,8 @@ use crate::task;
 /// The oldest data format that supports ephemeral nodes.
 pub(super) const REQUIRED_DATA_FORMAT: FormatVersion = FormatVersion::WRITER_SEQ;
 
-/// How long leaving may delay a stop: enough for an election, and for dozens of nodes that leave at once.
+/// How long an ephemeral node's request to leave the cluster may delay its stop: enough for an election, and for dozens
+/// of nodes that leave at once.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the last tasks of a stopped node may keep its files open.

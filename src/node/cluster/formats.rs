@@ -1,4 +1,5 @@
-//! The cluster's data format: upgrading it, and tracking which formats the other nodes can read, even while they are down.
+//! The cluster's data format: upgrading it, and tracking which formats the other nodes can read, even while they are
+//! down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::state::log::Command;
 use crate::state::{FormatVersion, Machine};
 use crate::storage::DataDir;
 
-/// Tells which formats may be written, by the rules of [`crate::control::upgrade`].
+/// Decides which data formats may be written, by the rules of [`crate::control::upgrade`].
 #[derive(Debug)]
 pub(crate) struct Formats {
     consensus: Consensus,
@@ -52,7 +53,8 @@ impl Formats {
         self.held_until(FormatVersion::new(self.current().get() + 1)?)
     }
 
-    /// The earliest time for an automatic upgrade to a format, or `None` if that time has passed or the upgrade is done.
+    /// The earliest time for an automatic upgrade to a format, or `None` if that time has passed or the upgrade is
+    /// done.
     pub(in crate::node) fn held_until(&self, format: FormatVersion) -> Option<Timestamp> {
         if self.current() >= format {
             return None;
@@ -76,8 +78,8 @@ impl Formats {
         Box::pin(timeout(LEADER_TIMEOUT, heard_from_all)).await.is_ok() && self.held_until(format).is_none()
     }
 
-    /// Whether all nodes are known to read a format.
-    pub(in crate::node) fn is_read_by_all(&self, format: FormatVersion) -> bool {
+    /// Whether all other nodes are known to be able to read a data format.
+    pub(in crate::node) fn is_readable_by_all_nodes(&self, format: FormatVersion) -> bool {
         let cluster = self.observer.state();
         cluster.others().all(|node| can_read(&cluster, node, format) == Some(true))
     }
@@ -87,7 +89,8 @@ impl Formats {
         self.current() < format && !nodes_with_support(Some(false), &self.observer.state(), format).is_empty()
     }
 
-    /// Waits for all nodes to support a format. If the wait times out, returns the nodes that are too old or haven't reported.
+    /// Waits for all nodes to support a format. If the wait times out, returns the nodes that are too old or haven't
+    /// reported.
     pub(in crate::node) async fn nodes_not_supporting(&self, format: FormatVersion, deadline: Instant) -> Vec<NodeId> {
         // A node that seems too old may just have been upgraded, so wait for two more status reports before giving up
         // on it.
@@ -163,7 +166,10 @@ impl Node {
     /// # Errors
     /// The node is new, and can't read the cluster's format. A node that doesn't respond may join, and is reported as
     /// down.
-    pub(crate) async fn check_format_of(&self, Announce { node, member }: &Announce) -> Result<(), Expelled> {
+    pub(crate) async fn check_announced_node_format(
+        &self,
+        Announce { node, member }: &Announce,
+    ) -> Result<(), Expelled> {
         let Inner { consensus, observer, formats, tasks, .. } = &*self.inner;
         let node = *node;
         let format = formats.current();

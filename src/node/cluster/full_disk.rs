@@ -1,7 +1,7 @@
 //! Heals a node whose own data has filled its disk.
 //!
-//! Such a node can't store the entries that would delete that data, so it would never catch up. Once the cluster's data fits
-//! again, the node stops, [discards](MajorityCopy) its own, and starts with the snapshot of another node.
+//! Such a node can't store the entries that would delete that data, so it would never catch up. Once the cluster's data
+//! fits again, the node stops, [discards](MajorityCopy) its own, and starts with the snapshot of another node.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -47,7 +47,8 @@ impl Node {
     }
 }
 
-/// Discards the data of a node that has no room to start, if that helps and is safe.
+/// Discards the data of a node whose disk is too full to start, if a majority has all of it and the cluster's current
+/// data would fit.
 pub(in crate::node) async fn make_room_to_start(dir: &DataDir, peers: &Peers) -> Result<(), DataDirError> {
     find_majority_copy(dir.path(), peers, &dir.peers()).await.map_or(Ok(()), |copy| discard_local_data(dir, copy))
 }
@@ -59,7 +60,8 @@ async fn find_majority_copy(data_dir: &Path, peers: &Peers, addresses: &[String]
     Box::pin(MajorityCopy::find(peers, addresses, room)).await
 }
 
-/// The space above the watermark if the node had no data. `None` if its data is too small to be why the disk is full.
+/// The free disk space above the watermark if the node had no data. `None` if its data is too small to be why the disk
+/// is full.
 fn room_after_discarding(space: Space, own_bytes: u64) -> Option<u64> {
     Some(own_bytes.checked_sub(Disk::new(space, 0).watermark())? + space.free)
 }

@@ -1,7 +1,7 @@
 //! A new cluster starts at a recent data format, so that it has every guarantee from its first write.
 //!
-//! Every log begins in the first format, which all releases read. The nodes that create a cluster raise it before they serve,
-//! unless one of them is too old. A marker in the data directory makes a node finish that after a crash.
+//! Every log begins in the first format, which all releases read. The nodes that create a cluster raise it before they
+//! serve, unless one of them is too old. A marker in the data directory makes a node finish that after a crash.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl InitialFormatGate {
 }
 
 /// Upgrades a cluster that this node has just created to its initial data format. Call this before the node serves.
-pub(in crate::node) async fn begin(node: &Node) {
+pub(in crate::node) async fn upgrade_new_cluster(node: &Node) {
     let Inner { formats, tasks, .. } = &*node.inner;
     if formats.initial_format_gate.is_under_way() {
         let _ = timeout(START_DELAY_MAX, tasks.spawn("initial format", upgrade_to_initial_format(node.clone()))).await;
@@ -60,7 +60,7 @@ async fn upgrade_to_initial_format(node: Node) {
     let mut attempts = ticker(RETRY_INTERVAL);
     while formats.current() < format && !formats.has_node_older_than(format) {
         attempts.tick().await;
-        if formats.is_read_by_all(format) {
+        if formats.is_readable_by_all_nodes(format) {
             let upgrade = Command::Upgrade(format);
             // The result is ignored, because the loop retries until the format has changed.
             let _ = writer.submit(&upgrade, upgrade.encode(), Instant::now() + LEADER_TIMEOUT).await;

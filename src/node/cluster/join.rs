@@ -35,7 +35,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 impl Node {
     /// Announces this node's addresses until the membership has them. It also keeps the other nodes' addresses, their
     /// formats and the upgrade times saved on disk. Never completes.
-    pub(in crate::node) async fn announce(self) {
+    pub(in crate::node) async fn announce_and_save_peers(self) {
         let consensus = &self.inner.consensus;
         let mut saved_peers = self.inner.dir.peers();
         let mut saved_formats = self.inner.dir.formats();
@@ -75,7 +75,7 @@ impl Node {
             // Announcing also reveals whether this node was removed, which is possible if it has lost contact with the
             // leader or its writes are never applied.
             if !announced || !consensus.has_leader_contact() || are_writes_stuck {
-                self.announce_once((!announced).then_some(&self.inner.join_log)).await;
+                self.announce_addresses_once((!announced).then_some(&self.inner.join_log)).await;
             }
             if announced {
                 self.inner.join_log.clear_all();
@@ -105,7 +105,7 @@ impl Node {
         saved.is_ok()
     }
 
-    async fn announce_once(&self, log: Option<&JoinLog>) {
+    async fn announce_addresses_once(&self, log: Option<&JoinLog>) {
         let consensus = &self.inner.consensus;
         let member = RaftNode { kind: self.kind(), ..consensus.member().clone().into() };
         let announce = Announce { node: consensus.node(), member };

@@ -1,4 +1,4 @@
-//! Explains why the calls of a joining node fail, for its log and its admin socket.
+//! Explains why the calls of a joining node fail, so that the node can log the cause and report it on its admin socket.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

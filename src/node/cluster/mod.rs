@@ -24,7 +24,7 @@
 //! | `initial_format` | the data format of a new cluster |
 //! | `verify` | checks that all nodes hold the same data |
 //! | `backup`, `disaster_recovery` | backups; a new cluster from one, or after the majority is lost |
-//! | `wire` | the calls between nodes that these need |
+//! | `wire` | the calls between nodes that these files use |
 
 pub(super) mod admin_command;
 mod ask_all;

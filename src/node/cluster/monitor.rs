@@ -36,7 +36,7 @@ const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct HealthHistory {
     consensus: Consensus,
     monitor: Mutex<Monitor>,
-    server: Mutex<ServerHealthSample>,
+    server_sample: Mutex<ServerHealthSample>,
     connection_failures: Mutex<ConnectionFailures>,
 }
 
@@ -52,7 +52,12 @@ struct ServerHealthSample {
 
 impl HealthHistory {
     pub(in crate::node) fn new(consensus: Consensus) -> Self {
-        Self { consensus, monitor: Mutex::default(), server: Mutex::default(), connection_failures: Mutex::default() }
+        Self {
+            consensus,
+            monitor: Mutex::default(),
+            server_sample: Mutex::default(),
+            connection_failures: Mutex::default(),
+        }
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&LoadHistory, &EventLog) -> T) -> T {
@@ -106,7 +111,7 @@ impl Node {
         while drain.begun.run_until_cancelled(ticks.tick()).await.is_some() {
             let (counters, findings) = sample_server();
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-            *health_history.server.lock() = ServerHealthSample {
+            *health_history.server_sample.lock() = ServerHealthSample {
                 counters: self.has_started_serving().then_some(Counters { uptime_ms, ..counters }),
                 stream_connections_max: Some(stream_connections_max),
                 findings,
@@ -134,7 +139,8 @@ impl Node {
         }
     }
 
-    /// Tells the peers if this node has stopped because of its data or its disk: only they can still report it.
+    /// Tells the other nodes if this node has stopped because of its data or its disk, so that they can still show the
+    /// cause to operators after it has exited.
     pub(crate) async fn report_fault(&self) {
         let node = self.inner.consensus.node();
         if self.inner.consensus.has_diverged() {
@@ -177,7 +183,7 @@ impl Node {
         let inner = &*self.inner;
         let ClusterState { node, ref local, .. } = *cluster;
         let ServerHealthSample { counters, stream_connections_max, mut findings } =
-            inner.health_history.server.lock().clone();
+            inner.health_history.server_sample.lock().clone();
 
         findings.extend(inner.health_history.monitor.lock().returned_nodes());
         if local.is_disk_full {
@@ -189,12 +195,12 @@ impl Node {
         findings.extend(second_cluster::finding(&inner.consensus));
         findings
             .extend(inner.tasks.recent_restart().map(|panic| Finding::task_restarted(node, panic.task, panic.message)));
-        findings.extend(inner.rollout.lock().finding(cluster));
+        findings.extend(inner.rolling_restart.lock().finding(cluster));
         findings.extend(inner.backups.finding(node));
         findings.extend(settings_finding(cluster, &inner.settings.shared));
-        findings.extend(inner.declarations.finding(cluster));
+        findings.extend(inner.declared_policy_writer.finding(cluster));
         findings.extend(self.store_findings());
-        findings.extend(inner.capacity.findings(cluster));
+        findings.extend(inner.disk_capacity.findings(cluster));
 
         let time = inner.consensus.clock().now();
         // Only the leader warns about the number of topics, because only its configured limit is enforced.
@@ -217,9 +223,9 @@ impl Node {
             upgraded_at: Some(upgrade_times.to_10),
             upgraded_to_newest_at: Some(upgrade_times.to_newest),
             disk: inner.observer.own_disk().map(|reading| reading.after(local.written_bytes)),
-            return_times: inner.presence_expiry.return_times_after_restart(),
+            return_times: inner.presence_expiry.reconnect_times_after_restart(),
             settings: inner.settings.shared.clone(),
-            policies: inner.declarations.digest(),
+            policies: inner.declared_policy_writer.digest(),
             ..inner.overload.report()
         }
     }

@@ -50,7 +50,7 @@ pub(in crate::node) struct Observer {
     /// The newest data format that each node can read, as saved before this node's restart or learned when that node
     /// joined. It is used until the node reports its status.
     saved_formats: Mutex<BTreeMap<NodeId, u8>>,
-    published: watch::Sender<Option<Arc<ClusterState>>>,
+    published_state: watch::Sender<Option<Arc<ClusterState>>>,
 }
 
 impl Observer {
@@ -61,15 +61,15 @@ impl Observer {
             cpu: Mutex::default(),
             disk: Mutex::default(),
             saved_formats: saved_formats.into(),
-            published: watch::Sender::default(),
+            published_state: watch::Sender::default(),
         }
     }
 
     /// Waits for the next periodic update of the cluster state, and returns it. This drives the control loops.
     pub(in crate::node) async fn next_state(&self) -> Arc<ClusterState> {
-        let mut published = self.published.subscribe();
-        published.changed().await.expect("the observer owns the sender");
-        published.borrow().clone().expect("each tick publishes a state")
+        let mut published_state = self.published_state.subscribe();
+        published_state.changed().await.expect("the observer owns the sender");
+        published_state.borrow().clone().expect("each tick publishes a state")
     }
 
     /// Waits until the cluster state satisfies `matches`.
@@ -183,7 +183,7 @@ impl Observer {
                 }
             }
 
-            self.published.send_replace(Some(Arc::new(cluster)));
+            self.published_state.send_replace(Some(Arc::new(cluster)));
         }
     }
 
@@ -196,7 +196,7 @@ impl Observer {
             lag: newest.get().saturating_sub(status.position.get()),
             status: Some(Arc::new(status)),
             report: Some(Arc::new(self.sources.overload.report())),
-            streams: self.sources.streams.open() as u64,
+            streams: self.sources.streams.open_count() as u64,
             disk: self.own_disk(),
             ..member
         }

@@ -7,7 +7,8 @@ use tokio::time::timeout;
 use crate::control::readiness::{NotReady, ProbeFailure, readiness};
 use crate::node::Node;
 
-/// How long a request waits while a snapshot is loaded. That is enough for a small snapshot, and less than a probe's usual timeout.
+/// How long a request waits while a snapshot is loaded. That is enough for a small snapshot, and less than a probe's
+/// usual timeout.
 const SNAPSHOT_LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Node {
@@ -19,7 +20,7 @@ impl Node {
         readiness(&self.inner.observer.state())
     }
 
-    /// Whether this node loads a snapshot. Until it is done, whatever reads its state blocks a thread.
+    /// Whether this node is loading a snapshot. Meanwhile, any read of the state machine blocks its thread.
     pub(crate) fn is_loading(&self) -> bool {
         self.inner.consensus.replica().is_loading()
     }
@@ -34,6 +35,6 @@ impl Node {
     /// to stop the next node.
     pub(crate) fn probe(&self) -> Result<(), ProbeFailure> {
         let cluster = self.inner.observer.state();
-        self.inner.rollout.lock().probe(&cluster)
+        self.inner.rolling_restart.lock().probe(&cluster)
     }
 }

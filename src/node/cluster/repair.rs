@@ -22,7 +22,7 @@ use crate::text::with_causes;
 /// The read rate of a scrub: a tenth of the throughput of a small cloud volume.
 const SCRUB_BYTES_PER_SECOND: u32 = 16 * 1024 * 1024;
 
-/// The pause after a scrub is this many times as long as the scrub took, which makes nine hours for 5 GB.
+/// The pause after a scrub is this many times as long as the scrub took, which is nine hours for a store of 5 GB.
 const SCRUB_PAUSE_FACTOR: u32 = 100;
 const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(6 * 60 * 60);
 
@@ -41,7 +41,7 @@ pub(in crate::node) struct StoreRepairState {
     /// The disk space of the damaged stores and logs that were set aside at startup, if there are any.
     set_aside_bytes: watch::Sender<Option<u64>>,
     /// The disk space of the files that `repl recover` has set aside.
-    unrecovered_bytes: watch::Sender<Option<u64>>,
+    recovery_set_aside_bytes: watch::Sender<Option<u64>>,
 }
 
 impl Node {
@@ -75,14 +75,15 @@ impl Node {
         }
     }
 
-    /// Repairs the damage that readers and the scrub have found, and measures the files that were set aside. Never completes.
-    pub(in crate::node) async fn repair(self) {
+    /// Repairs the damage that readers and the scrub have found, and measures the files that were set aside. Never
+    /// completes.
+    pub(in crate::node) async fn run_store_repair(self) {
         let Inner { consensus, store_repair, .. } = &*self.inner;
         loop {
             let set_aside = consensus.replica().store().set_aside_dirs();
             let unrecovered = SetAside::unrecovered(self.inner.dir.path());
             for (files, bytes) in
-                [(set_aside, &store_repair.set_aside_bytes), (unrecovered, &store_repair.unrecovered_bytes)]
+                [(set_aside, &store_repair.set_aside_bytes), (unrecovered, &store_repair.recovery_set_aside_bytes)]
             {
                 bytes.send_replace(task::spawn_blocking(move || files.bytes()).await.expect("measuring never panics"));
             }
@@ -96,11 +97,15 @@ impl Node {
 
     /// The disk space of all files that were set aside, if there are any.
     pub(crate) fn set_aside_bytes(&self) -> Option<u64> {
-        let StoreRepairState { set_aside_bytes, unrecovered_bytes, .. } = &self.inner.store_repair;
-        [*set_aside_bytes.borrow(), *unrecovered_bytes.borrow()].into_iter().flatten().reduce(u64::saturating_add)
+        let StoreRepairState { set_aside_bytes, recovery_set_aside_bytes, .. } = &self.inner.store_repair;
+        [*set_aside_bytes.borrow(), *recovery_set_aside_bytes.borrow()]
+            .into_iter()
+            .flatten()
+            .reduce(u64::saturating_add)
     }
 
-    /// What is wrong with this node's files.
+    /// The health warnings about this node's files: damage, lost topics, files that were set aside, and overdue
+    /// erasure.
     pub(super) fn store_findings(&self) -> impl Iterator<Item = Finding> + use<> {
         let consensus = &self.inner.consensus;
         let node = consensus.node();
@@ -109,11 +114,15 @@ impl Node {
         let lost = lost.map(|cause| Finding::topics_lost(node, cause));
         let damaged = consensus.replica().damage().map(|damage| {
             let cause = format!("{}{}", with_causes(&damage), describe_damaged_topics(&consensus.damaged_topics()));
-            Finding::store_damaged(node, cause, self.is_alone())
+            Finding::store_damaged(node, cause, self.is_only_node())
         });
 
-        let unrecovered =
-            self.inner.store_repair.unrecovered_bytes.borrow().map(|bytes| Finding::unrecovered_files(node, bytes));
+        let unrecovered = self
+            .inner
+            .store_repair
+            .recovery_set_aside_bytes
+            .borrow()
+            .map(|bytes| Finding::unrecovered_files(node, bytes));
         let set_aside =
             unrecovered.or_else(|| self.set_aside_bytes().map(|bytes| Finding::store_set_aside(node, bytes)));
 
@@ -132,18 +141,18 @@ impl Node {
     }
 
     /// Whether this is the cluster's only node, so that no other copy of its data exists.
-    pub(in crate::node) fn is_alone(&self) -> bool {
+    pub(in crate::node) fn is_only_node(&self) -> bool {
         self.inner.observer.state().others().next().is_none()
     }
 
     /// Selects the topics that are known to have permanently lost messages after a position.
-    pub(in crate::node) fn topics_with_losses_after(
+    pub(in crate::node) fn topics_damaged_after(
         &self,
         topics: impl Iterator<Item = TopicName>,
         after: Position,
     ) -> Vec<TopicName> {
         let consensus = &self.inner.consensus;
-        if !self.is_alone() || consensus.replica().damage().is_none() {
+        if !self.is_only_node() || consensus.replica().damage().is_none() {
             return Vec::new();
         }
 

@@ -39,7 +39,7 @@ impl SeedWatcher {
     }
 
     async fn check_cluster_at(&self, address: String) {
-        let reply = self.bootstrap.ask(&self.peers, &address, None, POLL_TIMEOUT).await;
+        let reply = self.bootstrap.send_discovery_request(&self.peers, &address, None, POLL_TIMEOUT).await;
         // Only a running node of another cluster counts. An answer with this cluster's id comes from this node itself,
         // and a node that is still starting accepts no writes, and will stop if it finds this cluster.
         if let Ok(Discovered::Member { cluster, starting: None }) = reply

@@ -1,4 +1,5 @@
-//! Finds out which of the members that don't respond are starting, so that health can say so.
+//! Finds out which unresponsive nodes are still starting, so that the health report can tell them from nodes that are
+//! down.
 
 use std::sync::Arc;
 
@@ -35,7 +36,8 @@ impl StartingMemberWatcher {
     }
 
     async fn probe_start_phase(&self, member: &Member) {
-        let reply = self.bootstrap.ask(&self.peers, &member.addresses.peer, None, POLL_TIMEOUT).await;
+        let reply =
+            self.bootstrap.send_discovery_request(&self.peers, &member.addresses.peer, None, POLL_TIMEOUT).await;
         let phase = if let Ok(Discovered::Member { cluster, starting: Some(starting) }) = reply
             && cluster == *self.cluster.as_bytes()
             && starting.node == member.id

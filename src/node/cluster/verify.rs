@@ -1,7 +1,7 @@
 //! Checks that all nodes hold the same data.
 //!
-//! A marker, [`Command::RecordDigest`], goes through the log like a publish, so each node records a checksum (*digest*) of its
-//! state at the same entry, even while other writes continue. If the digests differ, the per-topic digests are
+//! A marker, [`Command::RecordDigest`], goes through the log like a publish, so each node records a checksum (*digest*)
+//! of its state at the same entry, even while other writes continue. If the digests differ, the per-topic digests are
 //! compared, then the messages of one topic, both page by page.
 
 use futures_util::future::{join, join_all};
@@ -52,9 +52,9 @@ pub struct Difference {
     /// The oldest topic that differs. `None` if it has been deleted since, if the difference is in something else, or
     /// if the search was cut short.
     pub topic: Option<TopicName>,
-    /// The position of the topic's first message that is missing or different on one of them. `None` if the
-    /// difference is in the topic's settings or idempotency keys, if the message has been evicted since, or if the search was
-    /// cut short.
+    /// The position of the topic's first message that is missing or different on one of them. `None` if the difference
+    /// is in the topic's settings or idempotency keys, if the message has been evicted since, or if the search was cut
+    /// short.
     pub position: Option<Position>,
 }
 
@@ -75,7 +75,7 @@ impl Verifier<'_> {
     /// Compares the data of all nodes at one entry of the log. Writes continue.
     ///
     /// # Errors
-    /// The marker was not written; see [`WriteError`].
+    /// The log entry that makes the nodes record their digests was not acknowledged; see [`WriteError`].
     pub(crate) async fn compare_nodes(&self, deadline: Instant) -> Result<Verification, WriteError> {
         let entry = match self.writer.write(&Command::RecordDigest, deadline).await? {
             Reply::Marked { entry } => entry,

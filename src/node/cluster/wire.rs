@@ -159,7 +159,7 @@ pub(crate) struct CountSubscribers {
 }
 
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
-/// [`Command::RecordDigest`](crate::state::log::Command::RecordDigest), once it has applied that.
+/// [`Command::RecordDigest`](crate::state::log::Command::RecordDigest), once it has applied that entry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct DigestRequest {
     /// The index of the log entry at which every node has recorded its digest.
@@ -169,7 +169,7 @@ pub(crate) struct DigestRequest {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum DigestScope {
-    /// The digest of everything.
+    /// One digest of the whole state.
     Whole,
     /// The digest of each topic.
     Topics,
@@ -220,21 +220,21 @@ pub(crate) struct Stopping {
     pub(crate) node: NodeId,
 }
 
-/// Asks the leader how its webhook is doing. Older versions don't respond.
+/// Asks the leader for the delivery status of its webhook. Older versions don't respond.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct AskWebhook {
     /// The position of a message or gap that the webhook should skip if it is stuck there.
     pub(crate) skip: Option<Position>,
 }
 
-/// An empty node wants to join the cluster.
+/// Asks the cluster to admit a node that has no data yet.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Join {
     pub(crate) member: ClusterNode,
 }
 
-/// An empty node wants to join as an ephemeral node. The error lists the members that aren't known to support that.
-/// Older versions don't respond.
+/// Asks the cluster to admit a new node as an ephemeral node. The error lists the members that aren't known to support
+/// that. Older versions don't respond.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinEphemeral {
     pub(crate) member: ClusterNode,
@@ -281,7 +281,7 @@ pub(crate) struct StartingMember {
     pub(crate) lacks_space: bool,
 }
 
-/// An empty node that waits to bootstrap a cluster with others.
+/// A node without data that waits to bootstrap a cluster with others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BootstrapPeer {
     pub(crate) member: ClusterNode,

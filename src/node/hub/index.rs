@@ -14,23 +14,23 @@ use crate::mercure::{Candidates, Envelope, StreamFilter, UpdateIndex};
 use crate::node::{CpuAccount, Node, ReadError, history};
 use crate::state::{HistoryRange, Machine, MessageRef, MessageSource, PageLimit};
 
-/// How much of the hub's history is read at a time to add it to the index.
+/// How much of the Mercure hub's history is read at a time to add it to the index.
 const INDEXING_PAGE_LIMIT: PageLimit = PageLimit { messages: 512, bytes: 4 * 1024 * 1024 };
 
-/// The index of all retained updates.
+/// The search index of all Mercure updates that the hub's topics retain.
 #[derive(Debug, Default)]
 pub(in crate::node) struct HubIndex {
     /// All updates up to this position have been indexed.
-    position: Position,
+    indexed_up_to: Position,
     updates: UpdateIndex,
     /// The indexed positions in each of [`TopicName::hub_topics`]. The topics evict messages independently.
-    positions: [VecDeque<Position>; 2],
+    positions_by_topic: [VecDeque<Position>; 2],
 }
 
 impl Node {
     /// Returns the next updates after `after` and up to `upto` that pass a filter, and the position that the search has
     /// reached. The list is empty only if there are no such updates.
-    pub(in crate::node) async fn next_updates(
+    pub(in crate::node) async fn next_hub_updates(
         &self,
         filter: &StreamFilter,
         mut after: Position,
@@ -40,7 +40,7 @@ impl Node {
         let mut found = VecDeque::new();
         while found.is_empty() && after < upto {
             let Candidates { updates, searched, lookups } =
-                self.hub_index().await?.updates.candidates(filter, after, upto);
+                self.refreshed_hub_index().await?.updates.candidates(filter, after, upto);
             let work = lookups + updates.len() * filter.cost();
             let included = updates.into_iter().filter(|(_, update)| filter.includes(update));
             let positions: Vec<_> = included.map(|(position, _)| position).collect();
@@ -70,7 +70,7 @@ impl Node {
         let mut after = Position::ZERO;
         let mut oldest = BTreeMap::new();
         loop {
-            let updates = self.hub_index().await?.updates.with_id(id, after);
+            let updates = self.refreshed_hub_index().await?.updates.with_id(id, after);
             let Some((last, _)) = updates.last() else { break };
             after = *last;
             for (position, update) in updates.iter().filter(|(_, update)| update.id.as_deref() == Some(id)) {
@@ -93,7 +93,7 @@ impl Node {
         // same id. Resume at the match only if that skips no other publisher's updates for this client.
         let mut after = Position::ZERO;
         loop {
-            let (skipped, _) = self.next_updates(filter, after, position, cpu_account).await?;
+            let (skipped, _) = self.next_hub_updates(filter, after, position, cpu_account).await?;
             let Some(last) = skipped.back() else { return Ok(Some(position)) };
             let index = self.inner.mercure_index.lock().await;
             let mut updates = skipped.iter().filter_map(|one| index.updates.update(one.position));
@@ -105,13 +105,13 @@ impl Node {
     }
 
     /// Locks the index, and updates it with everything that this node has applied.
-    async fn hub_index(&self) -> Result<MutexGuard<'_, HubIndex>, ReadError> {
+    async fn refreshed_hub_index(&self) -> Result<MutexGuard<'_, HubIndex>, ReadError> {
         let mut guard = self.inner.mercure_index.lock().await;
         let index = &mut *guard;
         let replica = self.inner.consensus.replica();
         let newest = replica.read(Machine::position);
 
-        for (topic, positions) in TopicName::hub_topics().into_iter().zip(&mut index.positions) {
+        for (topic, positions) in TopicName::hub_topics().into_iter().zip(&mut index.positions_by_topic) {
             let read = |after, limit| {
                 let range = HistoryRange { after, before: Some(newest.next()), reverse: false };
                 replica.read(|machine| machine.history(&topic, range, limit)).unwrap_or_default()
@@ -128,14 +128,14 @@ impl Node {
             }
 
             // An earlier call may have been cancelled after it had indexed some of the new updates.
-            let mut after = index.position.max(positions.back().copied().unwrap_or_default());
+            let mut after = index.indexed_up_to.max(positions.back().copied().unwrap_or_default());
             while after < newest {
                 let page = read(after, INDEXING_PAGE_LIMIT);
                 let end = if page.more { page.slots.last().map_or(newest, MessageSource::position) } else { newest };
                 let loaded = match history::load(replica, page.slots).await {
                     // A single node can't repair damaged updates, so they are left out of the index. Streams report
                     // them as a gap.
-                    Err(error) if error.is_damage() && self.is_alone() => {
+                    Err(error) if error.is_damage() && self.is_only_node() => {
                         history::load_up_to_damage(replica, read(after, INDEXING_PAGE_LIMIT).slots).await?
                     }
                     loaded => loaded?.map(|messages| (messages, None)),
@@ -155,14 +155,14 @@ impl Node {
             }
         }
 
-        index.position = newest;
+        index.indexed_up_to = newest;
         Ok(guard)
     }
 }
 
 impl HubIndex {
     fn topic_of(&self, position: Position) -> TopicName {
-        let [_, subscriptions] = &self.positions;
+        let [_, subscriptions] = &self.positions_by_topic;
         if subscriptions.binary_search(&position).is_ok() { TopicName::hub_subscriptions() } else { TopicName::hub() }
     }
 }

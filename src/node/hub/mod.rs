@@ -50,7 +50,7 @@ impl Node {
     }
 
     /// The resume point for a `Last-Event-ID`. `None` if this node can't determine it now.
-    pub(crate) async fn resume_hub(
+    pub(crate) async fn hub_resume_point(
         &self,
         id: &str,
         filter: &StreamFilter,
@@ -68,7 +68,8 @@ impl Node {
 
         let mut position = find().await?;
         if position.is_none() && id != event_id::EARLIEST {
-            // The id may come from a node that is ahead of this one.
+            // The client may have received this event id from a node that is ahead of this one, so catch up and search
+            // again.
             self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.ok()?;
             position = find().await?;
             if position.is_none()
@@ -81,11 +82,12 @@ impl Node {
         let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
         let is_whole = |machine: &Machine| filter.hub_topics().all(|topic| machine.gap(&topic, position).is_none());
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
-        let is_intact = self.topics_with_losses_after(filter.hub_topics(), position).is_empty();
+        let is_intact = self.topics_damaged_after(filter.hub_topics(), position).is_empty();
         Some(ResumePoint { start, is_complete: is_intact && self.inner.consensus.replica().read(is_whole) })
     }
 
-    /// Adds subscriptions to the hub topic's presence. No grace period: a client that reconnects is a new subscriber.
+    /// Lists Mercure subscriptions as active, by making them presence members of the hub's topic. They get no grace
+    /// period, because a client that reconnects is a new subscriber.
     pub(super) fn register_active_subscriptions(&self, subscriptions: Vec<PresenceUser>) -> Box<[PresenceGuard]> {
         let join = |member| self.inner.presence.join(member, None, vec![TopicName::hub()], Duration::ZERO);
         subscriptions.into_iter().map(join).collect()
@@ -97,7 +99,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         let is_listed =
             |machine: &Machine| machine.presence_entry(&TopicName::hub(), member, consensus.node()).is_some();
-        let mut reports = self.inner.presence_reports.subscribe();
+        let mut reports = self.inner.presence_changes_replicated.subscribe();
         let listed = async { while !consensus.replica().read(is_listed) && reports.changed().await.is_ok() {} };
         let _ = timeout(LEADER_TIMEOUT, listed).await;
     }
@@ -118,7 +120,8 @@ impl Node {
         let mut after = None;
         loop {
             let members = self.inner.consensus.replica().read(|machine| match path.selector_and_subscriber() {
-                // The member id of a subscription begins with its subscriber.
+                // A subscription is stored as a presence member whose id begins with the subscriber, so the subscriber
+                // serves as a prefix.
                 Some((selector, subscriber)) => machine
                     .subscriptions_to(selector, subscriber.unwrap_or_default(), after.as_ref())
                     .take(SUBSCRIPTIONS_PER_PAGE)

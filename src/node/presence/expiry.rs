@@ -57,11 +57,11 @@ impl PresenceExpiry {
             if let Some(until) = grace_extended_until {
                 presence.extend_grace_periods_until(until);
             }
-            presence.expire(expired_by);
+            presence.set_expiry_cutoff(expired_by);
 
             // The leader removes the members of a node that has been down for too long. That can be slow, so it runs in
             // its own task while this loop keeps following the cluster state.
-            if let Some(node) = with_members.iter().find(|node| self.is_overdue(**node))
+            if let Some(node) = with_members.iter().find(|node| self.is_member_removal_due(**node))
                 && cluster.is_leader()
                 && removal.as_ref().is_none_or(JoinHandle::is_finished)
             {
@@ -91,7 +91,7 @@ impl PresenceExpiry {
 
     /// How long each node's clients would need to reconnect after that node's restart, by node id. A restarted node
     /// reads its value from the leader's report.
-    pub(in crate::node) fn return_times_after_restart(&self) -> BTreeMap<u64, Duration> {
+    pub(in crate::node) fn reconnect_times_after_restart(&self) -> BTreeMap<u64, Duration> {
         self.grace.lock().iter().flat_map(Grace::after_restart).map(|(id, time)| (id.get(), time)).collect()
     }
 
@@ -102,7 +102,9 @@ impl PresenceExpiry {
         let mut earlier = 0;
         while let Some(left) = self.next_removal_batch(node) {
             let command = Command::UpdatePresence { node, joined: Vec::new(), left };
-            if self.writer.write(&command, Instant::now() + WRITE_TIMEOUT).await.is_err() || !self.is_overdue(node) {
+            if self.writer.write(&command, Instant::now() + WRITE_TIMEOUT).await.is_err()
+                || !self.is_member_removal_due(node)
+            {
                 return;
             }
             earlier += MEMBERS_PER_BATCH_MAX;
@@ -127,7 +129,7 @@ impl PresenceExpiry {
         })
     }
 
-    fn is_overdue(&self, node: NodeId) -> bool {
+    fn is_member_removal_due(&self, node: NodeId) -> bool {
         self.grace.lock().as_ref().is_some_and(|grace| grace.is_overdue(node))
     }
 }

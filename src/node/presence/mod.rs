@@ -1,14 +1,14 @@
 //! Presence: reports the users with streams on this node to the cluster.
 //!
 //! A user is a member of the topics that their streams select by name ([`LocalPresence`]). Changes go to the log in
-//! batches, one entry for each interval in which there are any. After the last stream of a user ends, they stay a member
-//! for a *grace period*, since a page that is reloaded or moves to another node is back within it.
+//! batches, one entry for each interval in which there are any. After the last stream of a user ends, they stay a
+//! member for a *grace period*, since a page that is reloaded or moves to another node is back within it.
 //!
-//! The replicated state records which node reported each member. A node [reconciles](reconcile) that with its own streams
-//! periodically, and when the state signals that they may differ. So after a restart it removes the users that have not
-//! reconnected in time, and it reports all its users again if the cluster considered it lost.
+//! The replicated state records which node reported each member. A node [reconciles](reconcile) that with its own
+//! streams periodically, and when the state signals that they may differ. So after a restart it removes the users that
+//! have not reconnected in time, and it reports all its users again if the cluster considered it lost.
 //!
-//! When the grace period runs, and what happens to the members of a lost node, is up to [`crate::control::grace`].
+//! [`crate::control::grace`] decides when the grace period runs, and what happens to the members of a lost node.
 
 pub(super) mod expiry;
 pub(super) mod profile;
@@ -88,7 +88,7 @@ struct LocalMembers {
 #[derive(Debug, Default)]
 struct LocalMember {
     /// The member data from the token of each of the user's open streams, oldest stream first.
-    streams: Vec<Profile>,
+    stream_profiles: Vec<Profile>,
     /// The member data that this node reports for the user. It comes from their newest token, or from their last stream
     /// if all have closed.
     shown_profile: Profile,
@@ -137,7 +137,7 @@ impl LocalPresence {
     }
 
     /// Allows the removal of the members whose grace period has ended by `expiry_cutoff`. `None` suspends all removals.
-    pub(super) fn expire(&self, expiry_cutoff: Option<Instant>) {
+    pub(super) fn set_expiry_cutoff(&self, expiry_cutoff: Option<Instant>) {
         self.lock().expiry_cutoff = expiry_cutoff;
     }
 
@@ -178,15 +178,17 @@ impl Drop for PresenceGuard {
 
 impl LocalMember {
     /// The member data from the user's newest token, or `None` if they have no stream and no reconnect is expected.
-    fn newest(&self) -> Option<&Profile> {
+    fn newest_profile(&self) -> Option<&Profile> {
         let expected =
             self.keep_profile_until.is_some_and(|until| Instant::now() < until).then_some(&self.shown_profile);
-        profile::newest(expected.into_iter().chain(&self.streams))
+        profile::newest(expected.into_iter().chain(&self.stream_profiles))
     }
 
     /// Switches to the member data from the user's newest token. Returns whether the data has changed.
     fn show_newest_profile(&mut self) -> bool {
-        let Some(newest) = self.newest().filter(|newest| **newest != self.shown_profile).cloned() else { return false };
+        let Some(newest) = self.newest_profile().filter(|newest| **newest != self.shown_profile).cloned() else {
+            return false;
+        };
         let has_changed = newest.data != self.shown_profile.data;
         self.shown_profile = newest;
         self.keep_profile_until = None;
@@ -197,9 +199,9 @@ impl LocalMember {
 impl LocalMembers {
     fn add_stream(&mut self, membership: Membership, profile: Profile) {
         let member = self.members.entry(membership.clone()).or_default();
-        // Most members have one stream, and a vector would make room for four.
-        member.streams.reserve_exact(usize::from(member.streams.is_empty()));
-        member.streams.push(profile);
+        // Most members have one stream, and `Vec` would otherwise allocate room for four.
+        member.stream_profiles.reserve_exact(usize::from(member.stream_profiles.is_empty()));
+        member.stream_profiles.push(profile);
         member.show_newest_profile();
 
         if let Some(expires) = member.expires.take() {
@@ -210,14 +212,14 @@ impl LocalMembers {
 
     fn remove_stream(&mut self, membership: Membership, profile: &Profile, reconnect_by: Instant, expires: Instant) {
         let Some(member) = self.members.get_mut(&membership) else { return };
-        if let Some(at) = member.streams.iter().position(|stream| stream == profile) {
-            member.streams.remove(at);
+        if let Some(at) = member.stream_profiles.iter().position(|stream| stream == profile) {
+            member.stream_profiles.remove(at);
         }
         if *profile == member.shown_profile {
             member.keep_profile_until = Some(reconnect_by);
         }
 
-        if !member.streams.is_empty() {
+        if !member.stream_profiles.is_empty() {
             if member.show_newest_profile() {
                 self.changed.insert(membership);
             }
@@ -226,7 +228,7 @@ impl LocalMembers {
             self.members.remove(&membership);
             self.changed.insert(membership);
         } else {
-            self.begin_grace(membership, expires);
+            self.begin_grace_period(membership, expires);
         }
     }
 
@@ -239,7 +241,7 @@ impl LocalMembers {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let batch: Vec<_> = self.members.range((start, Bound::Unbounded)).take(MEMBERS_PER_BATCH_MAX).collect();
         let last = batch.get(MEMBERS_PER_BATCH_MAX - 1).map(|(membership, _)| (*membership).clone());
-        let with_streams = batch.into_iter().filter(|(_, member)| !member.streams.is_empty());
+        let with_streams = batch.into_iter().filter(|(_, member)| !member.stream_profiles.is_empty());
         (
             with_streams.map(|(membership, member)| (membership.clone(), member.shown_profile.data.clone())).collect(),
             last,
@@ -254,12 +256,12 @@ impl LocalMembers {
             // be replicated.
             if !self.members.contains_key(&membership) && !self.changed.contains(&membership) {
                 self.members.insert(membership.clone(), LocalMember::default());
-                self.begin_grace(membership, expires);
+                self.begin_grace_period(membership, expires);
             }
         }
     }
 
-    fn begin_grace(&mut self, membership: Membership, expires: Instant) {
+    fn begin_grace_period(&mut self, membership: Membership, expires: Instant) {
         let Some(member) = self.members.get_mut(&membership) else { return };
         member.expires = Some(expires);
         member.grace_extension_count = self.grace_extension_count;
@@ -283,7 +285,7 @@ impl LocalMembers {
             && let Some(grace_extended_until) = self.grace_extended_until
             && grace_extended_until > expires
         {
-            self.begin_grace(membership, grace_extended_until);
+            self.begin_grace_period(membership, grace_extended_until);
         } else {
             self.members.remove(&membership);
             self.changed.insert(membership);
@@ -295,15 +297,17 @@ impl LocalMembers {
     fn mark_topic_members_changed(&mut self, topic: TopicName) {
         let first = (topic, UserId::parse(" ").expect("the least of all ids"));
         let members = self.members.range(&first..).take_while(|((topic, _), _)| *topic == first.0);
-        self.changed
-            .extend(members.filter(|(_, member)| !member.streams.is_empty()).map(|(membership, _)| membership.clone()));
+        self.changed.extend(
+            members.filter(|(_, member)| !member.stream_profiles.is_empty()).map(|(membership, _)| membership.clone()),
+        );
     }
 
     /// Marks connected members for reporting after they have left another node, since the state may still have that
     /// node's data for them.
     fn mark_connected_members_changed(&mut self, memberships: Vec<Membership>) {
-        let has_stream =
-            |membership: &Membership| self.members.get(membership).is_some_and(|member| !member.streams.is_empty());
+        let has_stream = |membership: &Membership| {
+            self.members.get(membership).is_some_and(|member| !member.stream_profiles.is_empty())
+        };
         self.changed.extend(memberships.into_iter().filter(has_stream));
     }
 
@@ -324,7 +328,8 @@ impl LocalMembers {
 }
 
 impl Node {
-    /// At most `limit` members of a topic after `after`. `None` if it has no presence, or neither exists nor has members.
+    /// At most `limit` members of a topic after `after`. `None` if it has no presence, or neither exists nor has
+    /// members.
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
         self.inner.consensus.replica().read(|machine| machine.roster(topic, after, limit))
@@ -390,7 +395,7 @@ mod tests {
     }
 
     fn expire(presence: &LocalPresence, after: Duration) {
-        presence.expire(Some(Instant::now() + after));
+        presence.set_expiry_cutoff(Some(Instant::now() + after));
     }
 
     #[tokio::test(start_paused = true)]

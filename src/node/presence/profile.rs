@@ -17,7 +17,7 @@ use crate::rpc::Channel;
 /// its own data for the member.
 const PROFILE_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The data that a token gives its member.
+/// The member data that a user's token supplies for presence, and when that token was issued.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Profile {
     /// The token's `iat`, or 0 without one.
@@ -32,7 +32,7 @@ pub(crate) struct AskProfiles(Vec<Membership>);
 impl Node {
     pub(crate) fn local_profiles(&self, AskProfiles(memberships): &AskProfiles) -> Vec<Option<Profile>> {
         let local = self.inner.presence.lock();
-        memberships.iter().map(|membership| local.members.get(membership)?.newest().cloned()).collect()
+        memberships.iter().map(|membership| local.members.get(membership)?.newest_profile().cloned()).collect()
     }
 }
 

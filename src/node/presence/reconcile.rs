@@ -119,7 +119,8 @@ impl PresenceReporter {
     }
 
     /// Marks the connected members that the state doesn't list for this node. Their data is compared only if
-    /// `compare_member_data` is set, because the state may have another node's data for a user with streams on several nodes.
+    /// `compare_member_data` is set, because the state may have another node's data for a user with streams on several
+    /// nodes.
     async fn find_unreplicated_members(&self, compare_member_data: bool, ticks: &mut Interval) {
         let consensus = &self.consensus;
         let mut after = None;

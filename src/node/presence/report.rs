@@ -66,7 +66,9 @@ impl PresenceReporter {
         let mut skipped = 0;
         // These joins are written before the leaves, so that a user who switches topics stays online.
         if !joins_of_missing_topics.is_empty() {
-            skipped += self.write_if_upgraded(&Command::JoinMissing { node, joined: joins_of_missing_topics }).await?;
+            skipped += self
+                .write_report_if_format_allows(&Command::JoinMissing { node, joined: joins_of_missing_topics })
+                .await?;
         }
         if !joined.is_empty() || !left.is_empty() {
             skipped += self.write_report(&Command::UpdatePresence { node, joined, left }).await?;
@@ -99,9 +101,9 @@ impl PresenceReporter {
         report
     }
 
-    /// Writes a report, or drops it if the cluster can't use its data format yet. The next comparison with the state
-    /// finds the dropped members again.
-    async fn write_if_upgraded(&self, command: &Command) -> Result<u64, WriteError> {
+    /// Writes a command with presence changes, or drops it if the cluster can't use its data format yet. The next
+    /// comparison with the state finds the dropped members again.
+    async fn write_report_if_format_allows(&self, command: &Command) -> Result<u64, WriteError> {
         static OLD_FORMAT_WARNING: Once = Once::new();
         if self.writer.formats.may_use_automatically(command.format()).await {
             match self.write_report(command).await {

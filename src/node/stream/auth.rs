@@ -67,7 +67,7 @@ impl ActiveAuth {
         self.key.as_ref().is_some_and(TokenKey::is_removed) || node.is_revoked(&self.identity)
     }
 
-    pub(super) fn check(&self) -> AuthCheck {
+    pub(super) fn to_auth_check(&self) -> AuthCheck {
         AuthCheck { expires: self.expires, signal: Arc::clone(&self.revocations.signal) }
     }
 }

@@ -1,7 +1,7 @@
 //! The history phase of a stream: sends stored messages page by page, and reports gaps (missed messages) between them.
 //!
-//! A page and the gaps before it are read from the same state, and the page is sent whole or not at all. So a message is
-//! never sent after a gap that includes it: each gap stands for one hole of its topic.
+//! A page and the gaps before it are read from the same state, and the page is sent whole or not at all. So a message
+//! is never sent after a gap that includes it: each gap stands for one hole of its topic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::state::{Gap, HistoryScanContext, Machine, MessageRef, MessageSource, 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const HISTORY_PAGE_LIMIT: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
 
-/// The comment at the end of a stream that has sent as much history as it may.
+/// The SSE comment that ends a stream which has reached `--replay-bytes-max`.
 const REPLAY_LIMIT_COMMENT: &[u8] =
     b": this is all the history that one response may have (--replay-bytes-max); resume for more\n";
 
@@ -36,11 +36,11 @@ pub(super) struct Replay {
     /// The gaps ahead of the stream's position that the client was already told of, so that they aren't reported twice.
     pub(super) reported_gaps: BTreeMap<TopicName, Gap>,
     /// The deleted topics that the client has yet to be told of. They are reported before any more messages.
-    pub(super) deleted: Vec<TopicName>,
+    pub(super) unreported_deletions: Vec<TopicName>,
     /// Counts the stream as slow if it reads history because it has fallen behind.
-    pub(super) slow: Option<SlowStreamGuard>,
+    pub(super) slow_stream_guard: Option<SlowStreamGuard>,
     /// The size of the history that the stream has sent.
-    pub(super) bytes: u64,
+    pub(super) bytes_sent: u64,
 }
 
 impl Stream {
@@ -60,8 +60,8 @@ impl Stream {
         if self.replay().backlog.is_empty() {
             // A stream of the Mercure hub gets only the updates that pass its filter.
             match self.hub() {
-                Some(_) => self.locate_updates(upto, gap_reason).await?,
-                None => self.replay().backlog = self.replay().window.locate(&node, upto),
+                Some(_) => self.fill_backlog_with_hub_updates(upto, gap_reason).await?,
+                None => self.replay().backlog = self.replay().window.take_next_messages(&node, upto),
             }
         }
         let Some(end) = self.replay().backlog.back().map(|message| message.position) else {
@@ -81,7 +81,7 @@ impl Stream {
             let loaded = match history::load(replica, sources).await {
                 // A single node skips the damage. In a cluster, the stream ends instead, and the client resumes on
                 // another node, or here after the repair.
-                Err(error) if error.is_damage() && self.node.is_alone() => {
+                Err(error) if error.is_damage() && self.node.is_only_node() => {
                     return Box::pin(self.skip_damage(gap_reason)).await;
                 }
                 loaded => loaded?,
@@ -99,7 +99,7 @@ impl Stream {
         let page = page.with_topic(topics.next().filter(|first| topics.all(|topic| topic == *first)).cloned());
         backlog.drain(..covered);
 
-        let next = positions.first().copied().or_else(|| window.first()).unwrap_or(upto.next());
+        let next = positions.first().copied().or_else(|| window.next_position_min()).unwrap_or(upto.next());
         self.announce_gaps(gap_reason, gaps, false, next);
         if !positions.is_empty() {
             self.push_page(page);
@@ -138,7 +138,7 @@ impl Stream {
     /// Whether the stream ends because it has reached its limit of history bytes.
     #[must_use]
     pub fn reached_replay_limit(&self) -> bool {
-        self.replay.as_ref().is_some_and(|replay| replay.bytes >= self.history_bytes_max)
+        self.replay.as_ref().is_some_and(|replay| replay.bytes_sent >= self.history_bytes_max)
     }
 
     fn encode_page(&self, messages: &[Arc<Message>]) -> Chunk {
@@ -154,7 +154,7 @@ impl Stream {
     fn push_page(&mut self, page: Chunk) {
         let bytes = page.as_ref().len() as u64;
         self.push_messages(page);
-        self.replay().bytes += bytes;
+        self.replay().bytes_sent += bytes;
         if self.reached_replay_limit() {
             self.queue(REPLAY_LIMIT_COMMENT.into());
         }

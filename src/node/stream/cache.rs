@@ -1,9 +1,9 @@
 //! A cache of recently encoded messages (one SSE frame each), for streams that read the same history.
 //!
-//! When a node fails, all its streams reconnect to other nodes at once, and each has to catch up on much the same messages.
-//! The message at a position never changes, so each is read and encoded only once. Encoding is
-//! most of the cost: for 10,000 streams that were 1,000 messages behind, a message took 0.26 µs of CPU with the cache,
-//! and 0.54 µs without.
+//! When a node fails, all its streams reconnect to other nodes at once, and each has to catch up on much the same
+//! messages. The message at a position never changes, so each is read and encoded only once. Encoding is most of the
+//! cost: for 10,000 streams that were 1,000 messages behind, a message took 0.26 µs of CPU with the cache, and 0.54 µs
+//! without.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -19,7 +19,7 @@ const CACHED_FRAMES_MAX: usize = 16 * 1024;
 
 /// Larger SSE frames aren't copied into the cache's ring buffer, since encoding them again takes little longer than
 /// copying.
-const FRAME_BYTES_MAX: usize = 4 * 1024;
+const RING_FRAME_BYTES_MAX: usize = 4 * 1024;
 
 /// Bytes of large frames that are kept for each format, so that streams share their memory.
 const LARGE_FRAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -69,7 +69,7 @@ impl FrameCache {
         let page = Chunk::from(frames);
         let mut ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         if let [(position, _)] = frame_ends
-            && frames.len() > FRAME_BYTES_MAX
+            && frames.len() > RING_FRAME_BYTES_MAX
         {
             return ring.get_or_insert_large_frame(*position, page);
         }
@@ -115,7 +115,7 @@ impl FrameRingBuffer {
     }
 
     fn insert(&mut self, position: Position, frame: &[u8]) {
-        if frame.len() > FRAME_BYTES_MAX {
+        if frame.len() > RING_FRAME_BYTES_MAX {
             return;
         }
         if self.bytes.is_empty() {
@@ -200,7 +200,7 @@ mod tests {
         insert(&cache, [1, other].into_iter(), 300);
         assert_eq!(found(&cache, [1].into_iter(), 300), 0);
         assert_eq!(found(&cache, [other].into_iter(), 300), 1);
-        insert(&cache, [2].into_iter(), FRAME_BYTES_MAX + 1);
-        assert_eq!(found(&cache, [2].into_iter(), FRAME_BYTES_MAX + 1), 0);
+        insert(&cache, [2].into_iter(), RING_FRAME_BYTES_MAX + 1);
+        assert_eq!(found(&cache, [2].into_iter(), RING_FRAME_BYTES_MAX + 1), 0);
     }
 }

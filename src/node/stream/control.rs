@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Ending, Hub, Kind, KnownVersions, Phase, Stream, raw};
+use super::{EndState, HubStreamState, Kind, KnownVersions, Phase, Stream, raw};
 use crate::broker::frame::{self, AuthReason, Control, GapReason};
 use crate::control::isolation::{Evacuation, StreamAction};
 use crate::diagnosis::EndReason;
@@ -14,7 +14,7 @@ use crate::domain::{Cursor, Position, TopicName};
 use crate::node::migration::{MigrationScope, StreamMigration};
 use crate::state::{Gap, Machine, Missed};
 
-/// The most gaps that a stream remembers. Beyond that, it may report one twice.
+/// The most reported gaps that a stream remembers in order not to repeat them. Beyond that, it may report a gap twice.
 const REMEMBERED_GAPS_MAX: usize = 512;
 
 /// How many deleted topics are reported to a client at a time. This limits the queued events to the size of a page of
@@ -75,7 +75,7 @@ impl Stream {
     /// Tells the client of the next batch of deleted topics that were found while catching up. Returns whether there
     /// were any.
     pub(super) fn announce_deletions(&mut self) -> bool {
-        let deleted = &mut self.replay().deleted;
+        let deleted = &mut self.replay().unreported_deletions;
         let next: Vec<_> = deleted.drain(..deleted.len().min(DELETIONS_PER_BATCH_MAX)).collect();
         for topic in &next {
             self.push_control(&Control::Topic { topic, deleted: true });
@@ -89,16 +89,16 @@ impl Stream {
         let first_available = Cursor { epoch: self.node.epoch(), position: next };
         let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
 
-        self.record_gap_for_user(requested.position, reason, topics, next);
+        self.record_gap_in_user_history(requested.position, reason, topics, next);
         if let Some(with_gap) = &mut self.resumed_with_gap {
             *with_gap = true;
         }
-        if let (GapReason::Epoch, Some(watch)) = (reason, &mut self.watch) {
+        if let (GapReason::Epoch, Some(watch)) = (reason, &mut self.presence_watch) {
             // The client's cursor is from another epoch, so its versions of the member lists are invalid too.
-            watch.known = KnownVersions::Nothing;
+            watch.known_versions = KnownVersions::Nothing;
         }
-        if self.hub().is_some_and(Hub::ends_at_gap) {
-            self.ending.end(EndReason::Cut);
+        if self.hub().is_some_and(HubStreamState::ends_at_gap) {
+            self.end_state.end(EndReason::Cut);
         }
 
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
@@ -124,7 +124,7 @@ impl Stream {
         if self.heartbeat_due() <= Instant::now() {
             let resume_at = match self.phase {
                 Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),
-                Phase::Waiting { .. } | Phase::Survey(_) | Phase::History { .. } => None,
+                Phase::Waiting { .. } | Phase::TopicSearch(_) | Phase::History { .. } => None,
             };
             match resume_at {
                 Some(resume_at) => {
@@ -142,7 +142,7 @@ impl Stream {
     /// delayed until a new token would be valid.
     pub(super) async fn close_unauthorized(&mut self, reason: AuthReason) {
         self.push_control(&Control::Auth { reason });
-        self.ending.end(match reason {
+        self.end_state.end(match reason {
             AuthReason::Expired => EndReason::Expired,
             AuthReason::Revoked => EndReason::Revoked,
         });
@@ -154,7 +154,7 @@ impl Stream {
     /// Sends a move event if this stream is being migrated to another node. Returns whether it did.
     pub(super) fn announce_move(&mut self) -> bool {
         let Some(migration) = self.migration.take_new_migration(&self.node.inner.migrations) else { return false };
-        let is_eligible = match migration.streams {
+        let is_eligible = match migration.scope {
             MigrationScope::All => true,
             MigrationScope::Isolated(evacuation) => return self.announce_evacuation(&migration, evacuation),
             // An automatic rebalancing, which sets `max_generation`, is more careful than an operator's: it moves only
@@ -163,13 +163,13 @@ impl Stream {
                 !self.is_exempt_from_rebalancing() && (max_generation.is_none() || self.can_be_reopened())
             }
         };
-        if !is_eligible || !self.migration.try_enlist_in(&migration) {
+        if !is_eligible || !self.migration.try_join_migration(&migration) {
             return false;
         }
 
         // A poll on a draining node needs no move event, since the node rejects the next poll anyway. It ends at a
         // random time instead, so that clients don't all reconnect at once.
-        if migration.streams == MigrationScope::All
+        if migration.scope == MigrationScope::All
             && let Some(poll) = self.poll_mut()
         {
             poll.end_within(migration.window);
@@ -179,7 +179,7 @@ impl Stream {
         let end = migration.random_close_time();
         self.begin_move(&migration, migration.window, Some(end));
         if let Some(presence) = &mut self.presence
-            && matches!(migration.streams, MigrationScope::Surplus { .. })
+            && matches!(migration.scope, MigrationScope::Surplus { .. })
         {
             presence.expect_reconnect_after_close(end);
         }
@@ -192,8 +192,8 @@ impl Stream {
         if self.is_raw() {
             return false;
         }
-        let action = if self.is_member() { evacuation.members } else { evacuation.others };
-        if !self.migration.update_action(action) {
+        let action = if self.is_presence_member() { evacuation.members } else { evacuation.others };
+        if !self.migration.update_isolation_action(action) {
             return false;
         }
 
@@ -202,26 +202,26 @@ impl Stream {
             StreamAction::Ask => self.begin_move(migration, migration.window, None),
             StreamAction::Close => self.begin_move(migration, Duration::ZERO, Some(Instant::now())),
         }
-        self.migration.try_enlist_in(migration);
+        self.migration.try_join_migration(migration);
         true
     }
 
     /// Asks the client to move within `window`. The stream is closed at the deadline, if there is one.
     fn begin_move(&mut self, migration: &StreamMigration, window: Duration, deadline: Option<Instant>) {
         let within_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
-        self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
-        self.ending = Ending::Moving { deadline };
+        self.push_control(&Control::Move { nodes: &migration.shuffled_target_urls(), within_ms });
+        self.end_state = EndState::Moving { deadline };
         self.reset_timer();
     }
 
     /// Whether this stream is exempt from load rebalancing. The reader of a raw stream may not be able to resume, and
     /// moving an active Mercure subscription would announce that its subscriber has left.
     pub(super) fn is_exempt_from_rebalancing(&self) -> bool {
-        self.is_raw() || self.hub().is_some() && self.is_member()
+        self.is_raw() || self.hub().is_some() && self.is_presence_member()
     }
 
     /// Whether this stream makes its user a presence member, or appears among the Mercure hub's active subscriptions.
-    pub(super) fn is_member(&self) -> bool {
+    pub(super) fn is_presence_member(&self) -> bool {
         (self.presence.is_some() || self.hub().is_some()) && self.has_presence_topic()
     }
 

@@ -8,7 +8,7 @@ use crate::diagnosis::EndReason;
 
 /// How close a stream is to its end. A stream never returns to an earlier variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum EndState {
     Open,
     /// The client was asked to reconnect. The stream continues until the deadline, if there is one.
     Moving {
@@ -18,8 +18,8 @@ pub(super) enum Ending {
     Ended(EndReason),
 }
 
-impl Ending {
-    /// Ends the stream, unless it has ended already: the first reason counts, and is returned.
+impl EndState {
+    /// Marks the stream as ended, and returns the reason. A stream that has already ended keeps its original reason.
     pub(super) fn end(&mut self, reason: EndReason) -> EndReason {
         let reason = match (*self, reason) {
             (Self::Ended(first), _) => first,
@@ -46,16 +46,16 @@ impl Stream {
     /// Ends the stream, and discards its queued events. Each call returns the next chunk that is needed for a clean
     /// end.
     pub(crate) fn final_chunk(&mut self, cut: &Cut) -> Option<Chunk> {
-        let last = self.conclude_raw(cut);
-        self.pending.clear();
+        let last = self.end_raw_stream(cut);
+        self.output_queue.clear();
         self.registration.record_write_completed(self.stream_phase());
-        self.ending.end(match cut {
+        self.end_state.end(match cut {
             Cut::ReplayLimit => EndReason::ReplayLimit,
             Cut::Unreadable => EndReason::Unreadable,
             Cut::Stopping => EndReason::Stopping,
             Cut::Gap | Cut::Deleted | Cut::Auth(_) | Cut::Ended { .. } => EndReason::Cut,
         });
-        last.or_else(|| self.pending.pop())
+        last.or_else(|| self.output_queue.pop())
     }
 
     /// Makes a single-topic stream end after the topic's final message.
@@ -68,7 +68,7 @@ impl Stream {
 
     pub(super) fn end_if_topic_ended(&mut self) {
         if self.has_topic_ended() {
-            self.ending.end(EndReason::TopicEnded);
+            self.end_state.end(EndReason::TopicEnded);
         }
     }
 
@@ -84,10 +84,10 @@ mod tests {
     #[test]
     fn the_first_reason_counts_and_a_move_explains_only_what_it_asks_for() {
         use EndReason::{Closed, Expired, Moved, Stalled, Stopping};
-        let ends = |mut ending: Ending, reasons: [EndReason; 2]| reasons.map(|reason| ending.end(reason));
-        let moving = Ending::Moving { deadline: None };
-        assert_eq!(ends(Ending::Open, [Expired, Stalled]), [Expired; 2]);
-        assert_eq!(ends(Ending::Open, [Stopping, Closed]), [Stopping; 2]);
+        let ends = |mut end_state: EndState, reasons: [EndReason; 2]| reasons.map(|reason| end_state.end(reason));
+        let moving = EndState::Moving { deadline: None };
+        assert_eq!(ends(EndState::Open, [Expired, Stalled]), [Expired; 2]);
+        assert_eq!(ends(EndState::Open, [Stopping, Closed]), [Stopping; 2]);
         assert_eq!(ends(moving, [Closed, Expired]), [Moved; 2]);
         assert_eq!(ends(moving, [Expired, Closed]), [Expired; 2]);
     }

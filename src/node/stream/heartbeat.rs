@@ -1,6 +1,7 @@
 //! When an idle stream sends its next heartbeat.
 //!
-//! Waking a thread costs more than writing a heartbeat. So the due times are rounded down to ticks that all streams share.
+//! Waking a thread costs more than writing a heartbeat. So the due times are rounded down to ticks that all streams
+//! share.
 
 use std::time::Duration;
 

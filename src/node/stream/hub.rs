@@ -27,7 +27,7 @@ pub(crate) struct HubStreamRequest {
 
 /// The state that is specific to a stream of the hub.
 #[derive(Debug)]
-pub(super) struct Hub {
+pub(super) struct HubStreamState {
     pub(super) filter: Arc<StreamFilter>,
     pub(super) control_events: bool,
     /// Whether the client has an event id, and assumes that no update after it is missing.
@@ -39,7 +39,7 @@ pub(super) struct Hub {
     _subscriptions: Box<[PresenceGuard]>,
 }
 
-impl Hub {
+impl HubStreamState {
     /// Whether a gap must end the stream. Without control events, only the headers of the next response can report the
     /// gap.
     pub(super) fn ends_at_gap(&self) -> bool {
@@ -54,7 +54,7 @@ impl Node {
         let HubStreamRequest { filter, start, is_complete, subscriptions, control_events, subscriber } = request;
         let (subscription, filter) = self.inner.broker.subscribe_filtered(filter);
         let selection = Selection { topics: filter.hub_topics().collect(), ..Selection::default() };
-        let hub = Hub {
+        let hub = HubStreamState {
             filter,
             control_events,
             is_complete,
@@ -62,31 +62,36 @@ impl Node {
             has_reported_damage: false,
             _subscriptions: self.register_active_subscriptions(subscriptions),
         };
-        // No limit on history: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
+        // A hub stream may replay any amount of history. With a limit, if a publisher reuses an id, a client that is
+        // cut off would resume at the same update forever.
         let request = StreamRequest { subscriber, ..StreamRequest::new(selection, Encoding::Value, start) };
         Ok(self.start_stream(request, subscription, Kind::Hub(Box::new(hub))))
     }
 }
 
 impl Stream {
-    pub(super) fn hub(&self) -> Option<&Hub> {
+    pub(super) fn hub(&self) -> Option<&HubStreamState> {
         if let Kind::Hub(hub) = &self.kind { Some(hub) } else { None }
     }
 
     /// Fills the backlog with the next matching updates up to the position `upto`, and reports missed ones (gaps).
-    pub(super) async fn locate_updates(&mut self, upto: Position, gap_reason: GapReason) -> Result<(), ReadError> {
+    pub(super) async fn fill_backlog_with_hub_updates(
+        &mut self,
+        upto: Position,
+        gap_reason: GapReason,
+    ) -> Result<(), ReadError> {
         let Kind::Hub(hub) = &mut self.kind else { return Ok(()) };
         let after = self.position.max(hub.searched_up_to);
         if after >= upto {
             return Ok(());
         }
 
-        let (updates, searched_up_to) = self.node.next_updates(&hub.filter, after, upto, self.cpu_account).await?;
+        let (updates, searched_up_to) = self.node.next_hub_updates(&hub.filter, after, upto, self.cpu_account).await?;
         hub.searched_up_to = searched_up_to;
         let damaged = if hub.has_reported_damage {
             Vec::new()
         } else {
-            self.node.topics_with_losses_after(hub.filter.hub_topics(), after)
+            self.node.topics_damaged_after(hub.filter.hub_topics(), after)
         };
         hub.has_reported_damage |= !damaged.is_empty();
 

@@ -15,7 +15,7 @@ use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
 
 /// How many messages are read at a time to reassemble an event. This many parts are about as large as a page of
 /// history.
-const PAGE_MESSAGES: usize = 8;
+const MESSAGES_PER_PAGE: usize = 8;
 
 /// The approximate CPU time for reading one page of an event's parts. It is charged to the client's rate limit.
 const PAGE_READ_CPU_MICROS: usize = 200;
@@ -60,7 +60,7 @@ impl Stream {
 
     /// The event that the stream is reassembling from its parts. `None` if there is none, or if the stream has ended.
     pub(super) fn reassembly(&self) -> Option<Reassembly> {
-        self.raw().filter(|raw| !raw.is_concluded)?.reassembly
+        self.raw().filter(|raw| !raw.has_sent_last_chunk)?.reassembly
     }
 
     fn set_reassembly(&mut self, reassembly: Option<Reassembly>) {
@@ -75,7 +75,7 @@ impl Stream {
         let Some((last_part, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
         let (before, rest) = chunk.as_ref().split_at(end);
         if !rest.is_empty() {
-            self.pending.push(rest.into());
+            self.output_queue.push(rest.into());
         }
         self.set_reassembly(Some(Reassembly { last_part, progress: ReassemblyProgress::NotStarted }));
         before.into()
@@ -94,7 +94,7 @@ impl Stream {
             Ok((next, text)) => {
                 self.set_reassembly(next.map(|progress| Reassembly { last_part, progress }));
                 if !matches!(self.phase, Phase::Live) {
-                    self.replay().bytes += text.len() as u64;
+                    self.replay().bytes_sent += text.len() as u64;
                 }
                 if text.is_empty() { None } else { Some(text.as_bytes().into()) }
             }
@@ -173,7 +173,7 @@ impl Stream {
     async fn read_parts(&self, after: Option<Position>, before: Position, reverse: bool) -> Result<HistoryPage, Cut> {
         self.charge_cpu_time(PAGE_READ_CPU_MICROS).await;
         let topic = self.selection.topics.iter().next().expect("a raw stream has one topic");
-        let query = HistoryQuery { after, before: Some(before), limit: PAGE_MESSAGES, reverse };
+        let query = HistoryQuery { after, before: Some(before), limit: MESSAGES_PER_PAGE, reverse };
         self.node.history(topic, query).await.map_err(|error| match error {
             HistoryError::TopicNotFound => Cut::Deleted,
             HistoryError::Storage(error) => {

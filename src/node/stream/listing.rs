@@ -79,7 +79,7 @@ impl Node {
         while found.len() < list.limit {
             let page = match &list.user {
                 Some(user) => self.inner.streams.of_user(user, after),
-                None => self.inner.streams.after(after),
+                None => self.inner.streams.page_after(after),
             };
             let Some((last, _)) = page.last() else { break };
             after = *last;

@@ -1,11 +1,11 @@
 //! A stream: everything that one subscriber gets, as encoded SSE events.
 //!
-//! It has four phases. *Waiting*: this node has yet to apply what the client has already seen on another node. *Survey*: it
-//! finds the topics that have something to read or to report. *History*:
-//! the stored messages after the client's cursor, up to the position at which the subscription to the broker began. *Live*:
-//! what the broker delivers. Since the subscription begins before history is read, there is no gap between the two, and no
-//! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and a
-//! [window] of the topics whose messages come next. After each window, it surveys the rest.
+//! It has four phases. *Waiting*: this node has yet to apply what the client has already seen on another node. *Topic
+//! search*: the stream finds the topics that have something to read or to report. *History*: the stored messages after
+//! the client's cursor, up to the position at which the subscription to the broker began. *Live*: what the broker
+//! delivers. Since the subscription begins before history is read, there is no gap between the two, and no duplicate. A
+//! client that is too slow for the broker goes back to history, where it holds one page, and a [window] of the topics
+//! whose messages come next. After each window, it searches the remaining topics.
 //!
 //! A cursor is a position plus an epoch, which changes when a cluster is restored.
 
@@ -27,7 +27,7 @@ mod registry;
 mod request;
 mod shared_list;
 mod sink;
-mod survey;
+mod topic_search;
 mod watch;
 mod window;
 
@@ -43,14 +43,14 @@ pub use self::auth::StreamAuth;
 use self::auth::{ActiveAuth, wait_for_revocation};
 use self::backlog::Replay;
 pub(super) use self::cache::FrameCache;
-use self::ending::Ending;
-use self::hub::Hub;
+use self::ending::EndState;
 pub(crate) use self::hub::HubStreamRequest;
+use self::hub::HubStreamState;
 pub(crate) use self::listing::{ListStreams, StreamSummary};
 use self::poll::Poll;
 pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
-use self::raw::Raw;
+use self::raw::RawStreamState;
 use self::recheck::Recheck;
 pub(crate) use self::recheck::{SessionProbe, UnverifiedSession};
 use self::registry::Registration;
@@ -59,7 +59,7 @@ pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
 pub use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
-use self::survey::UnreadTopicSearch;
+use self::topic_search::UnreadTopicSearch;
 pub(crate) use self::watch::KnownVersions;
 use self::watch::PresenceWatch;
 pub(super) use self::window::ReplayMemoryBudget;
@@ -74,7 +74,7 @@ use crate::domain::topic_settings::SettingsChange;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TopicName, UserId};
 
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
-const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
+const VALIDATE_CURSOR_AFTER: Duration = Duration::from_secs(2);
 
 /// How long to wait for the leader to answer a short request, such as one for its commit index.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,7 +95,7 @@ pub struct Stream {
     position: Position,
     phase: Phase,
     kind: Kind,
-    ending: Ending,
+    end_state: EndState,
     /// Whether the stream ends after the final message of its only topic.
     ends_with_topic: bool,
     /// The progress of reading history, or `None` while the stream is live.
@@ -109,7 +109,7 @@ pub struct Stream {
     history_bytes_max: u64,
     gap_topics_max: u8,
     /// The queued events, which are sent before anything else.
-    pending: Queue,
+    output_queue: Queue,
     last_sent: Instant,
     /// Fires at the next heartbeat, recheck or deadline.
     timer: Pin<Box<Sleep>>,
@@ -118,7 +118,7 @@ pub struct Stream {
     /// The credential whose expiry or revocation ends the stream. It is boxed to keep streams without one small.
     auth: Option<Box<ActiveAuth>>,
     presence: Option<Box<PresenceGuard>>,
-    watch: Option<Box<PresenceWatch>>,
+    presence_watch: Option<Box<PresenceWatch>>,
     recheck: Option<Box<Recheck>>,
 }
 
@@ -126,8 +126,8 @@ pub struct Stream {
 #[derive(Debug)]
 enum Kind {
     Plain,
-    Raw(Box<Raw>),
-    Hub(Box<Hub>),
+    Raw(Box<RawStreamState>),
+    Hub(Box<HubStreamState>),
     Poll(Box<Poll>),
 }
 
@@ -137,7 +137,7 @@ enum Phase {
     Waiting {
         since: Instant,
     },
-    Survey(Box<UnreadTopicSearch>),
+    TopicSearch(Box<UnreadTopicSearch>),
     /// Replays stored messages up to where live delivery begins.
     History {
         upto: Position,
@@ -205,7 +205,7 @@ impl Node {
             unverified_session.map(Recheck::for_unverified_session)
         };
 
-        let known = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
+        let known_versions = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);
         let last_sent = Instant::now();
         let mut stream = Stream {
             node: self.clone(),
@@ -215,7 +215,7 @@ impl Node {
             position: from,
             phase: Phase::Live,
             kind,
-            ending: Ending::Open,
+            end_state: EndState::Open,
             ends_with_topic: false,
             replay: None,
             cpu_account,
@@ -223,14 +223,15 @@ impl Node {
             resumed_with_gap: (matches!(start, Start::Cursor(_)) && poll.is_none()).then_some(false),
             history_bytes_max,
             gap_topics_max,
-            pending: Queue::new(),
+            output_queue: Queue::new(),
             last_sent,
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),
             migration: self.inner.migrations.listen(),
             registration,
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth, key))),
             presence,
-            watch: (!presence_targets.is_empty()).then(|| Box::new(PresenceWatch { targets: presence_targets, known })),
+            presence_watch: (!presence_targets.is_empty())
+                .then(|| Box::new(PresenceWatch { targets: presence_targets, known_versions })),
             recheck: recheck.map(Box::new),
         };
 
@@ -282,7 +283,9 @@ impl Stream {
     /// Whether the stream has sent all messages so far. It then gets new messages from the broker, even if their topics
     /// don't retain them.
     pub(crate) fn is_caught_up(&mut self) -> bool {
-        matches!(self.phase, Phase::Live) && self.pending.is_empty() && self.subscription.resume_position().is_some()
+        matches!(self.phase, Phase::Live)
+            && self.output_queue.is_empty()
+            && self.subscription.resume_position().is_some()
     }
 
     /// Makes the stream send `repl.ready` again if it falls behind and catches up.
@@ -290,17 +293,18 @@ impl Stream {
         self.has_sent_ready_event = false;
     }
 
-    /// The next chunk, never empty. Only a raw stream spreads an event over several. `None` if the stream has ended, and the client
-    /// should resume. Not cancel-safe: if the future is dropped, drop the stream too.
+    /// Returns the next chunk, which is never empty. Only a raw stream spreads an event over several chunks. Returns
+    /// `None` if the stream has ended, and the client should resume. Not cancel-safe: if the future is dropped, drop
+    /// the stream too.
     pub async fn next(&mut self) -> Option<Chunk> {
         let first = self.next_or_send(None).await?;
-        if !self.pending.is_within_event() {
+        if !self.output_queue.is_within_event() {
             return Some(first);
         }
 
         let mut whole = ChunkBuffer::default();
         whole.push(first.as_ref());
-        while let Some(chunk) = self.pending.pop() {
+        while let Some(chunk) = self.output_queue.pop() {
             whole.push(self.record_sent(chunk).as_ref());
         }
         Some(whole.freeze())
@@ -314,12 +318,12 @@ impl Stream {
                 let Some(chunk) = Box::pin(self.continue_reassembly(reassembly)).await else { continue };
                 return Some(self.record_sent(chunk));
             }
-            if let Some(chunk) = self.pending.pop() {
+            if let Some(chunk) = self.output_queue.pop() {
                 let chunk = if self.is_raw() { self.split_at_multipart_event_or_cut(chunk) } else { chunk };
                 return Some(self.record_sent(chunk));
             }
 
-            if self.ending.has_ended() {
+            if self.end_state.has_ended() {
                 self.registration.record_write_completed(self.stream_phase());
                 return None;
             }
@@ -329,26 +333,28 @@ impl Stream {
             if self.reached_replay_limit() {
                 return self.final_chunk(&Cut::ReplayLimit);
             }
-            if self.ending.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
+            if self.end_state.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
                 return self.final_chunk(&Cut::Stopping);
             }
 
             // Control events carry a cursor, so they must wait while the stream is still searching for its start
             // position.
-            let has_cursor = !matches!(self.phase, Phase::Survey(_)) || self.registration.record.start().is_some();
+            let has_cursor =
+                !matches!(self.phase, Phase::TopicSearch(_)) || self.registration.record.start_position().is_some();
             if has_cursor && let Some(reason) = self.auth.as_ref().and_then(|auth| auth.end_reason(&self.node)) {
                 Box::pin(self.close_unauthorized(reason)).await;
                 continue;
             }
-            if has_cursor && (self.ending.deadline().is_none() && self.announce_move() || self.announce_recheck()) {
+            if has_cursor && (self.end_state.deadline().is_none() && self.announce_move() || self.announce_recheck()) {
                 continue;
             }
 
             self.registration.record_write_completed(self.stream_phase());
             let step = match self.phase {
-                // Boxed, since a stream is live most of the time, and then needs no memory for these futures.
+                // These futures are boxed so that they take no memory while the stream is live, which it is most of the
+                // time.
                 Phase::Waiting { .. } => Box::pin(self.wait_until_cursor_applied()).await,
-                Phase::Survey(_) => {
+                Phase::TopicSearch(_) => {
                     Box::pin(self.continue_topic_search()).await;
                     Ok(())
                 }
@@ -364,8 +370,8 @@ impl Stream {
     }
 
     fn queue(&mut self, chunk: Chunk) {
-        if !self.ending.has_ended() {
-            self.pending.push(chunk);
+        if !self.end_state.has_ended() {
+            self.output_queue.push(chunk);
         }
     }
 
@@ -376,11 +382,11 @@ impl Stream {
     }
 
     fn stream_phase(&self) -> StreamPhase {
-        let is_slow = || self.replay.as_ref().is_some_and(|replay| replay.slow.is_some());
+        let is_slow = || self.replay.as_ref().is_some_and(|replay| replay.slow_stream_guard.is_some());
         match self.phase {
             Phase::Waiting { .. } => StreamPhase::Waiting,
-            Phase::Survey(_) | Phase::History { .. } if is_slow() => StreamPhase::CatchingUp,
-            Phase::Survey(_) | Phase::History { .. } => StreamPhase::History,
+            Phase::TopicSearch(_) | Phase::History { .. } if is_slow() => StreamPhase::CatchingUp,
+            Phase::TopicSearch(_) | Phase::History { .. } => StreamPhase::History,
             Phase::Live => StreamPhase::Live,
         }
     }
@@ -391,7 +397,7 @@ impl Stream {
         let sink = move || -> Option<Box<dyn Sink>> {
             Some(Box::new(StreamSink {
                 connection: Arc::clone(connection?),
-                auth: auth.map(ActiveAuth::check),
+                auth: auth.map(ActiveAuth::to_auth_check),
                 record: Arc::clone(record),
             }))
         };
@@ -412,11 +418,11 @@ impl Stream {
                 }
                 Delivery::Behind => {
                     self.catch_up(GapReason::Overrun);
-                    self.replay().slow = Some(self.node.inner.streams.count_slow());
+                    self.replay().slow_stream_guard = Some(self.node.inner.streams.track_slow_stream());
                 }
             },
             () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.end_state.deadline().is_none() => {}
             () = wait_for_revocation(auth) => {}
         }
         Ok(())
@@ -431,7 +437,7 @@ impl Stream {
         self.queue(frames);
     }
 
-    fn begin_waiting(&mut self) {
+    fn begin_waiting_for_cursor(&mut self) {
         self.phase = Phase::Waiting { since: Instant::now() };
     }
 
@@ -446,7 +452,7 @@ impl Stream {
 
         tokio::select! {
             () = caught_up => self.catch_up(GapReason::Retention),
-            () = sleep_until(since + ASK_LEADER_AFTER) => {
+            () = sleep_until(since + VALIDATE_CURSOR_AFTER) => {
                 if let Some(committed) = self.node.commit_progress_since(since).await && committed.position < seen {
                     self.node.inner.rollback_warning.report(seen);
                     let cursor = self.cursor();
@@ -455,11 +461,11 @@ impl Stream {
                     self.announce_gap(cursor, GapReason::Epoch, &[], self.position.next());
                     self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
                 } else {
-                    self.begin_waiting();
+                    self.begin_waiting_for_cursor();
                 }
             }
             () = self.timer.as_mut() => self.keep_alive(),
-            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+            () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.end_state.deadline().is_none() => {}
             () = wait_for_revocation(self.auth.as_deref()) => {}
         }
         Ok(())
@@ -478,7 +484,7 @@ impl Stream {
         if !self.has_sent_ready_event {
             self.has_sent_ready_event = true;
             if let Some(with_gap) = self.resumed_with_gap.take() {
-                self.node.inner.streams.count_resumed(with_gap);
+                self.node.inner.streams.record_resumed_stream(with_gap);
             }
             for topic in self.node.ended_topics(&self.selection, self.position) {
                 self.push_control(&Control::End { topic: &topic });
@@ -500,7 +506,8 @@ impl Stream {
         let keep_alive = self.heartbeat_due();
         let expires = self.auth.as_ref().map(|auth| auth.expires);
         let recheck = self.recheck.as_ref().map(|recheck| recheck.due);
-        let others = [self.ending.deadline(), self.topic_creation_deadline(), expires, recheck].into_iter().flatten();
+        let others =
+            [self.end_state.deadline(), self.topic_creation_deadline(), expires, recheck].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }
 

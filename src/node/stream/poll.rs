@@ -1,7 +1,7 @@
 //! Long polling: a stream that ends once it has delivered something, for proxies that pass on only complete responses.
 //!
-//! The node keeps nothing between two polls. The cursor says which messages the client has, and a [`PollToken`] says the same
-//! about presence and deletions, which have no position. So any node can serve the next poll.
+//! The node keeps nothing between two polls. The cursor says which messages the client has, and a [`PollToken`] says
+//! the same about presence and deletions, which have no position. So any node can serve the next poll.
 
 use std::fmt;
 use std::future::pending;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ASK_LEADER_AFTER, Kind, KnownVersions, LEADER_TIMEOUT, Phase, Start, Stream, StreamRequest};
+use super::{Kind, KnownVersions, LEADER_TIMEOUT, Phase, Start, Stream, StreamRequest, VALIDATE_CURSOR_AFTER};
 use crate::broker::frame::{self, Control, GapReason};
 use crate::broker::{Delivery, Subscription};
 use crate::diagnosis::{EndReason, POLL_SERIES};
@@ -158,7 +158,7 @@ impl Stream {
         let mut changes = poll.presence_changes.take();
         tokio::select! {
             result = self.wait_for_live_events(None) => result?,
-            () = next_change(changes.as_mut()) => if !self.is_revoked() { self.announce_presence() },
+            () = wait_for_presence_change(changes.as_mut()) => if !self.is_revoked() { self.announce_presence() },
             () = sleep_until(deadline) => {}
         }
         if let Some(poll) = self.poll_mut() {
@@ -171,7 +171,8 @@ impl Stream {
     pub(super) fn end_poll_if_due(&mut self) -> bool {
         let Some(poll) = self.poll().filter(|poll| self.is_poll_due_to_end(poll)) else { return false };
 
-        let presence_version = self.watch.as_ref().and_then(|watch| watch.known.of(None)).unwrap_or_default();
+        let presence_version =
+            self.presence_watch.as_ref().and_then(|watch| watch.known_versions.of(None)).unwrap_or_default();
         let token =
             if self.has_sent_ready_event { Some(poll.next_token(presence_version)) } else { poll.previous_token };
         if matches!(self.phase, Phase::Live) {
@@ -183,7 +184,7 @@ impl Stream {
         frame::event("repl.poll", &json!({ "next": next }), self.cursor(), &mut event);
         self.queue(event.as_bytes().into());
 
-        self.ending.end(EndReason::Closed);
+        self.end_state.end(EndReason::Closed);
         if let Some(presence) = &mut self.presence {
             presence.expect_reconnect_by(Instant::now() + NEXT_POLL_WITHIN);
         }
@@ -196,16 +197,17 @@ impl Stream {
             // The client's cursor is ahead of this node. The poll stays open long enough to ask the leader whether the
             // cursor is valid, or the client could poll with an invalid one forever.
             Phase::Waiting { .. } => {
-                poll.deadline.max(poll.opened + ASK_LEADER_AFTER + LEADER_TIMEOUT) <= Instant::now()
+                poll.deadline.max(poll.opened + VALIDATE_CURSOR_AFTER + LEADER_TIMEOUT) <= Instant::now()
             }
-            Phase::Survey(_) | Phase::History { .. } => {
-                self.replay.as_ref().is_some_and(|replay| replay.bytes >= HISTORY_BYTES_MAX.min(self.history_bytes_max))
-            }
+            Phase::TopicSearch(_) | Phase::History { .. } => self
+                .replay
+                .as_ref()
+                .is_some_and(|replay| replay.bytes_sent >= HISTORY_BYTES_MAX.min(self.history_bytes_max)),
         }
     }
 }
 
-async fn next_change(changes: Option<&mut Subscription>) {
+async fn wait_for_presence_change(changes: Option<&mut Subscription>) {
     let Some(changes) = changes else { return pending().await };
     if matches!(changes.next().await, Delivery::Behind) {
         changes.resubscribe();

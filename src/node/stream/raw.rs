@@ -1,4 +1,5 @@
-//! Raw streams, which have no control events. They end quietly after their topic's final message, and otherwise with a [`Cut`].
+//! Raw streams, which have no control events. They end without an error after their topic's final message, and
+//! otherwise with a [`Cut`].
 
 use std::time::Duration;
 
@@ -17,13 +18,13 @@ const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// The state that is specific to a raw stream.
 #[derive(Debug, Default)]
-pub(super) struct Raw {
+pub(super) struct RawStreamState {
     /// When the stream gives up waiting for its topic to be created.
     topic_creation_deadline: Option<Instant>,
     /// The event that is being reassembled from its parts. It is sent before anything that is queued.
     pub(super) reassembly: Option<Reassembly>,
     /// Whether the stream has sent its last chunk.
-    pub(super) is_concluded: bool,
+    pub(super) has_sent_last_chunk: bool,
 }
 
 impl Stream {
@@ -31,7 +32,7 @@ impl Stream {
         self.raw().is_some()
     }
 
-    pub(super) fn raw(&self) -> Option<&Raw> {
+    pub(super) fn raw(&self) -> Option<&RawStreamState> {
         if let Kind::Raw(raw) = &self.kind { Some(raw) } else { None }
     }
 
@@ -42,14 +43,14 @@ impl Stream {
 
     /// Ends a raw stream, and returns the `error` event that reports the cut. Returns `None` if the stream has already
     /// ended, is in the middle of an event, or has sent its topic's final message.
-    pub(super) fn conclude_raw(&mut self, cut: &Cut) -> Option<Chunk> {
+    pub(super) fn end_raw_stream(&mut self, cut: &Cut) -> Option<Chunk> {
         let Kind::Raw(raw) = &mut self.kind else { return None };
-        let was_concluded = std::mem::replace(&mut raw.is_concluded, true);
+        let had_sent_last_chunk = std::mem::replace(&mut raw.has_sent_last_chunk, true);
 
         // Before a stream begins to send messages, its position doesn't show whether it has sent the final one.
         let has_begun = matches!(self.phase, Phase::History { .. } | Phase::Live);
-        let has_sent_all = has_begun && self.pending.is_empty() && !self.is_reassembling();
-        if was_concluded || self.is_within_event() || has_sent_all && self.has_topic_ended() {
+        let has_sent_all = has_begun && self.output_queue.is_empty() && !self.is_reassembling();
+        if had_sent_last_chunk || self.is_within_event() || has_sent_all && self.has_topic_ended() {
             return None;
         }
         Some(encode_end_reason(cut))
@@ -84,9 +85,9 @@ impl Stream {
         let events = chunk.sse_bytes();
         let (Kind::Raw(raw), Some(end)) = (&mut self.kind, Cut::error_event_end_offset(&events)) else { return chunk };
 
-        raw.is_concluded = true;
-        self.pending.clear();
-        self.ending.end(EndReason::Cut);
+        raw.has_sent_last_chunk = true;
+        self.output_queue.clear();
+        self.end_state.end(EndReason::Cut);
         if end < events.len() {
             self.registration.record_retained_messages_omitted(self.position);
         }

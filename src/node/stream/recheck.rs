@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::{Ending, Stream};
+use super::{EndState, Stream};
 use crate::broker::frame::{self, Control};
 use crate::domain::TopicName;
 
@@ -30,12 +30,13 @@ const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Checks a subscriber's session in the background. The HTTP layer implements it, since the node knows no sessions.
 pub(crate) trait SessionProbe: Debug + Send + Sync {
-    /// Starts a check of whether the client should reconnect to be signed in. If the application can't tell, the channel
-    /// closes without a result.
+    /// Starts a check of whether the client should reconnect to be signed in. If the application can't tell, the
+    /// channel closes without a result.
     fn start(self: Arc<Self>) -> oneshot::Receiver<bool>;
 }
 
-/// A session that the application hasn't verified. The subscriber is served anonymously, although they may be signed in.
+/// A session that the application hasn't verified. The subscriber is served anonymously, although they may be signed
+/// in.
 #[derive(Clone, Debug)]
 pub(crate) struct UnverifiedSession {
     /// Whether the check was skipped because of overload. Otherwise it has failed and may keep failing, so it is
@@ -93,7 +94,7 @@ impl Stream {
         // Schedule the next recheck even if this one isn't needed, since the stream's topics may have presence by then.
         recheck.due = Recheck::after(recheck.interval).due;
 
-        let is_asked = self.ending.deadline().is_none() && self.needs_recheck() && self.confirm_recheck();
+        let is_asked = self.end_state.deadline().is_none() && self.needs_recheck() && self.confirm_recheck();
         if is_asked {
             let mut retry = String::new();
             frame::retry(SSE_RETRY_DELAY, &mut retry);
@@ -103,7 +104,7 @@ impl Stream {
 
             // The end is random, so that streams which were opened together drift apart.
             let end = Instant::now() + window.mul_f64(0.5 + 0.5 * fastrand::f64());
-            self.ending = Ending::Moving { deadline: Some(end) };
+            self.end_state = EndState::Moving { deadline: Some(end) };
             if let Some(presence) = &mut self.presence {
                 presence.expect_reconnect_after_close(end);
             }
@@ -117,14 +118,19 @@ impl Stream {
         match self.recheck.as_ref().and_then(|recheck| recheck.unverified_session.as_ref()) {
             // Don't make a member reconnect while other clients are waiting to get in, since the member might not be
             // admitted again.
-            None => self.is_member() && self.can_be_reopened() && !self.node.inner.overload.report().expects_clients,
+            None => {
+                self.is_presence_member()
+                    && self.can_be_reopened()
+                    && !self.node.inner.overload.report().expects_clients
+            }
             // Overload doesn't postpone this reconnect, because its time was already chosen with the overload in mind.
             Some(UnverifiedSession { was_skipped: true, .. }) => self.is_resumable(),
             Some(UnverifiedSession { was_skipped: false, .. }) => self.has_presence_topic() && self.can_be_reopened(),
         }
     }
 
-    /// Returns whether the client should reconnect now. For an unverified session, this starts a probe or takes its result.
+    /// Returns whether the client should reconnect now. For an unverified session, this starts a probe or takes its
+    /// result.
     fn confirm_recheck(&mut self) -> bool {
         let Some(recheck) = self.recheck.as_deref_mut() else { return false };
         let Some(session) = &recheck.unverified_session else { return true };

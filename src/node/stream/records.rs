@@ -26,8 +26,8 @@ impl Stream {
 
     /// Records the stream's start in its user's history, once it is certain to be served. `asked` is what the client
     /// requested, if that may be more than the stream reads.
-    pub(crate) fn record_start_for_user(&mut self, asked: Option<Names>) {
-        if self.continue_earlier_polls() {
+    pub(crate) fn record_start_in_user_history(&mut self, asked: Option<Names>) {
+        if self.try_continue_poll_series() {
             return;
         }
 
@@ -37,33 +37,39 @@ impl Stream {
                 (_, reads) => (reads, None),
             };
             Event::Opened {
-                stream: self.id_in_user_history(),
+                stream: self.diagnostic_stream_id(),
                 asked,
                 narrowed,
-                after: self.registration.record.start(),
+                after: self.registration.record.start_position(),
             }
         });
     }
 
     /// Ends the stream as stalled because its connection has timed out, which can happen without a blocked write.
     pub(crate) fn mark_stalled(&mut self) {
-        self.ending.end(EndReason::Stalled);
+        self.end_state.end(EndReason::Stalled);
     }
 
     /// Records the stream's end in its user's history. Call this before dropping the stream, so that a diagnosis always
     /// finds it either open or recorded.
-    pub(crate) fn record_end_for_user(&mut self) -> EndReason {
+    pub(crate) fn record_end_in_user_history(&mut self) -> EndReason {
         let record = &self.registration.record;
         if self.is_reassembling() {
             self.registration.record_retained_messages_omitted(self.position);
         }
-        let reason = self.ending.end(if record.is_stalled() { EndReason::Stalled } else { EndReason::Closed });
-        self.record_user_event(|| Event::Ended { coverage: record.coverage(self.id_in_user_history()), reason });
+        let reason = self.end_state.end(if record.is_stalled() { EndReason::Stalled } else { EndReason::Closed });
+        self.record_user_event(|| Event::Ended { coverage: record.coverage(self.diagnostic_stream_id()), reason });
         reason
     }
 
     /// Records a gap in the user's history. `next` is the position of the next available message of any topic.
-    pub(super) fn record_gap_for_user(&self, after: Position, reason: GapReason, topics: &[TopicName], next: Position) {
+    pub(super) fn record_gap_in_user_history(
+        &self,
+        after: Position,
+        reason: GapReason,
+        topics: &[TopicName],
+        next: Position,
+    ) {
         // A gap can't extend beyond the position where live delivery begins, because the broker delivers later messages
         // even if their topics have evicted them.
         let live_after = if let Phase::History { upto, .. } = self.phase { upto } else { self.position };
@@ -76,7 +82,7 @@ impl Stream {
         };
 
         self.record_user_event(|| Event::Gap {
-            stream: self.id_in_user_history(),
+            stream: self.diagnostic_stream_id(),
             loss: match reason {
                 GapReason::Retention => Loss::Expired,
                 GapReason::Overrun => Loss::Overrun,
@@ -89,13 +95,13 @@ impl Stream {
         });
     }
 
-    fn id_in_user_history(&self) -> u64 {
+    fn diagnostic_stream_id(&self) -> u64 {
         self.poll().map_or(self.id(), |poll| poll.series)
     }
 
     /// Returns whether this is a poll that continues earlier polls, which diagnostics show as one stream. A poll
     /// without a token adopts the id of the user's polls that ended at its cursor.
-    fn continue_earlier_polls(&mut self) -> bool {
+    fn try_continue_poll_series(&mut self) -> bool {
         let Kind::Poll(poll) = &mut self.kind else { return false };
         if !poll.is_first() {
             return true;

@@ -1,7 +1,7 @@
 //! The open streams of a node, for operators who want to know why a client gets nothing.
 //!
-//! Each stream has a record of its own, which is updated with plain atomic stores as events are sent. Operators read the
-//! records without asking the streams, which may be stuck.
+//! Each stream has a record of its own, which is updated with plain atomic stores as events are sent. Operators read
+//! the records without asking the streams, which may be stuck.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ pub(in crate::node) struct StreamRegistry {
     entries: Mutex<Entries>,
     resumed_without_gap: AtomicU64,
     resumed_with_gap: AtomicU64,
-    slow: AtomicU64,
+    slow_stream_count: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -61,8 +61,8 @@ pub(in crate::node) struct TrackedStream {
     position_before_write: AtomicU64,
     /// The position after which the stream began to send messages, or [`NOT_STARTED`].
     started_after: AtomicU64,
-    omits_evicted_until: AtomicU64,
-    may_omit_retained: AtomicBool,
+    skips_evicted_messages_up_to: AtomicU64,
+    may_skip_retained_messages: AtomicBool,
 }
 
 /// The metadata of a stream, fixed when it is opened.
@@ -86,7 +86,7 @@ pub enum StreamPhase {
     Waiting,
     /// Reads the messages between the client's cursor and the start of the stream.
     History,
-    /// Reads stored messages, since it was too slow for those in memory.
+    /// Reads stored messages, because the stream has fallen behind live delivery.
     CatchingUp,
     Live,
 }
@@ -115,7 +115,7 @@ pub struct StreamStats {
     pub resumed_whole: u64,
     /// Streams that resumed from a cursor and got a gap event, since messages were missing.
     pub resumed_with_gap: u64,
-    /// Streams that are reading stored messages now, since they were too slow for those in memory.
+    /// Streams that are reading stored messages now, because they have fallen behind live delivery.
     pub slow: u64,
 }
 
@@ -136,7 +136,7 @@ impl Node {
 
         let mut found = Vec::new();
         while found.len() < limit {
-            let page = self.inner.streams.after(after);
+            let page = self.inner.streams.page_after(after);
             let Some((last, _)) = page.last() else { break };
             after = *last;
             let views = page.iter().map(|(id, record)| record.view(*id, position, now));
@@ -166,31 +166,31 @@ impl StreamRegistry {
             write_pending_since_ms: AtomicU64::default(),
             position_before_write: AtomicU64::default(),
             started_after: AtomicU64::new(NOT_STARTED),
-            omits_evicted_until: AtomicU64::default(),
-            may_omit_retained: AtomicBool::default(),
+            skips_evicted_messages_up_to: AtomicU64::default(),
+            may_skip_retained_messages: AtomicBool::default(),
         });
 
         let mut entries = self.lock();
         entries.last_stream_id += 1;
         let id = entries.last_stream_id;
         entries.records.insert(id, Arc::clone(&record));
-        entries.by_user.extend(record.user_key(id));
+        entries.by_user.extend(record.user_index_key(id));
         drop(entries);
         Registration { registry: Arc::clone(self), id, record }
     }
 
-    pub(in crate::node) fn open(&self) -> usize {
+    pub(in crate::node) fn open_count(&self) -> usize {
         self.lock().records.len()
     }
 
-    pub(super) fn count_resumed(&self, with_gap: bool) {
+    pub(super) fn record_resumed_stream(&self, with_gap: bool) {
         let count = if with_gap { &self.resumed_with_gap } else { &self.resumed_without_gap };
         count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a stream as slow until the guard is dropped.
-    pub(super) fn count_slow(self: &Arc<Self>) -> SlowStreamGuard {
-        self.slow.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn track_slow_stream(self: &Arc<Self>) -> SlowStreamGuard {
+        self.slow_stream_count.fetch_add(1, Ordering::Relaxed);
         SlowStreamGuard(Arc::clone(self))
     }
 
@@ -198,7 +198,7 @@ impl StreamRegistry {
         StreamStats {
             resumed_whole: self.resumed_without_gap.load(Ordering::Relaxed),
             resumed_with_gap: self.resumed_with_gap.load(Ordering::Relaxed),
-            slow: self.slow.load(Ordering::Relaxed),
+            slow: self.slow_stream_count.load(Ordering::Relaxed),
         }
     }
 
@@ -212,7 +212,7 @@ impl StreamRegistry {
     }
 
     /// The next streams with a number above `id`.
-    pub(super) fn after(&self, id: u64) -> Vec<(u64, Arc<TrackedStream>)> {
+    pub(super) fn page_after(&self, id: u64) -> Vec<(u64, Arc<TrackedStream>)> {
         let entries = self.lock();
         let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKUPS_PER_LOCK_MAX);
         later.map(|(id, record)| (*id, Arc::clone(record))).collect()
@@ -232,7 +232,7 @@ impl TrackedStream {
     }
 
     /// The position after which the stream started, if it is known yet.
-    pub(super) fn start(&self) -> Option<Position> {
+    pub(super) fn start_position(&self) -> Option<Position> {
         let after = self.started_after.load(Ordering::Acquire);
         if after == NOT_STARTED { None } else { Some(Position::new(after)) }
     }
@@ -241,7 +241,7 @@ impl TrackedStream {
     /// result never includes an unsent message.
     pub(in crate::node) fn coverage(&self, id: u64) -> Coverage {
         let read = |position: &AtomicU64| Position::new(position.load(Ordering::Acquire));
-        let after = self.start();
+        let after = self.start_position();
         let writing = read(&self.position);
         Coverage {
             stream: id,
@@ -254,8 +254,8 @@ impl TrackedStream {
                 writing
             },
             writing,
-            holes_until: read(&self.omits_evicted_until),
-            skips: self.may_omit_retained.load(Ordering::Relaxed),
+            holes_until: read(&self.skips_evicted_messages_up_to),
+            skips: self.may_skip_retained_messages.load(Ordering::Relaxed),
         }
     }
 
@@ -270,7 +270,7 @@ impl TrackedStream {
             .map(|ms| self.opened + Duration::from_millis(ms))
     }
 
-    fn user_key(&self, id: u64) -> Option<(u64, u64)> {
+    fn user_index_key(&self, id: u64) -> Option<(u64, u64)> {
         self.metadata.user.as_ref().map(|user| (lookup_hash(user), id))
     }
 
@@ -315,12 +315,12 @@ impl Registration {
 
     /// Records for diagnostics that, up to this position, the stream omits messages that their topics no longer retain.
     pub(super) fn record_evicted_messages_omitted(&self, until: Position) {
-        self.record.omits_evicted_until.fetch_max(until.get(), Ordering::Relaxed);
+        self.record.skips_evicted_messages_up_to.fetch_max(until.get(), Ordering::Relaxed);
     }
 
     /// Records for diagnostics that, up to this position, the stream may omit even messages that are still retained.
     pub(super) fn record_retained_messages_omitted(&self, until: Position) {
-        self.record.may_omit_retained.store(true, Ordering::Relaxed);
+        self.record.may_skip_retained_messages.store(true, Ordering::Relaxed);
         self.record_evicted_messages_omitted(until);
     }
 
@@ -345,7 +345,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut entries = self.registry.lock();
         entries.records.remove(&self.id);
-        if let Some(key) = self.record.user_key(self.id) {
+        if let Some(key) = self.record.user_index_key(self.id) {
             entries.by_user.remove(&key);
         }
     }
@@ -356,7 +356,7 @@ pub(super) struct SlowStreamGuard(Arc<StreamRegistry>);
 
 impl Drop for SlowStreamGuard {
     fn drop(&mut self) {
-        self.0.slow.fetch_sub(1, Ordering::Relaxed);
+        self.0.slow_stream_count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -375,7 +375,7 @@ mod tests {
 
     /// Whether the only stream is slow, and how far it is behind, with the cluster at 10.
     fn view(registry: &StreamRegistry) -> (bool, u64) {
-        let [(id, record)] = &*registry.after(0) else { panic!("one stream") };
+        let [(id, record)] = &*registry.page_after(0) else { panic!("one stream") };
         let view = record.view(*id, Position::new(10), Instant::now());
         (view.is_slow(), view.behind)
     }
@@ -406,7 +406,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_is_registered_while_it_is_open_and_numbers_are_not_reused() {
         let registry = Arc::<StreamRegistry>::default();
-        let numbers = |after| registry.after(after).into_iter().map(|(id, _)| id).collect::<Vec<_>>();
+        let numbers = |after| registry.page_after(after).into_iter().map(|(id, _)| id).collect::<Vec<_>>();
         let [one, two] = [register(&registry), register(&registry)];
         assert_eq!((numbers(0), numbers(1), numbers(2)), (vec![1, 2], vec![2], vec![]));
         drop((one, two));

@@ -64,7 +64,8 @@ pub(crate) struct Subscriber {
     pub(crate) auth: Option<StreamAuth>,
     /// The key that has signed the credential. The stream ends when it is removed.
     pub(crate) key: Option<TokenKey>,
-    /// What the user's token allows them to read. `None` for a ticket, which doesn't show that.
+    /// What the user's token allows them to read. `None` for a ticket, which doesn't reveal all permissions of its
+    /// token.
     pub(crate) allowed: Option<Allowed>,
     pub(crate) address: Option<SocketAddr>,
     /// The client whose CPU budget is charged for searching the stream's history.

@@ -1,7 +1,8 @@
-//! The member list of a large room, which is encoded once for each version and shared by all streams.
+//! The member list of a topic with many presence members, which is encoded once for each version and shared by all
+//! streams.
 //!
-//! Each slow reader may hold a different version. So a list is cut at places that depend only on its content (content-defined
-//! chunking), and a version shares the chunks that haven't changed with the one before it.
+//! Each slow reader may hold a different version. So a list is split at boundaries that depend only on its content
+//! (content-defined chunking), and a version shares the chunks that haven't changed with the one before it.
 
 use std::collections::HashSet;
 
@@ -13,7 +14,8 @@ use crate::domain::{TopicName, lookup_hash};
 use crate::node::Node;
 use crate::state::{EncodedList, Roster};
 
-/// A list is written in chunks of at most this size, because TLS keeps an encrypted copy of a write until the client has room for it.
+/// A list is written in chunks of at most this size, because TLS keeps an encrypted copy of a write until the client
+/// has room for it.
 const CHUNK_BYTES: usize = 8 * 1024;
 
 /// The average size of the sections into which an encoded member list is split. A change to one member affects only one

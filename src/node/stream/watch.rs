@@ -1,8 +1,8 @@
 //! What a stream tells its client about the presence that it watches, apart from the changes that the broker delivers.
 //!
-//! Presence versions are the same on all nodes. So any node can send only the changes to a client that says which versions it
-//! has, whether that client resumes a stream or polls. If the node has forgotten one of the changes, or must keep it private, it
-//! sends the whole list.
+//! Presence versions are the same on all nodes. So any node can send only the changes to a client that says which
+//! versions it has, whether that client resumes a stream or polls. If the node has forgotten one of the changes, or
+//! must keep it private, it sends the whole list.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ const CHANGES_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct PresenceWatch {
     pub(super) targets: PresenceTargets,
-    pub(super) known: KnownVersions,
+    pub(super) known_versions: KnownVersions,
 }
 
 /// The versions of presence that a client already has, so that it can be sent only the later changes.
@@ -61,7 +61,7 @@ impl PresenceWatch {
     /// determines whether a change is too old to be revealed.
     fn catch_up_for_client(&self, machine: &Machine, now: Timestamp) -> PresenceCatchUp {
         let usable = |topic: Option<&TopicName>| {
-            self.known.of(topic).filter(|known| machine.remembers_presence_since(topic, *known))
+            self.known_versions.of(topic).filter(|known| machine.remembers_presence_since(topic, *known))
         };
         let PresenceTargets { topics, users } = &self.targets;
         let mut of_topics: BTreeMap<_, _> =
@@ -72,12 +72,12 @@ impl PresenceWatch {
 
         let mut changes = Vec::new();
         for (time, event) in machine.presence_events_since(oldest) {
-            let is_private = || machine.is_withheld_from_replay(event, now.since(*time));
+            let is_withheld = || machine.is_withheld_from_replay(event, now.since(*time));
             let is_sent = match event {
                 Event::Presence { topic, version, .. } => {
-                    should_send_change(&mut of_topics, topic, *version, is_private)
+                    should_send_change(&mut of_topics, topic, *version, is_withheld)
                 }
-                Event::Status { user, version, .. } => should_send_change(&mut of_users, user, *version, is_private),
+                Event::Status { user, version, .. } => should_send_change(&mut of_users, user, *version, is_withheld),
                 Event::TopicCreated { .. } | Event::TopicDeleted { .. } | Event::Published(_) => false,
             };
             if is_sent {
@@ -97,7 +97,7 @@ impl Stream {
     /// Sends the presence changes or member lists that the client lacks. The broker may repeat some changes afterwards,
     /// which clients recognize by their versions.
     pub(super) fn announce_presence(&mut self) {
-        let Some(mut watch) = self.watch.take() else { return };
+        let Some(mut watch) = self.presence_watch.take() else { return };
         let now = self.node.leader_time();
         let update = self.node.inner.consensus.replica().read(|machine| watch.catch_up_for_client(machine, now));
         match self.encode_changes(&update.changes) {
@@ -112,8 +112,8 @@ impl Stream {
 
         // Only a poll tracks the client's presence version. Other streams get further changes straight from the broker,
         // so a saved version would become stale.
-        watch.known = if self.is_poll() { KnownVersions::All(update.version) } else { KnownVersions::Nothing };
-        self.watch = Some(watch);
+        watch.known_versions = if self.is_poll() { KnownVersions::All(update.version) } else { KnownVersions::Nothing };
+        self.presence_watch = Some(watch);
     }
 
     /// Encodes the changes as events. Returns `None` if they exceed [`CHANGES_BYTES_MAX`].
@@ -141,10 +141,10 @@ impl Stream {
         if let Some(poll) = self.poll_mut() {
             poll.end_soon();
         }
-        if !self.ending.has_ended() {
+        if !self.end_state.has_ended() {
             let mut head = String::new();
             frame::event_head("repl.presence", self.cursor(), &mut head);
-            self.pending.push_member_list(head.as_bytes().into(), list);
+            self.output_queue.push_member_list(head.as_bytes().into(), list);
         }
     }
 
@@ -169,10 +169,10 @@ fn should_send_change<T: Ord>(
     known: &mut BTreeMap<&T, u64>,
     target: &T,
     version: u64,
-    is_private: impl FnOnce() -> bool,
+    is_withheld: impl FnOnce() -> bool,
 ) -> bool {
     let is_missed = known.get(target).is_some_and(|known| *known < version);
-    if is_missed && is_private() {
+    if is_missed && is_withheld() {
         known.remove(target);
         return false;
     }
@@ -230,7 +230,7 @@ mod tests {
             (with_bob, 900_000, (0, 0, 0)),
         ] {
             let targets = PresenceTargets { topics: [room()].into(), users: ["ada", "bob"].map(user).into() };
-            let watch = PresenceWatch { targets, known: KnownVersions::All(known) };
+            let watch = PresenceWatch { targets, known_versions: KnownVersions::All(known) };
             let PresenceCatchUp { changes, snapshots, .. } =
                 watch.catch_up_for_client(&machine, Timestamp::from_millis(millis));
             assert_eq!((changes.len(), snapshots.topics.len(), snapshots.users.len()), expected, "{known} at {millis}");

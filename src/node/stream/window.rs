@@ -1,9 +1,9 @@
 //! The topics that a stream holds in memory while it catches up, and the node's budget for them.
 //!
 //! To send history in order, a stream needs the next message of each topic. Its *window* holds only the topics whose
-//! messages come first. After sending those messages, the stream surveys the topics again. A survey takes as long for a
-//! small window as for a large one, so windows grow with what the client has read: the third window can hold a million
-//! topics. For more than [`UNRESERVED_TOPICS_MAX`] topics, a stream must queue for a share of the budget.
+//! messages come first. After sending those messages, the stream searches the topics again. A search takes as long for
+//! a small window as for a large one, so windows grow with what the client has read: the third window can hold a
+//! million topics. For more than [`UNRESERVED_TOPICS_MAX`] topics, a stream must queue for a share of the budget.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -60,8 +60,8 @@ pub(super) struct MemoryReservation {
 
 #[derive(Debug)]
 pub(in crate::node) struct ReplayMemoryBudget {
-    node: Arc<TopicPermitPool>,
-    users: Mutex<HashMap<u64, Weak<TopicPermitPool>>>,
+    node_pool: Arc<TopicPermitPool>,
+    user_pools: Mutex<HashMap<u64, Weak<TopicPermitPool>>>,
 }
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl ReplayTopicWindow {
     }
 
     /// Removes and returns the topics and positions of the next unread messages up to `up_to`, in order.
-    pub(super) fn locate(&self, node: &Node, up_to: Position) -> VecDeque<MessageRef> {
+    pub(super) fn take_next_messages(&self, node: &Node, up_to: Position) -> VecDeque<MessageRef> {
         let mut contents = self.0.lock();
         let messages_taken = node.inner.consensus.replica().read(|machine| contents.unread.locate(machine, up_to));
         contents.messages_taken += messages_taken.len();
@@ -90,7 +90,7 @@ impl ReplayTopicWindow {
     }
 
     /// A lower bound for the position of the next unread message.
-    pub(super) fn first(&self) -> Option<Position> {
+    pub(super) fn next_position_min(&self) -> Option<Position> {
         self.0.lock().unread.first()
     }
 
@@ -153,7 +153,9 @@ impl ReplayMemoryBudget {
     async fn reserve(&self, cpu_account: CpuAccount, topics: usize) -> MemoryReservation {
         let count = u32::try_from(topics).expect("no more than a user's");
         let mut permits = Vec::new();
-        for pool in [cpu_account.0.map(|user| self.pool_of(user)), Some(Arc::clone(&self.node))].into_iter().flatten() {
+        for pool in
+            [cpu_account.0.map(|user| self.user_pool(user)), Some(Arc::clone(&self.node_pool))].into_iter().flatten()
+        {
             let _waiting = Arc::clone(&pool.waiter_refcount);
             let permit = Arc::clone(&pool.topics).acquire_many_owned(count).await.expect("it is never closed");
             permits.push((pool, permit));
@@ -161,12 +163,12 @@ impl ReplayMemoryBudget {
         MemoryReservation { topics, permits }
     }
 
-    fn pool_of(&self, user: u64) -> Arc<TopicPermitPool> {
-        let mut users = self.users.lock();
-        users.get(&user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let pool = TopicPermitPool::of(RESERVED_TOPICS_PER_USER_MAX);
-            users.retain(|_, other| other.strong_count() > 0);
-            users.insert(user, Arc::downgrade(&pool));
+    fn user_pool(&self, user: u64) -> Arc<TopicPermitPool> {
+        let mut user_pools = self.user_pools.lock();
+        user_pools.get(&user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let pool = TopicPermitPool::with_permits(RESERVED_TOPICS_PER_USER_MAX);
+            user_pools.retain(|_, other| other.strong_count() > 0);
+            user_pools.insert(user, Arc::downgrade(&pool));
             pool
         })
     }
@@ -174,12 +176,12 @@ impl ReplayMemoryBudget {
 
 impl Default for ReplayMemoryBudget {
     fn default() -> Self {
-        Self { node: TopicPermitPool::of(RESERVED_TOPICS_PER_NODE_MAX), users: Mutex::default() }
+        Self { node_pool: TopicPermitPool::with_permits(RESERVED_TOPICS_PER_NODE_MAX), user_pools: Mutex::default() }
     }
 }
 
 impl TopicPermitPool {
-    fn of(topics: usize) -> Arc<Self> {
+    fn with_permits(topics: usize) -> Arc<Self> {
         Arc::new(Self { topics: Arc::new(Semaphore::new(topics)), waiter_refcount: Arc::default() })
     }
 }
@@ -218,7 +220,7 @@ mod tests {
         assert_eq!(shares.each_ref().map(Option::is_some), [true, false, true, true, true, false]);
         drop(shares);
         assert!(whole_reservation(&budget, 6).is_some());
-        assert_eq!(budget.users.lock().len(), 1);
+        assert_eq!(budget.user_pools.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

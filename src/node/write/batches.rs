@@ -44,7 +44,7 @@ impl Node {
         // be created.
         let mut decide = |machine: &Machine| {
             for item in &mut items {
-                item.create = new_topics.on_publish(machine, &item.topic);
+                item.create = new_topics.auto_create_settings(machine, &item.topic);
             }
             items.iter().all(|item| item.create.is_some() || machine.has_topic(&item.topic))
         };
@@ -104,9 +104,9 @@ impl Node {
         self.inner.consensus.replica().read(Machine::outbox_batch)
     }
 
-    /// Counts the leading `items` that can be published before retention evicts a message of `topics` that is newer than
-    /// `position`. The outbox uses this to avoid evicting messages that the webhook has yet to deliver. An eviction is
-    /// ignored if `counts_as_eviction` returns false for the topic's retention and the new message's size.
+    /// Counts the leading `items` that can be published before retention evicts a message of `topics` that is newer
+    /// than `position`. The outbox uses this to avoid evicting messages that the webhook has yet to deliver. An
+    /// eviction is ignored if `counts_as_eviction` returns false for the topic's retention and the new message's size.
     pub(crate) fn items_before_eviction(
         &self,
         items: &[BatchItem],
@@ -146,8 +146,9 @@ impl Node {
             return Ok(0);
         }
 
-        while let Err(no_room) =
-            self.capacity().check_space_for_publish(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
+        while let Err(no_room) = self
+            .disk_capacity()
+            .check_space_for_publish(&items.iter().map(BatchItem::topic_messages).collect::<Vec<_>>())
         {
             if items.len() <= 1 {
                 return Err(OutboxPublishError::NoRoom(no_room));

@@ -1,11 +1,11 @@
 //! Forwards writes to the leader.
 //!
-//! A follower sends encoded commands over the peer port, many in one call. The receiver never forwards them again. If a call
-//! fails, its error says whether the commands may have been written.
+//! A follower sends encoded commands over the peer port, many in one call. The receiver never forwards them again. If a
+//! call fails, its error says whether the commands may have been written.
 //!
-//! A call that this node has given up may still be in the network, and must not take effect after its retry. The retry goes either
-//! to the leader of a later term, or over a new connection. So a leader accepts a call only in the term for which it was sent, and
-//! only on the sender's newest connection.
+//! A call that this node has given up may still be in the network, and must not take effect after its retry. The retry
+//! goes either to the leader of a later term, or over a new connection. So a leader accepts a call only in the term for
+//! which it was sent, and only on the sender's newest connection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,7 +23,7 @@ use crate::state::EncodedCommand;
 use crate::trace::{self, Kind, Span};
 
 /// Maximum concurrent calls to the leader. Commands that arrive in the meantime are batched into the next one.
-const CALLS_IN_FLIGHT: usize = 4;
+const CALLS_IN_FLIGHT_MAX: usize = 4;
 
 /// How long to wait for a former leader to report the outcome of its pending proposals, which its successor commits
 /// first. If the former leader is dead, callers see an election take this much longer.
@@ -56,7 +56,7 @@ impl Forwarder {
         let calls = InFlightCalls::default();
         let task_calls = calls.clone();
         let forward = move |commands, contexts| forward(consensus.clone(), task_calls.clone(), commands, contexts);
-        let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT, forward);
+        let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT_MAX, forward);
         (Self { batcher, calls }, batching)
     }
 

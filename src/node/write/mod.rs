@@ -50,8 +50,9 @@ pub struct Stored {
 impl Node {
     /// Publishes messages to a topic: all of them, in this order and in one log entry, or none.
     ///
-    /// If all messages have an idempotency key, the publish is retried until the deadline, also when the leader changes.
-    /// `first` is the writer seq of the first message. It is ignored while the cluster's data format has no writer seqs.
+    /// If all messages have an idempotency key, the publish is retried until the deadline, also when the leader
+    /// changes. `first` is the writer seq of the first message. It is ignored while the cluster's data format has no
+    /// writer seqs.
     ///
     /// # Errors
     /// Refused if there is no such topic (and topics aren't created automatically), or if a key was used for another
@@ -65,7 +66,7 @@ impl Node {
     ) -> Result<Vec<Stored>, WriteError> {
         let create = self.auto_create_settings(&topic, deadline).await?;
         let command = match first {
-            Some(first) if Box::pin(self.takes_writer_seqs(deadline)).await? => {
+            Some(first) if Box::pin(self.may_use_writer_seqs(deadline)).await? => {
                 Command::PublishNumbered { topic, messages, create, first }
             }
             _ => Command::Publish { topic, messages, create },
@@ -74,7 +75,7 @@ impl Node {
     }
 
     /// Whether a publish may carry a writer seq, which needs a newer data format.
-    async fn takes_writer_seqs(&self, deadline: Instant) -> Result<bool, WriteError> {
+    async fn may_use_writer_seqs(&self, deadline: Instant) -> Result<bool, WriteError> {
         self.formats().initial_format_gate.wait(deadline).await?;
         let format = FormatVersion::WRITER_SEQ;
         if self.formats().current() >= format
@@ -88,7 +89,7 @@ impl Node {
         let are_keys_scarce =
             self.inner.consensus.replica().read(Machine::key_count) > self.inner.settings.keys_max / 2;
         Ok(are_keys_scarce
-            && self.formats().is_read_by_all(format)
+            && self.formats().is_readable_by_all_nodes(format)
             && self.formats().may_use_automatically(format).await)
     }
 
@@ -129,10 +130,16 @@ impl Node {
         Ok(find())
     }
 
-    /// Replaces the idempotency keys of these messages with those to store: see [`crate::domain::IdempotencyKey::derived`].
-    /// Older nodes store keys as they are sent, and a retry may reach any node. So keys stay unchanged while the cluster has
-    /// such a node. A message that is already stored, under the original or the derived key, keeps that key.
-    pub(crate) fn derive_keys(&self, topic: &TopicName, messages: &mut [NewMessage], scope: Option<&KeyScope>) {
+    /// Replaces the idempotency keys that the client sent with the derived keys that are stored: see
+    /// [`crate::domain::IdempotencyKey::derived`]. Older nodes store keys as they are sent, and a retry may reach any
+    /// node. So keys stay unchanged while the cluster has such a node. A message that is already stored, under the
+    /// original or the derived key, keeps that key.
+    pub(crate) fn derive_idempotency_keys(
+        &self,
+        topic: &TopicName,
+        messages: &mut [NewMessage],
+        scope: Option<&KeyScope>,
+    ) {
         let mut has_older_node = None;
         for (key, content) in messages.iter_mut().filter_map(|message| message.key.as_mut()) {
             let Some(derived) = key.derived(scope) else { continue };
@@ -160,7 +167,7 @@ impl Node {
     ) -> Result<Option<DefaultSettings>, WriteError> {
         self.wait_for_declared_policies(deadline).await?;
         let replica = self.inner.consensus.replica();
-        let settings = |machine: &Machine| self.inner.settings.new_topics.on_publish(machine, topic);
+        let settings = |machine: &Machine| self.inner.settings.new_topics.auto_create_settings(machine, topic);
 
         match replica.read(settings) {
             None if !replica.read(|machine| machine.has_topic(topic)) => {

@@ -18,7 +18,8 @@ pub(crate) enum Created {
 }
 
 impl Node {
-    /// Creates a topic unless it exists. Omitted settings come from the topic policy that matches its name, or this node's defaults.
+    /// Creates a topic unless it exists. Omitted settings come from the topic policy that matches its name, or this
+    /// node's defaults.
     ///
     /// # Errors
     /// Refused if the topic exists with other settings; see [`WriteError`] for the rest.

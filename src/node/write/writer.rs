@@ -36,8 +36,8 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Writes a command, and waits until it is applied here. The command may upgrade the data format. Unless a request or a
-    /// setting has asked for that, the caller must check [`Formats::may_use_automatically`] first.
+    /// Writes a command, and waits until it is applied here. The command may upgrade the data format. Unless a request
+    /// or a setting has asked for that, the caller must check [`Formats::may_use_automatically`] first.
     pub(in crate::node) async fn write(&self, command: &Command, deadline: Instant) -> Result<Reply, WriteError> {
         let encoded = command.encode();
         if encoded.format() > self.formats.current() {
@@ -82,15 +82,16 @@ impl Writer {
             }
             self.wait_for_leader().await;
 
-            // On slow disks a planned leader change takes seconds. The next attempt gets that time back, so that it doesn't
-            // time out with an unknown outcome.
+            // On slow disks a planned leader change takes seconds. The next attempt's deadline is extended by the time
+            // spent so far, so that it doesn't time out with an unknown outcome.
             if self.consensus.term_began_with_transfer() {
                 attempt_deadline = deadline + write.started.elapsed();
             }
         }
     }
 
-    /// Whether the state would still recognize an idempotent command as a duplicate, if an earlier attempt was committed.
+    /// Whether the state would still recognize an idempotent command as a duplicate, if an earlier attempt was
+    /// committed.
     async fn is_safe_to_repeat(&self, write: &PendingWrite<'_>, deadline: Instant) -> bool {
         // An earlier attempt may have created the topic, and another client may have deleted it since. A retry must not
         // create it again.
@@ -243,8 +244,8 @@ impl Writer {
         peer.ask(&ReadIndex, LEADER_TIMEOUT).await.ok()?
     }
 
-    /// Whether the cluster has ever used a data format. Until then, the settings that the format has added have their defaults
-    /// everywhere, and a command that sets such a default would upgrade the format needlessly.
+    /// Whether the cluster has reached this data format. Until it has, the settings that the format adds have their
+    /// defaults everywhere, and a command that sets such a default would upgrade the format needlessly.
     pub(in crate::node) async fn has_used_format(
         &self,
         format: FormatVersion,
@@ -258,8 +259,8 @@ impl Writer {
         Ok(has_used_format())
     }
 
-    /// Checks that a command may upgrade the data format, which can't be undone. All nodes must be able to read the new format,
-    /// and the state must not reject the command.
+    /// Checks that a command may upgrade the data format, which can't be undone. All nodes must be able to read the new
+    /// format, and the state must not reject the command.
     async fn check_new_format(&self, command: &Command, deadline: Instant) -> Result<(), WriteError> {
         let nodes = self.formats.nodes_not_supporting(command.format(), deadline).await;
         if !nodes.is_empty() {

@@ -1,53 +1,51 @@
 //! Bootstrapping a cluster of several new nodes (`--bootstrap-expect`).
 //!
 //! Each new node asks the others whether they belong to a cluster, and answers the same question. If one does, it joins
-//! that cluster. Otherwise, as soon as the expected number of nodes see each other, the one with the lowest address, the
-//! *coordinator*, makes a plan: an id for the cluster, and its first voters. It asks each voter for a promise. When it
-//! has all of them, it decides by writing its identity to disk. The other voters join when they see that the cluster
+//! that cluster. Otherwise, as soon as the expected number of nodes see each other, the one with the lowest address,
+//! the *coordinator*, makes a plan: an id for the cluster, and its first voters. It asks each voter for a promise. When
+//! it has all of them, it decides by writing its identity to disk. The other voters join when they see that the cluster
 //! exists.
 //!
 //! Why this never bootstraps two clusters:
-//! - A plan needs the promises of all its voters. A node promises only once, and not if it belongs to a cluster. A promise
-//!   is on disk before it is given. It ends only if the coordinator, asked *after* it was given, has not decided, and is
-//!   collecting promises for another plan or none. (A node that lost its disk doesn't know its promise: it comes back as a
-//!   new node, and never takes its place in the plan.)
+//! - A plan needs the promises of all its voters. A node promises only once, and not if it belongs to a cluster. A
+//!   promise is on disk before it is given. It ends only if the coordinator, asked *after* it was given, has not
+//!   decided, and is collecting promises for another plan or none. (A node that lost its disk doesn't know its promise:
+//!   it comes back as a new node, and never takes its place in the plan.)
 //! - Only the coordinator decides, on one plan at most, and not if it has promised something itself.
 //! - Even a coordinator that decides late, after the others gave up on it, does no harm: all voters of the plan are
 //!   voters from the first entry on, so nothing is acknowledged without a majority of them.
 //!
-//! A member answers as soon as it has read its identity, so new nodes wait for it however long its start takes.
+//! A restarting member of a cluster answers discovery requests as soon as it has read its identity, so new nodes wait
+//! for it however long its startup takes.
 //!
-//! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are new. So
-//! the expected number should be that of all nodes at the start.
+//! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are
+//! new. So `--bootstrap-expect` should be the total number of initial nodes.
+
+mod discovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use self::discovery::DiscoveryResponses;
 use super::join::{JOIN_RETRY_INTERVAL, ask};
-use super::join_log::{AddressSource, JoinLog, explain_call_error};
-use super::seeds::{Seed, resolve};
+use super::join_log::JoinLog;
+use super::seeds::Seed;
 use super::wire::{BootstrapPeer, Discover, Discovered, Plan, StartingMember};
 use crate::consensus::call::AskError;
 use crate::consensus::{ClusterNode, Peers};
-use crate::control::join_problems::JoinProblem;
 use crate::node::{NodeError, NodeSettings};
 use crate::rpc::Channel;
 use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
 
-/// Timeout for the response of a node that will be asked again.
+/// The timeout of a discovery request that is repeated if it fails.
 const REPEATED_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Timeout for the response of a node that is asked only once.
-const SINGLE_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node's side of the bootstrap protocol. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -61,9 +59,9 @@ struct Inner {
     /// A random id of this process, by which the node recognizes its own responses.
     instance: [u8; 16],
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
-    expected: Option<usize>,
+    expected_nodes: Option<usize>,
     /// Set once it is known that this node has started without a cluster.
-    enabled: watch::Sender<bool>,
+    started_without_cluster: watch::Sender<bool>,
     /// Set once this node is known to belong to a cluster.
     identity: watch::Sender<Option<Identity>>,
     lacks_space: AtomicBool,
@@ -77,7 +75,7 @@ struct Inner {
 struct State {
     /// The file in which this node saves the bootstrap plan that it promises to join, or `None` while it accepts no
     /// plans.
-    file: Option<BootstrapPlanFile>,
+    plan_file: Option<BootstrapPlanFile>,
     /// The other new nodes that responded in the last round of discovery.
     discovered_addresses: BTreeSet<String>,
     /// The proposed cluster that this node has promised to join, and the time of the promise unless it predates a
@@ -87,24 +85,14 @@ struct State {
     own_plan: Option<Plan>,
 }
 
-/// What the other nodes have answered in one round of discovery.
-#[derive(Debug, Default)]
-struct DiscoveryResponses {
-    new_nodes: BTreeMap<String, BootstrapPeer>,
-    clusters: BTreeSet<[u8; 16]>,
-    /// The addresses that new nodes, including this one, advertise, but that discovery has not called. They are tested
-    /// to report a wrong `--advertise-peer`.
-    unchecked_addresses: BTreeMap<String, AddressSource>,
-}
-
 impl Bootstrap {
     /// Creates the protocol's state. The node doesn't respond to other nodes yet.
     pub(crate) fn of(settings: &NodeSettings) -> Self {
         let inner = Inner {
             member: settings.member.clone(),
             instance: *Uuid::new_v4().as_bytes(),
-            expected: settings.expected,
-            enabled: watch::Sender::new(false),
+            expected_nodes: settings.expected,
+            started_without_cluster: watch::Sender::new(false),
             identity: watch::Sender::default(),
             lacks_space: AtomicBool::default(),
             log: JoinLog::default(),
@@ -116,7 +104,7 @@ impl Bootstrap {
     /// Waits until it is known that this node belongs to no cluster, so that it can respond to others.
     pub async fn wait_until_enabled(&self) {
         // The wait can't fail, because `self` owns the channel's sender.
-        let _ = self.inner.enabled.subscribe().wait_for(|enabled| *enabled).await;
+        let _ = self.inner.started_without_cluster.subscribe().wait_for(|enabled| *enabled).await;
     }
 
     /// Waits until it is known whether this node belongs to a cluster.
@@ -143,7 +131,7 @@ impl Bootstrap {
     }
 
     pub(in crate::node) fn enable(&self) {
-        self.inner.enabled.send_replace(true);
+        self.inner.started_without_cluster.send_replace(true);
     }
 
     /// From now on, tells other nodes that this one belongs to a cluster.
@@ -163,7 +151,7 @@ impl Bootstrap {
 
         if let Some(plan) = &request.offer
             && self.may_promise_to_join(&state, plan, &request.sender)
-            && let Some(file) = &state.file
+            && let Some(file) = &state.plan_file
         {
             match write_plan(file, plan) {
                 Ok(()) => state.promised_plan = Some((plan.clone(), Some(Instant::now()))),
@@ -172,7 +160,7 @@ impl Bootstrap {
                 }
             }
         }
-        self.inner.expected.map(|_| Discovered::BootstrapPeer(self.describe_self(&state)))
+        self.inner.expected_nodes.map(|_| Discovered::BootstrapPeer(self.describe_self(&state)))
     }
 
     /// Bootstraps a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
@@ -185,23 +173,23 @@ impl Bootstrap {
         peers: &Peers,
         file: BootstrapPlanFile,
     ) -> Result<Option<Plan>, NodeError> {
-        let Some(expected) = self.inner.expected else { return Ok(None) };
+        let Some(expected) = self.inner.expected_nodes else { return Ok(None) };
         {
             let mut state = self.state();
             state.promised_plan = read_plan(&file)?.map(|plan| (plan, None));
-            state.file = Some(file.clone());
+            state.plan_file = Some(file.clone());
         }
 
         let mut logged = None;
         loop {
             let asked_at = Instant::now();
-            let responses = self.ask_all(seeds, peers).await;
+            let responses = self.run_discovery_round(seeds, peers).await;
             if let Some(plan) = self.resolve_promised_plan(&responses, asked_at) {
                 return Ok(Some(plan));
             }
             if !responses.clusters.is_empty() {
                 // This node will join the existing cluster, so it must no longer agree to bootstrap a new one.
-                self.state().file = None;
+                self.state().plan_file = None;
                 return Ok(None);
             }
 
@@ -221,93 +209,17 @@ impl Bootstrap {
             self.state().own_plan = None;
 
             // Call the addresses that the new nodes advertise, only to log those that can't be reached.
-            let checks =
-                responses.unchecked_addresses.iter().map(|(address, origin)| self.discover(peers, address, *origin));
+            let checks = responses
+                .unchecked_addresses
+                .iter()
+                .map(|(address, origin)| self.discover_node_at(peers, address, *origin));
             tokio::join!(join_all(checks), sleep(JOIN_RETRY_INTERVAL));
         }
     }
 
-    /// Detects that the seed nodes belong to a cluster other than `own`, and returns a seed's address and its cluster id.
-    /// Returns `None` if any seed belongs to `own`, or if none is running. A starting seed of another cluster is ignored:
-    /// it makes the same check, so both nodes would refuse to start.
-    pub(in crate::node) async fn other_cluster(
-        &self,
-        seeds: &[Seed],
-        peers: &Peers,
-        own: Uuid,
-    ) -> Option<(String, Uuid)> {
-        let addresses = resolve(seeds).await.into_iter().filter(|address| *address != self.inner.member.peer);
-        let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_DISCOVERY_TIMEOUT).await, address);
-        let mut responses: FuturesUnordered<_> = addresses.map(ask).collect();
-
-        let mut other = None;
-        while let Some((response, address)) = responses.next().await {
-            match response.ok() {
-                Some(Discovered::Member { cluster, .. }) if cluster == *own.as_bytes() => return None,
-                Some(Discovered::Member { cluster, starting: None }) => {
-                    other = Some((address, Uuid::from_bytes(cluster)));
-                }
-                Some(Discovered::Member { .. } | Discovered::BootstrapPeer(_)) | None => {}
-            }
-        }
-        other
-    }
-
-    /// Sends a discovery request to the `--join` addresses, and to the voters of the proposed cluster that this node
-    /// has promised to join.
-    async fn ask_all(&self, seeds: &[Seed], peers: &Peers) -> DiscoveryResponses {
-        let mut addresses = BTreeMap::new();
-        if let Some((plan, _)) = &self.state().promised_plan {
-            addresses.extend(plan.voters.iter().map(|voter| (voter.peer.clone(), AddressSource::Advertised)));
-        }
-        addresses.extend(self.log().resolve(seeds).await.into_iter().map(|seed| (seed, AddressSource::Seed)));
-        let replies = join_all(addresses.iter().map(|(address, origin)| self.discover(peers, address, *origin))).await;
-
-        let mut responses = DiscoveryResponses::default();
-        for reply in replies.into_iter().flatten() {
-            if let Discovered::BootstrapPeer(BootstrapPeer { member, .. }) = &reply
-                && !addresses.contains_key(&member.peer)
-            {
-                let origin = if *member == self.inner.member { AddressSource::Own } else { AddressSource::Advertised };
-                responses.unchecked_addresses.insert(member.peer.clone(), origin);
-            }
-
-            match reply {
-                Discovered::Member { cluster, .. } => drop(responses.clusters.insert(cluster)),
-                Discovered::BootstrapPeer(new_node) if new_node.instance == self.inner.instance => {}
-                Discovered::BootstrapPeer(new_node) => {
-                    let address = new_node.member.peer.clone();
-                    if responses.new_nodes.get(&address).is_some_and(|other| other.instance != new_node.instance) {
-                        let text = "two nodes advertise this address: check their --advertise-peer";
-                        self.log().record(&address, &JoinProblem::Misconfiguration(text.to_owned()));
-                    }
-                    responses.new_nodes.insert(address, new_node);
-                }
-            }
-        }
-        responses
-    }
-
-    /// Asks the node at an address, and logs what keeps this one from bootstrapping a cluster with it.
-    async fn discover(&self, peers: &Peers, address: &str, origin: AddressSource) -> Option<Discovered> {
-        let reply = self.ask(peers, address, None, REPEATED_DISCOVERY_TIMEOUT).await;
-        let problem = match &reply {
-            Ok(Discovered::BootstrapPeer(other)) => {
-                self.settings_conflict_with(other).map(JoinProblem::Misconfiguration)
-            }
-            Ok(Discovered::Member { .. }) => None,
-            Err(error) => Some(explain_call_error(error, origin)),
-        };
-        match problem {
-            Some(problem) => self.log().record(address, &problem),
-            None => self.log().clear(address),
-        }
-        reply.ok()
-    }
-
     /// How the settings of another new node contradict those of this one.
     fn settings_conflict_with(&self, other: &BootstrapPeer) -> Option<String> {
-        let expected = self.inner.expected?;
+        let expected = self.inner.expected_nodes?;
         if usize::try_from(other.expected) != Ok(expected) {
             let theirs = other.expected;
             return Some(format!(
@@ -328,7 +240,7 @@ impl Bootstrap {
         let (plan, promised) = state.promised_plan.as_ref()?;
         if responses.clusters.contains(&plan.cluster) {
             let plan = plan.clone();
-            state.file = None;
+            state.plan_file = None;
             return Some(plan);
         }
 
@@ -376,8 +288,10 @@ impl Bootstrap {
     /// promised.
     async fn collect_promises_to_join(&self, plan: &Plan, peers: &Peers) -> bool {
         let others = plan.voters.iter().filter(|voter| **voter != self.inner.member);
-        let responses =
-            join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), REPEATED_DISCOVERY_TIMEOUT))).await;
+        let responses = join_all(
+            others.map(|voter| self.send_discovery_request(peers, &voter.peer, Some(plan), REPEATED_DISCOVERY_TIMEOUT)),
+        )
+        .await;
         responses.into_iter().all(|response| match response {
             Ok(Discovered::BootstrapPeer(new_node)) => new_node.plan.as_ref() == Some(plan),
             Ok(Discovered::Member { .. }) | Err(_) => false,
@@ -391,7 +305,7 @@ impl Bootstrap {
         let is_free = state.promised_plan.is_none();
         if is_free {
             info!(cluster = %Uuid::from_bytes(plan.cluster), "bootstrapping a cluster of {} nodes", plan.voters.len());
-            state.file = None;
+            state.plan_file = None;
         }
         is_free
     }
@@ -407,26 +321,26 @@ impl Bootstrap {
         is_free
             && plan.coordinator() == Some(coordinator.member.peer.as_str())
             && coordinator.member != self.inner.member
-            && self.inner.expected == Some(plan.voters.len())
-            && usize::try_from(coordinator.expected).ok() == self.inner.expected
+            && self.inner.expected_nodes == Some(plan.voters.len())
+            && usize::try_from(coordinator.expected).ok() == self.inner.expected_nodes
             && plan.voters.iter().any(own)
             && plan.voters.iter().all(|voter| own(voter) || state.discovered_addresses.contains(&voter.peer))
     }
 
     /// Describes this node for discovery requests and responses. `expected` is 0 if it doesn't bootstrap a cluster.
     fn describe_self(&self, state: &State) -> BootstrapPeer {
-        let Inner { member, instance, expected, .. } = &*self.inner;
+        let Inner { member, instance, expected_nodes, .. } = &*self.inner;
         let promised_plan = state.promised_plan.as_ref().map(|(plan, _)| plan);
         BootstrapPeer {
             member: member.clone(),
             instance: *instance,
-            expected: expected.map_or(0, |expected| expected as u64),
+            expected: expected_nodes.map_or(0, |expected| expected as u64),
             plan: promised_plan.or(state.own_plan.as_ref()).cloned(),
         }
     }
 
     /// Sends a discovery request. A node that neither bootstraps a cluster nor belongs to one doesn't respond.
-    pub(super) async fn ask(
+    pub(super) async fn send_discovery_request(
         &self,
         peers: &Peers,
         address: &str,
@@ -443,7 +357,7 @@ impl Bootstrap {
 }
 
 /// The cluster id and node id that a bootstrap plan assigns to `member`.
-pub(in crate::node) fn identity(plan: &Plan, member: &ClusterNode) -> Option<Identity> {
+pub(in crate::node) fn planned_identity(plan: &Plan, member: &ClusterNode) -> Option<Identity> {
     Some(Identity { cluster: Uuid::from_bytes(plan.cluster), node: plan.node_id(member)? })
 }
 
@@ -484,12 +398,12 @@ mod tests {
         let inner = Inner {
             member: member("b"),
             instance: [2; 16],
-            expected: Some(3),
-            enabled: watch::Sender::new(true),
+            expected_nodes: Some(3),
+            started_without_cluster: watch::Sender::new(true),
             identity: watch::Sender::default(),
             lacks_space: AtomicBool::default(),
             log: JoinLog::default(),
-            state: Mutex::new(State { file: Some(dir.plan_file()), promised_plan, ..State::default() }),
+            state: Mutex::new(State { plan_file: Some(dir.plan_file()), promised_plan, ..State::default() }),
         };
         Bootstrap { inner: Arc::new(inner) }
     }
@@ -557,7 +471,7 @@ mod tests {
         assert_eq!(bootstrap.resolve_promised_plan(&existing, Instant::now()), None, "another cluster");
         let existing = DiscoveryResponses { clusters: [second.cluster].into(), ..DiscoveryResponses::default() };
         assert_eq!(bootstrap.resolve_promised_plan(&existing, Instant::now()), Some(second.clone()));
-        assert_eq!(identity(&second, &member("b")).map(|identity| identity.node), Some(NodeId::new(2)));
+        assert_eq!(planned_identity(&second, &member("b")).map(|identity| identity.node), Some(NodeId::new(2)));
         assert!(!promises(&bootstrap, "a", &first), "it takes its place in the cluster");
     }
 

@@ -1,4 +1,5 @@
-//! The survey phase of a stream: finds the topics that have history to send, and reports the gaps before that history.
+//! The topic search phase of a stream: finds the topics that have history to send, and reports the gaps before that
+//! history.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::state::{HistoryScan, HistoryScanResult, WantedMessages};
 
 #[derive(Debug)]
 pub(super) struct UnreadTopicSearch {
-    survey: HistoryScan,
+    scan: HistoryScan,
     upto: Position,
     gap_reason: GapReason,
     /// The client's cursor if it is from another epoch, which is reported as a gap.
@@ -49,7 +50,7 @@ impl Stream {
                 self.position = position;
                 self.registration.record_start(position);
                 if position > from {
-                    return self.begin_waiting();
+                    return self.begin_waiting_for_cursor();
                 }
                 (WantedMessages::After(position), None)
             }
@@ -91,9 +92,9 @@ impl Stream {
     }
 
     fn new_topic_search(&self, wanted: WantedMessages, upto: Position, gap_reason: GapReason) -> UnreadTopicSearch {
-        let survey = HistoryScan::new(Arc::clone(&self.selection), wanted, upto);
+        let scan = HistoryScan::new(Arc::clone(&self.selection), wanted, upto);
         UnreadTopicSearch {
-            survey,
+            scan,
             upto,
             gap_reason,
             other_epoch_cursor: None,
@@ -103,7 +104,7 @@ impl Stream {
     }
 
     fn begin_topic_search(&mut self, search: UnreadTopicSearch) {
-        self.phase = Phase::Survey(Box::new(search));
+        self.phase = Phase::TopicSearch(Box::new(search));
     }
 
     /// Does a bounded amount of the search for topics with unread messages. Enters the history phase when the search is
@@ -116,7 +117,7 @@ impl Stream {
         // A `repl.gap` event names up to `gap_topics_max` topics. Collect more than that, since gaps that were already
         // reported are filtered out later.
         let gaps_max = usize::from(self.gap_topics_max) + self.replay().reported_gaps.len();
-        let Phase::Survey(search) = &mut self.phase else { return };
+        let Phase::TopicSearch(search) = &mut self.phase else { return };
         if let Some(pending_reservation) = &mut search.pending_reservation {
             tokio::select! {
                 reservation = pending_reservation => {
@@ -124,7 +125,7 @@ impl Stream {
                     search.reservation = reservation.ok();
                 }
                 () = self.timer.as_mut() => self.keep_alive(),
-                () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.ending.deadline().is_none() => {}
+                () = self.migration.wait_for_migration(&self.node.inner.migrations), if self.end_state.deadline().is_none() => {}
                 () = wait_for_revocation(self.auth.as_deref()) => {}
             }
             return;
@@ -132,12 +133,12 @@ impl Stream {
 
         let UnreadTopicSearch { upto, gap_reason, other_epoch_cursor, .. } = **search;
         let topics_max = search.reservation.as_ref().map_or(UNRESERVED_TOPICS_MAX, |reservation| reservation.topics);
-        match self.node.inner.consensus.replica().read(|machine| search.survey.step(machine)) {
+        match self.node.inner.consensus.replica().read(|machine| search.scan.step(machine)) {
             ControlFlow::Continue(search_cost) => {
                 // If the stream has reserved memory for this search, its client was charged for the CPU time then, and
                 // isn't charged again.
                 let cpu_account = if search.reservation.is_some() { CpuAccount::default() } else { self.cpu_account };
-                let found = &mut search.survey.found;
+                let found = &mut search.scan.found;
                 // Trimming the found topics to `topics_max` takes linear time, so it is done only once there are 25%
                 // too many.
                 if found.unread.next.len() > topics_max + topics_max / 4 {
@@ -150,7 +151,7 @@ impl Stream {
                     // Deletion events need a cursor. `after` is valid here, since deletions are found only once the
                     // start position is known.
                     self.start_after(after, upto);
-                    self.replay().deleted = deleted;
+                    self.replay().unreported_deletions = deleted;
                 }
 
                 self.replay().search_cost += search_cost;
@@ -164,7 +165,7 @@ impl Stream {
                 let replay = self.replay();
                 replay.window = window;
                 replay.scan_context = found.scan_context;
-                replay.deleted = found.truncate_gaps(gaps_max);
+                replay.unreported_deletions = found.truncate_gaps(gaps_max);
 
                 self.phase = Phase::History { upto, gap_reason };
                 self.start_after(found.start_after, upto);
@@ -175,7 +176,7 @@ impl Stream {
 
     fn start_after(&mut self, after: Position, upto: Position) {
         self.position = after;
-        if self.registration.record.start().is_none() {
+        if self.registration.record.start_position().is_none() {
             self.registration.record_evicted_messages_omitted(upto);
             self.registration.record_start(after);
         }
