@@ -18,7 +18,6 @@ mod polls;
 mod pool;
 mod refresh;
 mod response;
-mod retained;
 mod site;
 
 use std::collections::HashMap;
@@ -28,7 +27,7 @@ use std::time::Duration;
 use reqwest::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, SET_COOKIE};
 use reqwest::{Client, redirect};
 use thiserror::Error;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use self::concurrency::Outcome;
@@ -37,7 +36,6 @@ use self::permits::Permits;
 use self::polls::PollResults;
 use self::refresh::Refresh;
 use self::response::StatusError;
-pub(crate) use self::retained::RetainedSession;
 pub(crate) use self::site::Arrival;
 use crate::auth::{Cache, Credential, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
 use crate::domain::{OriginPattern, Timestamp};
@@ -111,8 +109,6 @@ pub struct ForwardAuth {
     permits: Permits,
     cache: Cache<Cached>,
     poll_results: PollResults,
-    /// Has one permit for each byte that [retained] sessions may still take.
-    retention_budget: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
@@ -195,7 +191,6 @@ impl ForwardAuth {
             permits: Permits::new(),
             cache: Cache::default(),
             poll_results: PollResults::default(),
-            retention_budget: Arc::new(Semaphore::new(retained::BYTES_MAX)),
             state: Mutex::default(),
         }
     }

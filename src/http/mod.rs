@@ -47,7 +47,6 @@ mod routes;
 mod serve;
 mod server;
 mod session;
-mod session_probe;
 mod startup_gate;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,8 @@
 //! on such a response, the application is asked again, and the request is routed a second time. That is safe because every route
 //! checks permissions before any write that isn't idempotent.
 //!
-//! If a session can't be checked, a stream of public topics is served anonymously, and the session is [checked later](UnverifiedSession).
+//! If a session can't be checked, a stream of public topics is served anonymously. If the node
+//! [skipped the check](SkippedSessionCheck), it later asks the stream to reconnect.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,11 +29,10 @@ use super::refusal::{RefusalAttribution, lacks_permission};
 use super::replayable_body::ReplayableBody;
 use super::request_kind::RequestKind;
 use super::server::ConnectionAdmission;
-use super::session_probe::ForwardAuthProbe;
 use super::{App, ErrorCode, Problem, origin};
 use crate::auth::{Credential, Principal};
 use crate::forward_auth::{Arrival, ForwardAuth, Identity, Session, Unavailable};
-use crate::node::stream::{PollToken, SessionProbe, UnverifiedSession};
+use crate::node::stream::{PollToken, SkippedSessionCheck};
 
 /// Per-request state that authentication fills in, so that [`route`] can forward the application's cookies and retry a
 /// denied request.
@@ -43,8 +43,9 @@ struct SessionContext {
     /// The session and its user, set only if they came from a cached forward-auth response. Their permissions may be
     /// stale, so a denial triggers a fresh check.
     cached_identity: OnceLock<(Session, Arc<Credential>)>,
-    /// The session of a stream, set only if the application couldn't check it.
-    unverified_session: OnceLock<UnverifiedSession>,
+    /// The delay before the session should be checked again. It is set if the forward-auth call was skipped because of
+    /// overload.
+    auth_retry_delay: OnceLock<Duration>,
 }
 
 /// A request extension for a denied request that is retried after a fresh forward-auth check. It holds the user, or
@@ -65,7 +66,7 @@ pub(super) async fn route(
         body: body.clone(),
         cookies: Mutex::default(),
         cached_identity: OnceLock::new(),
-        unverified_session: OnceLock::new(),
+        auth_retry_delay: OnceLock::new(),
     });
     let mut request = Request::from_parts(parts.clone(), Body::new(body));
     request.extensions_mut().insert(Arc::clone(&context));
@@ -143,42 +144,30 @@ pub(super) async fn user(app: &App, parts: &Parts) -> Result<Option<Arc<Credenti
     let context = parts.extensions.get::<Arc<SessionContext>>();
     if let Some(context) = context {
         context.cookies.lock().extend(cookies);
-    }
-
-    let unavailable = match user {
-        Ok(user) => {
-            if !is_fresh
-                && let Some(context) = context
-                && let Some(user) = &user
-            {
-                context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
-                context.body.record();
-            }
-            return Ok(user);
+        if !is_fresh && let Ok(Some(user)) = &user {
+            context.cached_identity.get_or_init(|| (session, Arc::clone(user)));
+            context.body.record();
         }
-        Err(unavailable) => unavailable,
-    };
-
-    let mut wait = Duration::ZERO;
-    match (overload, unavailable) {
-        (Some(overload), Unavailable::Overloaded) => wait = overload.shed_stream(),
-        (Some(overload), Unavailable::Unreachable) => overload.expect_retry(),
-        (None, _) | (_, Unavailable::Failed) => {}
     }
 
-    if will_retry && let Some(context) = context {
-        let was_skipped = unavailable == Unavailable::Overloaded;
-        let backoff = if was_skipped {
-            wait + forward_auth.silence().clamp(UnverifiedSession::BACKOFF_MIN, UnverifiedSession::BACKOFF_MAX)
-        } else {
-            UnverifiedSession::BACKOFF_MAX
-        };
-        let probe: Arc<dyn SessionProbe> = Arc::new(ForwardAuthProbe::new(&app.node, forward_auth, &session));
-        context.unverified_session.get_or_init(|| UnverifiedSession { was_skipped, backoff, probe });
-    }
+    user.map_err(|unavailable| {
+        let mut wait = Duration::ZERO;
+        match (overload, unavailable) {
+            (Some(overload), Unavailable::Overloaded) => wait = overload.shed_stream(),
+            (Some(overload), Unavailable::Unreachable) => overload.expect_retry(),
+            (None, _) | (_, Unavailable::Failed) => {}
+        }
+        if let (Some(context), Unavailable::Overloaded) = (context, unavailable) {
+            // A stream whose session couldn't be checked may be served anonymously, and must later reconnect for
+            // another check. That delay grows with the time for which the application hasn't responded.
+            let backoff =
+                forward_auth.silence().clamp(SkippedSessionCheck::BACKOFF_MIN, SkippedSessionCheck::BACKOFF_MAX);
+            context.auth_retry_delay.get_or_init(|| wait + backoff);
+        }
 
-    let detail = "The application can't check your session now. Try again in a moment.";
-    Err(Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait))
+        let detail = "The application can't check your session now. Try again in a moment.";
+        Problem::of(ErrorCode::NotReady, detail).with("session", true).retry_after(wait)
+    })
 }
 
 /// If the request is a long poll that follows an earlier one, returns a key made of the id that those polls share and
@@ -193,12 +182,13 @@ fn poll_series_key(parts: &Parts) -> Option<String> {
     Some(format!("{} {selection:?}", token.series))
 }
 
-/// Returns the caller's session if they are treated as anonymous only because it can't be checked right now.
-pub(super) fn unverified_session(caller: &Caller, parts: &Parts) -> Option<UnverifiedSession> {
-    if !matches!(caller, Caller::Unidentified(_, problem) if problem.error_code() == ErrorCode::NotReady) {
+/// Returns the skipped session check, if that is why the caller is treated as anonymous.
+pub(super) fn skipped_session_check(caller: &Caller, parts: &Parts) -> Option<SkippedSessionCheck> {
+    if !matches!(caller, Caller::Unidentified(..)) {
         return None;
     }
-    parts.extensions.get::<Arc<SessionContext>>()?.unverified_session.get().cloned()
+    let retry_after = *parts.extensions.get::<Arc<SessionContext>>()?.auth_retry_delay.get()?;
+    Some(SkippedSessionCheck { retry_after })
 }
 
 /// Reserves a stream connection before the forward-auth call, so that a full node doesn't call the application for a

@@ -225,7 +225,7 @@ impl Stream {
         (self.presence.is_some() || self.hub().is_some()) && self.has_presence_topic()
     }
 
-    pub(super) fn has_presence_topic(&self) -> bool {
+    fn has_presence_topic(&self) -> bool {
         let has_presence = |machine: &Machine| self.selection.topics.iter().any(|topic| machine.has_presence(topic));
         self.node.inner.consensus.replica().read(has_presence)
     }

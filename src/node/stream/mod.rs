@@ -52,7 +52,7 @@ pub(crate) use self::poll::{PollRequest, PollToken};
 use self::queue::Queue;
 use self::raw::RawStreamState;
 use self::recheck::Recheck;
-pub(crate) use self::recheck::{SessionProbe, UnverifiedSession};
+pub(crate) use self::recheck::SkippedSessionCheck;
 use self::registry::Registration;
 pub(super) use self::registry::StreamRegistry;
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
@@ -183,7 +183,7 @@ impl Node {
             gap_topics_max,
             subscriber,
         } = request;
-        let Subscriber { auth, key, allowed, address, cpu_account, unverified_session } = subscriber;
+        let Subscriber { auth, key, allowed, address, cpu_account, skipped_session_check } = subscriber;
 
         let from = subscription.start_position();
         let selection = Arc::new(selection);
@@ -202,7 +202,7 @@ impl Node {
         let recheck = if presence.is_some() {
             recheck_interval.map(Recheck::after)
         } else {
-            unverified_session.map(Recheck::for_unverified_session)
+            skipped_session_check.map(Recheck::for_skipped_session_check)
         };
 
         let known_versions = poll.and_then(|poll| poll.token).map_or(known_versions, PollToken::known_versions);

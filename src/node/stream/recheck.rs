@@ -3,15 +3,11 @@
 //! A proxy keeps acknowledging the node's data after a client has vanished, until the proxy's kernel gives up, which
 //! takes a quarter of an hour on Linux. A recheck never ends a stream whose client couldn't reconnect.
 //!
-//! A subscriber who is served anonymously because their session couldn't be verified keeps their stream while the node
-//! probes that session. They are asked to reconnect only once their next request is likely to sign them in.
+//! A subscriber who is served anonymously because the node skipped their session check is rechecked too, so that their
+//! next request identifies them.
 
-use std::fmt::Debug;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use super::{EndState, Stream};
@@ -25,45 +21,28 @@ const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(10);
 /// once.
 const SSE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// How often a stream looks for the result of a running probe.
-const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Checks a subscriber's session in the background. The HTTP layer implements it, since the node knows no sessions.
-pub(crate) trait SessionProbe: Debug + Send + Sync {
-    /// Starts a check of whether the client should reconnect to be signed in. If the application can't tell, the
-    /// channel closes without a result.
-    fn start(self: Arc<Self>) -> oneshot::Receiver<bool>;
+/// A session check that the node skipped, because too many calls were waiting for the application. The subscriber is
+/// served anonymously, although they may be signed in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SkippedSessionCheck {
+    pub(crate) retry_after: Duration,
 }
 
-/// A session that the application hasn't verified. The subscriber is served anonymously, although they may be signed
-/// in.
-#[derive(Clone, Debug)]
-pub(crate) struct UnverifiedSession {
-    /// Whether the check was skipped because of overload. Otherwise it has failed and may keep failing, so it is
-    /// repeated only if one of the stream's topics has presence.
-    pub(crate) was_skipped: bool,
-    /// The delay before the first probe, without jitter.
-    pub(crate) backoff: Duration,
-    pub(crate) probe: Arc<dyn SessionProbe>,
-}
-
-impl UnverifiedSession {
-    /// The shortest time until a subscriber's session is checked again after the check was skipped.
+impl SkippedSessionCheck {
+    /// The backoff while the application responds to other calls.
     pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-    /// The time until a subscriber's session is checked again while the application that verifies sessions is down.
+    /// The backoff once the application has stopped responding.
     pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
 }
 
 /// When a stream is rechecked.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Recheck {
     interval: Duration,
-    /// When the stream next decides whether to ask its client to reconnect.
+    /// When the client is asked to reconnect.
     pub(super) due: Instant,
-    /// The session that is the reason for the recheck. `None` for an identified user.
-    unverified_session: Option<UnverifiedSession>,
-    running_probe: Option<oneshot::Receiver<bool>>,
+    is_for_skipped_session_check: bool,
 }
 
 impl Recheck {
@@ -71,15 +50,13 @@ impl Recheck {
         Self {
             interval,
             due: Instant::now() + interval.saturating_sub(reconnect_window(interval)),
-            unverified_session: None,
-            running_probe: None,
+            is_for_skipped_session_check: false,
         }
     }
 
-    pub(super) fn for_unverified_session(unverified_session: UnverifiedSession) -> Self {
-        let backoff = unverified_session.backoff;
-        let jitter = backoff.min(UnverifiedSession::BACKOFF_MAX).mul_f64(fastrand::f64());
-        Self { unverified_session: Some(unverified_session), ..Self::after(backoff + jitter) }
+    pub(super) fn for_skipped_session_check(check: SkippedSessionCheck) -> Self {
+        let jitter = check.retry_after.min(SkippedSessionCheck::BACKOFF_MAX).mul_f64(fastrand::f64());
+        Self { is_for_skipped_session_check: true, ..Self::after(check.retry_after + jitter) }
     }
 }
 
@@ -91,10 +68,11 @@ impl Stream {
         };
 
         let window = reconnect_window(recheck.interval);
+        let is_for_skipped_session_check = recheck.is_for_skipped_session_check;
         // Schedule the next recheck even if this one isn't needed, since the stream's topics may have presence by then.
         recheck.due = Recheck::after(recheck.interval).due;
 
-        let is_asked = self.end_state.deadline().is_none() && self.needs_recheck() && self.confirm_recheck();
+        let is_asked = self.end_state.deadline().is_none() && self.needs_recheck(is_for_skipped_session_check);
         if is_asked {
             let mut retry = String::new();
             frame::retry(SSE_RETRY_DELAY, &mut retry);
@@ -114,39 +92,15 @@ impl Stream {
         is_asked
     }
 
-    fn needs_recheck(&self) -> bool {
-        match self.recheck.as_ref().and_then(|recheck| recheck.unverified_session.as_ref()) {
-            // Don't make a member reconnect while other clients are waiting to get in, since the member might not be
-            // admitted again.
-            None => {
-                self.is_presence_member()
-                    && self.can_be_reopened()
-                    && !self.node.inner.overload.report().expects_clients
-            }
+    fn needs_recheck(&self, is_for_skipped_session_check: bool) -> bool {
+        if is_for_skipped_session_check {
             // Overload doesn't postpone this reconnect, because its time was already chosen with the overload in mind.
-            Some(UnverifiedSession { was_skipped: true, .. }) => self.is_resumable(),
-            Some(UnverifiedSession { was_skipped: false, .. }) => self.has_presence_topic() && self.can_be_reopened(),
+            return self.is_resumable();
         }
-    }
 
-    /// Returns whether the client should reconnect now. For an unverified session, this starts a probe or takes its
-    /// result.
-    fn confirm_recheck(&mut self) -> bool {
-        let Some(recheck) = self.recheck.as_deref_mut() else { return false };
-        let Some(session) = &recheck.unverified_session else { return true };
-
-        let result = recheck.running_probe.get_or_insert_with(|| Arc::clone(&session.probe).start()).try_recv();
-        match result {
-            Ok(_) => self.recheck = None,
-            Err(TryRecvError::Empty) => recheck.due = Instant::now() + PROBE_POLL_INTERVAL,
-            Err(TryRecvError::Closed) => {
-                recheck.running_probe = None;
-                if recheck.interval < UnverifiedSession::BACKOFF_MAX {
-                    recheck.interval *= 2;
-                }
-            }
-        }
-        result == Ok(true)
+        // Don't make a member reconnect while other clients are waiting to get in, since the member might not be
+        // admitted again.
+        self.is_presence_member() && self.can_be_reopened() && !self.node.inner.overload.report().expects_clients
     }
 
     pub(super) fn can_be_reopened(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{KnownVersions, PollRequest, StreamAuth, UnverifiedSession};
+use super::{KnownVersions, PollRequest, SkippedSessionCheck, StreamAuth};
 use crate::broker::Encoding;
 use crate::diagnosis::Allowed;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
@@ -70,8 +70,8 @@ pub(crate) struct Subscriber {
     pub(crate) address: Option<SocketAddr>,
     /// The client whose CPU budget is charged for searching the stream's history.
     pub(crate) cpu_account: CpuAccount,
-    /// The subscriber's session, if they are served anonymously because it couldn't be verified.
-    pub(crate) unverified_session: Option<UnverifiedSession>,
+    /// Set if the subscriber is served anonymously because the node didn't ask the application about their cookies.
+    pub(crate) skipped_session_check: Option<SkippedSessionCheck>,
 }
 
 /// Where a stream starts.
