@@ -141,7 +141,7 @@ impl Node {
         let recovered =
             startup.unless_stopped(Box::pin(startup.recover(log, &peers, bootstrap.lacks_space()))).await??;
         if founds_cluster && !startup.settings.admits_old_releases {
-            startup.dir.mark_founding()?;
+            startup.dir.mark_creating_cluster()?;
         }
 
         // The epoch identifies this cluster's history in the cursors of clients.
@@ -179,12 +179,12 @@ impl Startup {
     /// Waits until the disk has enough free space to start. A node that belongs to a cluster, and thus has `peers`, may
     /// free space by discarding data that a majority also has.
     async fn wait_for_space(&self, peers: Option<Peers>, lacks_space: &AtomicBool) -> Result<(), DataDirError> {
-        if self.dir.is_full() {
+        if self.dir.is_disk_full() {
             error!("disk full, waiting for space to start");
             lacks_space.store(true, Ordering::Relaxed);
         }
 
-        while self.dir.is_full() {
+        while self.dir.is_disk_full() {
             if let Some(peers) = &peers {
                 make_room_to_start(&self.dir, peers).await?;
             }
@@ -229,7 +229,7 @@ impl Startup {
         };
 
         self.dir.write_identity(&identity)?;
-        self.dir.save_upgraded_at(&UpgradeTimes::never().to_saved())?;
+        self.dir.save_upgrade_times(&UpgradeTimes::never().to_saved())?;
         bootstrap.identify_as(identity);
         Ok(identity)
     }
@@ -337,7 +337,7 @@ impl Startup {
             serving: serving.clone(),
             drain: drain.clone(),
         };
-        let observer = Arc::new(Observer::new(sources, dir.formats()));
+        let observer = Arc::new(Observer::new(sources, dir.peer_formats()));
         let formats = Arc::new(Formats::new(consensus.clone(), observer.clone(), &dir));
         let writer = Arc::new(Writer {
             consensus: consensus.clone(),

@@ -215,7 +215,7 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
     out.gauge(
         "store_dead_bytes",
         "Size of the deleted messages, idempotency keys and topics that are still on disk",
-        dead.reclaimable + dead.held,
+        dead.reclaimable + dead.pinned_by_exports,
     )?;
     let help = "Size of the damaged files that were quarantined, and are still on disk";
     out.gauge("store_set_aside_bytes", help, node.set_aside_bytes().unwrap_or(0))?;

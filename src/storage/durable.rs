@@ -47,7 +47,7 @@ pub(super) fn create_directory(dir: &Path) -> io::Result<()> {
 
     let parent = parent(dir);
     create_directory(parent)?;
-    match private_directory().create(dir) {
+    match owner_only_dir_builder().create(dir) {
         // Another process has created the directory in the meantime.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -135,7 +135,7 @@ pub(super) fn temp_path(file: &Path) -> PathBuf {
 }
 
 #[cfg(unix)]
-fn private_directory() -> DirBuilder {
+fn owner_only_dir_builder() -> DirBuilder {
     use std::os::unix::fs::DirBuilderExt as _;
 
     let mut builder = DirBuilder::new();
@@ -144,6 +144,6 @@ fn private_directory() -> DirBuilder {
 }
 
 #[cfg(not(unix))]
-fn private_directory() -> DirBuilder {
+fn owner_only_dir_builder() -> DirBuilder {
     DirBuilder::new()
 }

@@ -15,13 +15,15 @@ mod store;
 pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
 pub(crate) use descriptors::lacks_descriptors;
 pub(crate) use durable::{link_into, move_into};
-pub(crate) use log::LogRemains;
+pub(crate) use log::SalvagedLog;
 pub use log::{Log, LogError, LogFailure, LogMetrics, LogOptions, LogState};
 pub(crate) use set_aside::SetAside;
 pub(crate) use space::{Ballast, Space};
 pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
 };
-pub(crate) use store::{DamagedRow, DeadBytes, FrozenRows, Import, StoreRemains, VirtualExport, import_bytes};
+pub(crate) use store::{
+    DamagedRow, DeadBytes, FrozenRows, Import, SalvagedStore, VirtualExport, disk_bytes_for_import,
+};
 
 pub use crate::compat::storage::*;

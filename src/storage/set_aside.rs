@@ -1,4 +1,5 @@
-//! Files that were moved out of the way, in numbered directories beside the store, so that an operator can examine them.
+//! Files that were moved out of the way, in numbered directories beside the store, so that an operator can examine
+//! them.
 //!
 //! ```text
 //! state-damaged-<n>   a damaged store that the node replaced at startup
@@ -30,7 +31,7 @@ pub(crate) struct SetAside {
 
 impl SetAside {
     /// The damaged stores and logs that were replaced at startup. `store` is the directory of the current store.
-    pub(crate) fn of(store: &Path) -> Self {
+    pub(crate) fn beside_store(store: &Path) -> Self {
         let name = store.file_name().unwrap_or(OsStr::new("state")).display();
         Self {
             dir: parent(store).to_owned(),

@@ -136,7 +136,7 @@ impl Consensus {
 
     /// Whether a write to the Raft log has been in progress for so long that the disk counts as stalled.
     pub(crate) fn is_disk_stalled(&self) -> bool {
-        self.inner.log.write_age() >= STALLED_AFTER
+        self.inner.log.current_write_duration() >= STALLED_AFTER
     }
 
     /// Whether the log can't flush at present, because the disk is full or stalled.

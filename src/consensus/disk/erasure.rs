@@ -45,7 +45,7 @@ impl Consensus {
     pub(crate) fn erasure_obstacle(&self, erasure: Erasure) -> Option<ErasureObstacle> {
         let store = self.inner.replica.store();
         if !erasure.is_overdue(store.unswept_since()) {
-            return erasure.is_overdue(self.inner.log.oldest_closed_at()).then_some(ErasureObstacle::Log);
+            return erasure.is_overdue(self.inner.log.oldest_segment_closed_at()).then_some(ErasureObstacle::Log);
         }
 
         Some(match store.damage() {

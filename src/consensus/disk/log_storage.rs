@@ -191,7 +191,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         // Saving a vote means that an election is under way, whose timeouts must allow for slow flushes. They are
         // extended before this flush, and again afterwards, in case the disk has only now become slow.
-        let back_off = || self.backoff.record_vote(vote.leader_id.term, self.log.flush_time());
+        let back_off = || self.backoff.record_vote(vote.leader_id.term, self.log.expected_fsync_duration());
         back_off();
         write_and_flush(|done| self.log.save_vote(codec::encode(vote), done)).await?;
         back_off();

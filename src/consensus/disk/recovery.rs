@@ -39,7 +39,7 @@ use crate::consensus::types::{LogId, RaftEntry};
 use crate::domain::LogIndex;
 use crate::rpc::{Channel, Peer};
 use crate::state::{self, LostTopic, Machine, Salvage, UnindexedTopics};
-use crate::storage::{DataDir, Log, LogError, LogOptions, LogRemains, SetAside, Store, StoreError};
+use crate::storage::{DataDir, Log, LogError, LogOptions, SalvagedLog, SetAside, Store, StoreError};
 use crate::task;
 
 /// The state that consensus starts with.
@@ -123,8 +123,8 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
         opened => return opened,
     };
 
-    let remains = LogRemains::read(&dir.log_dir())?;
-    let applied = match Store::remains_in(&dir.state_dir()) {
+    let remains = SalvagedLog::read(&dir.log_dir())?;
+    let applied = match Store::open_for_salvage(&dir.state_dir()) {
         Ok(Some(found)) => loading::metadata(&found.store).ok().and_then(|metadata| metadata.applied),
         // The store is missing, and another node's snapshot will replace it. That snapshot will cover at least the
         // purged entries.
@@ -140,7 +140,7 @@ pub(crate) fn open_log(dir: &DataDir, options: LogOptions) -> Result<Log, LogErr
         return Err(damage);
     }
 
-    let payloads = remains.payloads(remains.run_from(applied.index + 1)).collect::<Result<_, _>>()?;
+    let payloads = remains.payloads(remains.readable_range_from(applied.index + 1)).collect::<Result<_, _>>()?;
     let aside = SetAside::logs(dir.path()).next_path();
     remains.rewrite(Some(encode_purge_point(applied)), payloads, &aside)?;
     warn!(
@@ -273,7 +273,7 @@ impl StoreReplacement<'_> {
 
         let empty = self.recovery.empty_store();
         if empty.as_ref().is_err_and(StoreError::is_disk_full) {
-            SetAside::of(&self.recovery.dir).remove(Duration::ZERO, snapshot::REASON_SNAPSHOT_NEEDS_SPACE);
+            SetAside::beside_store(&self.recovery.dir).remove(Duration::ZERO, snapshot::REASON_SNAPSHOT_NEEDS_SPACE);
         }
         empty.map(|empty| self.store.get_or_init(|| empty).clone())
     }
@@ -318,7 +318,7 @@ impl Recovery {
                 Err(UnusableStore::Refused(RecoveryError::LogMissing { dir: dir.clone() }))
             }
             metadata if metadata.applied < *purged => Err(UnusableStore::Lost("it is older than the log".to_owned())),
-            _ => match store.unreadable() {
+            _ => match store.unreadable_segment_error() {
                 Some(error) if !self.is_last_copy(store) => Err(error.into()),
                 Some(_) | None => Ok(()),
             },

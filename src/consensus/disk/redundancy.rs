@@ -18,7 +18,7 @@ use crate::consensus::types::LogId;
 use crate::consensus::{Consensus, Peers, codec};
 use crate::domain::{NodeId, majority};
 use crate::rpc::{Channel, Peer};
-use crate::storage::{DataDir, LogRemains, SetAside};
+use crate::storage::{DataDir, SalvagedLog, SetAside};
 
 const DESCRIBE_STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -51,7 +51,7 @@ impl MajorityCopy {
     /// Deletes the log entries and the store of a stopped node, unless its log is newer than the majority's copy or its
     /// vote is uncertain. Returns whether it deleted them. Does blocking I/O.
     pub(crate) fn discard_own_data(self, dir: &DataDir) -> io::Result<bool> {
-        let log = LogRemains::read(&dir.log_dir())?;
+        let log = SalvagedLog::read(&dir.log_dir())?;
         if !log.is_vote_certain() || last_log_id(&log)? > Some(self.upto) {
             return Ok(false);
         }
@@ -66,7 +66,7 @@ impl MajorityCopy {
             Vec::new(),
             &SetAside::logs(dir.path()).next_path(),
         )?;
-        SetAside::of(&dir.state_dir()).remove(Duration::ZERO, REASON_SNAPSHOT_NEEDS_SPACE);
+        SetAside::beside_store(&dir.state_dir()).remove(Duration::ZERO, REASON_SNAPSHOT_NEEDS_SPACE);
         Ok(true)
     }
 
@@ -109,7 +109,7 @@ async fn verify_peer_store((peer, store): (Peer, StoreDescription)) -> Option<St
     (offer.meta.last_log_id >= Some(store.applied)).then_some(store)
 }
 
-fn last_log_id(log: &LogRemains) -> io::Result<Option<LogId>> {
+fn last_log_id(log: &SalvagedLog) -> io::Result<Option<LogId>> {
     let Some(index) = log.next_index().checked_sub(1) else { return Ok(None) };
     if let Some((upto, log_id)) = log.purged()
         && upto.get() == index

@@ -137,7 +137,7 @@ impl Consensus {
     pub(crate) async fn forget_unreadable(&self) -> Result<(), StoreError> {
         let replica = &self.inner.replica;
         let store = self.inner.replica.store();
-        if store.unreadable().is_none() || replica.read(Machine::has_placeholders) {
+        if store.unreadable_segment_error().is_none() || replica.read(Machine::has_placeholders) {
             return Ok(());
         }
 

@@ -19,7 +19,7 @@ use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, RaftEntry, RaftNode};
 use crate::domain::{LogIndex, NodeId, Timestamp};
 use crate::state::{self, Machine, RowCounts, Salvage, UnindexedTopics};
-use crate::storage::{self, DataDir, Log, LogOptions, LogRemains, Store, StoreError, StoreRemains};
+use crate::storage::{self, DataDir, Log, LogOptions, SalvagedLog, SalvagedStore, Store, StoreError};
 
 /// Data that a damaged data directory once had, or may have had, and that `repl recover` can't keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) enum RecoveryDataLoss {
 /// A plan that says which data of a data directory can be kept. Its methods may do blocking I/O.
 #[derive(Debug)]
 pub(crate) struct Rescue {
-    log: LogRemains,
+    log: SalvagedLog,
     checkpoint: Option<Checkpoint>,
     /// The indexes of the entries to keep.
     kept: Range<u64>,
@@ -69,7 +69,7 @@ impl Rescue {
     /// # Errors
     /// A file is inaccessible, or another release has written it. Damage is no error.
     pub(crate) fn plan(dir: &DataDir) -> Result<Self, NewClusterError> {
-        let log = LogRemains::read(&dir.log_dir())?;
+        let log = SalvagedLog::read(&dir.log_dir())?;
         let (checkpoint, has_unusable_store) = match Checkpoint::read(&dir.state_dir()) {
             Ok(Some(checkpoint)) if checkpoint.keeps_less_than_replaying(&log) => (None, true),
             Ok(Some(checkpoint)) => (Some(checkpoint), false),
@@ -79,9 +79,9 @@ impl Rescue {
         };
 
         let kept = match &checkpoint {
-            Some(checkpoint) => log.run_from(checkpoint.applied.index + 1),
-            None if log.purged().is_none() && !log.run_from(0).is_empty() => log.run_from(0),
-            None => log.longest_run(),
+            Some(checkpoint) => log.readable_range_from(checkpoint.applied.index + 1),
+            None if log.purged().is_none() && !log.readable_range_from(0).is_empty() => log.readable_range_from(0),
+            None => log.longest_readable_range(),
         };
 
         let base = checkpoint.as_ref();
@@ -222,7 +222,7 @@ impl Checkpoint {
     /// Reads a whole store, and salvages its intact rows if it is damaged. Returns `None` if the store is missing or
     /// empty.
     fn read(dir: &Path) -> Result<Option<Self>, SnapshotError> {
-        let Some(StoreRemains { store, lost_segments, needs_conversion }) = Store::remains_in(dir)? else {
+        let Some(SalvagedStore { store, lost_segments, needs_conversion }) = Store::open_for_salvage(dir)? else {
             return Ok(None);
         };
         let metadata = loading::metadata(&store)?;
@@ -233,7 +233,7 @@ impl Checkpoint {
             scrubbed = step.segment;
         }
 
-        let lacks_segments = !lost_segments.is_empty() || store.unreadable().is_some();
+        let lacks_segments = !lost_segments.is_empty() || store.unreadable_segment_error().is_some();
         let is_intact =
             || !lacks_segments && store.damage().is_none() && loading::load(&store, UnindexedTopics::default()).is_ok();
 
@@ -253,8 +253,8 @@ impl Checkpoint {
 
     /// Whether replaying the log from its beginning keeps more data than this checkpoint. In a copy of a running node's
     /// directory, the manifest may be newer than the log, and list segments that were not copied.
-    fn keeps_less_than_replaying(&self, log: &LogRemains) -> bool {
-        let replayable = log.run_from(0);
+    fn keeps_less_than_replaying(&self, log: &SalvagedLog) -> bool {
+        let replayable = log.readable_range_from(0);
         let is_whole_log = !replayable.is_empty() && replayable.end == log.next_index();
         self.salvaged_state.is_some()
             && (replayable.contains(&self.applied.index) || self.lacks_segments && is_whole_log)

@@ -247,7 +247,8 @@ async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<u64,
     file.flush().await?;
 
     let fetched = path.to_owned();
-    let verified = task::spawn_blocking(move || storage::import_bytes(&fetched)).await.expect("verifying never panics");
+    let verified =
+        task::spawn_blocking(move || storage::disk_bytes_for_import(&fetched)).await.expect("verifying never panics");
     if verified.is_err() {
         // Delete the file that failed verification, so that the next download doesn't resume it.
         fs::remove_file(path).await?;

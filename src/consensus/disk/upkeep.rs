@@ -125,7 +125,7 @@ impl MaintenanceLoop {
             free_space: replica.disk_space().free_space(),
             pending: (replica.read_state(|state| state.applied) > stored).then_some(pending),
             store_bytes: replica.store().segments_bytes(),
-            bytes_pinned_by_exports: replica.store().dead_bytes().held,
+            bytes_pinned_by_exports: replica.store().dead_bytes().pinned_by_exports,
             log_bytes: log.metrics().disk_bytes,
             last_entry_before_kept_segments: log.last_before(self.limits.log_keep_segments).map(LogIndex::get),
             last_entry_before_newest_segment: log.last_before(1).map(LogIndex::get),
@@ -139,7 +139,7 @@ impl MaintenanceLoop {
             checkpoint: self.checkpointed_at.elapsed(),
             newest_log_segment: log.newest_segment_age().unwrap_or_default(),
             last_entry_due_for_erasure: instant_ago(self.erase_within / 2)
-                .and_then(|time| log.last_closed_before(time))
+                .and_then(|time| log.last_index_closed_before(time))
                 .map(LogIndex::get),
             oldest_unswept_deletion: replica.store().unswept_since().map(|since| since.elapsed()).unwrap_or_default(),
             since_download_cleanup: self.downloads_cleaned_at.elapsed(),

@@ -165,7 +165,7 @@ impl DiskCapacity {
         let consensus = &self.consensus;
         let store = consensus.replica().store();
         let (messages, topics) = consensus.replica().read(|machine| (machine.retained_bytes(), machine.topic_count()));
-        let DeadBytes { reclaimable: dead, held } = store.dead_bytes();
+        let DeadBytes { reclaimable: dead, pinned_by_exports: held } = store.dead_bytes();
         let stored = store.segments_bytes();
         let log = consensus.log_metrics().disk_bytes;
         DiskUse {

@@ -100,7 +100,7 @@ impl RecoveryPlan {
         let cluster = Uuid::new_v4();
         dir.write_identity(&Identity { cluster, node })?;
         dir.save_peers(&[])?;
-        dir.save_formats(&BTreeMap::new())?;
+        dir.save_peer_formats(&BTreeMap::new())?;
         dir.plan_file().remove()?;
 
         rescue.carry_out(&dir, node, &aside)?;
@@ -158,7 +158,7 @@ fn restore_into(backup: &Path, dir: &DataDir) -> Result<BackupSummary, DisasterR
     let (summary, node) = consensus::restore(backup, &log, &dir.state_dir())?;
     // Reset the saved times that delay automatic upgrades of the data format, since an earlier node may have left its
     // own in this directory.
-    dir.save_upgraded_at(&UpgradeTimes::all(Timestamp::now()).to_saved())?;
+    dir.save_upgrade_times(&UpgradeTimes::all(Timestamp::now()).to_saved())?;
 
     // The identity is written last, since a node with a log and without an identity doesn't start.
     dir.write_identity(&Identity { cluster: Uuid::new_v4(), node })?;

@@ -38,7 +38,7 @@ pub(crate) struct Formats {
 
 impl Formats {
     pub(in crate::node) fn new(consensus: Consensus, observer: Arc<Observer>, dir: &DataDir) -> Self {
-        let upgrade_times = UpgradeTimes::from_saved(&dir.upgraded_at(), consensus.clock().now()).into();
+        let upgrade_times = UpgradeTimes::from_saved(&dir.upgrade_times(), consensus.clock().now()).into();
         Self { consensus, observer, upgrade_times, initial_format_gate: InitialFormatGate::of(dir) }
     }
 

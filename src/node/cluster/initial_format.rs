@@ -29,7 +29,7 @@ pub(in crate::node) struct InitialFormatGate(watch::Sender<bool>);
 
 impl InitialFormatGate {
     pub(super) fn of(dir: &DataDir) -> Self {
-        Self(watch::Sender::new(dir.is_founding()))
+        Self(watch::Sender::new(dir.is_creating_cluster()))
     }
 
     pub(in crate::node) fn is_under_way(&self) -> bool {
@@ -67,7 +67,7 @@ async fn upgrade_to_initial_format(node: Node) {
         }
     }
 
-    if let Ok(Err(error)) = task::spawn_blocking(move || node.inner.dir.unmark_founding()).await {
+    if let Ok(Err(error)) = task::spawn_blocking(move || node.inner.dir.unmark_creating_cluster()).await {
         warn!(error = &error as &dyn std::error::Error, "can't note that the cluster is founded");
     }
 }

@@ -38,8 +38,8 @@ impl Node {
     pub(in crate::node) async fn announce_and_save_peers(self) {
         let consensus = &self.inner.consensus;
         let mut saved_peers = self.inner.dir.peers();
-        let mut saved_formats = self.inner.dir.formats();
-        let mut saved_upgrade = self.inner.dir.upgraded_at();
+        let mut saved_formats = self.inner.dir.peer_formats();
+        let mut saved_upgrade = self.inner.dir.upgrade_times();
         let mut save_error = None;
         let mut applied = None;
         loop {
@@ -56,14 +56,14 @@ impl Node {
             let formats = reported_formats(&cluster);
             if !formats.is_empty()
                 && formats != saved_formats
-                && self.save_to_data_dir(&formats, DataDir::save_formats, &mut save_error).await
+                && self.save_to_data_dir(&formats, DataDir::save_peer_formats, &mut save_error).await
             {
                 saved_formats = formats;
             }
 
             let upgrade = self.inner.formats.upgrade_times(&cluster).to_saved();
             if upgrade != saved_upgrade
-                && self.save_to_data_dir(&upgrade, DataDir::save_upgraded_at, &mut save_error).await
+                && self.save_to_data_dir(&upgrade, DataDir::save_upgrade_times, &mut save_error).await
             {
                 saved_upgrade = upgrade;
             }

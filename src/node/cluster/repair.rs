@@ -166,7 +166,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         while let Some(damage) = consensus.replica().store().damage() {
             let store = consensus.replica().store();
-            if task::spawn_blocking(move || store.assess_damage()).await.expect("a scrub never panics")? {
+            if task::spawn_blocking(move || store.rescan_damaged_segments()).await.expect("a scrub never panics")? {
                 self.inner.store_repair.has_new_damage.notify_one();
             }
 

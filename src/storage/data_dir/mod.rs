@@ -23,8 +23,9 @@
 //! The node id is stored only in this directory, because it must never be used without that node's log and vote.
 
 mod node_file;
+mod peer_files;
+mod plan_file;
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write as _};
@@ -33,11 +34,11 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use uuid::Uuid;
 
+pub use self::plan_file::BootstrapPlanFile;
 use super::durable::{DirectoryLock, create_directory, parent, sync_directory, temp_path, write_atomically};
 use super::set_aside::disk_bytes;
 use super::{Ballast, SetAside};
-use crate::domain::{NodeId, Timestamp};
-use crate::state::FormatVersion;
+use crate::domain::NodeId;
 
 /// The version of `node.json`, and of the data that the log and the store keep for Raft. A directory with any other
 /// version is rejected.
@@ -46,7 +47,7 @@ const FORMAT_VERSION: u32 = 2;
 const NODE_FILE: &str = "node.json";
 const REMOVED_MARKER_FILE: &str = "removed";
 const DIVERGED_MARKER_FILE: &str = "diverged";
-const FOUNDING_MARKER_FILE: &str = "founding";
+const CREATING_CLUSTER_MARKER_FILE: &str = "founding";
 const LOG_DIR: &str = "log";
 const STATE_DIR: &str = "state";
 const DAMAGED_STATE_PREFIX: &str = "state-damaged-";
@@ -126,8 +127,8 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Whether a directory has no identity, no store, and no foreign files. A new node can use such a directory if the
-    /// log in it is blank too.
+    /// Whether a directory has no identity, no store, and no files that a node wouldn't create. A new node can use such
+    /// a directory if the log in it is blank too.
     pub(crate) fn is_vacant(path: &Path) -> bool {
         !path.join(NODE_FILE).exists()
             && !path.join(STATE_DIR).exists()
@@ -157,7 +158,9 @@ impl DataDir {
         match fs::read_to_string(&file) {
             Ok(text) => node_file::decode(&file, &text).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(damaged(&file, "it is not text".into())),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(damage_error(&file, "it is not text".into()))
+            }
             Err(error) => Err(io_error("cannot read", &file)(error)),
         }
     }
@@ -217,17 +220,17 @@ impl DataDir {
     }
 
     /// Durably records that this node is creating a cluster.
-    pub(crate) fn mark_founding(&self) -> Result<(), DataDirError> {
-        let file = self.path.join(FOUNDING_MARKER_FILE);
+    pub(crate) fn mark_creating_cluster(&self) -> Result<(), DataDirError> {
+        let file = self.path.join(CREATING_CLUSTER_MARKER_FILE);
         fs::write(&file, "").and_then(|()| sync_directory(&self.path)).map_err(io_error("cannot write", &file))
     }
 
-    pub(crate) fn is_founding(&self) -> bool {
-        self.path.join(FOUNDING_MARKER_FILE).exists()
+    pub(crate) fn is_creating_cluster(&self) -> bool {
+        self.path.join(CREATING_CLUSTER_MARKER_FILE).exists()
     }
 
-    pub(crate) fn unmark_founding(&self) -> Result<(), DataDirError> {
-        remove_durably(&self.path.join(FOUNDING_MARKER_FILE))
+    pub(crate) fn unmark_creating_cluster(&self) -> Result<(), DataDirError> {
+        remove_durably(&self.path.join(CREATING_CLUSTER_MARKER_FILE))
     }
 
     /// Whether a data directory or its store is still open, in any process.
@@ -242,7 +245,7 @@ impl DataDir {
 
     /// Whether the disk is too full for the few small files that a starting node writes. This is tested with a real
     /// write, because some of the free space may be available only to root.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn is_disk_full(&self) -> bool {
         let probe =
             tempfile::tempfile_in(&self.path).and_then(|mut file| file.write_all(&vec![0; STARTUP_WRITE_BYTES]));
         probe.is_err_and(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
@@ -280,126 +283,6 @@ impl DataDir {
     #[must_use]
     pub fn plan_file(&self) -> BootstrapPlanFile {
         BootstrapPlanFile(self.path.join(BOOTSTRAP_PLAN_FILE))
-    }
-
-    /// The last known addresses of the other nodes, for use before consensus runs. The addresses are only an
-    /// optimization, so an unreadable file yields an empty list.
-    #[must_use]
-    pub fn peers(&self) -> Vec<String> {
-        Self::peers_at(&self.path)
-    }
-
-    /// Reads the last known addresses of the other nodes, without locking the data directory at `path`.
-    pub(crate) fn peers_at(path: &Path) -> Vec<String> {
-        let text = fs::read_to_string(path.join(PEERS_FILE)).unwrap_or_default();
-        text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect()
-    }
-
-    /// Saves the addresses of the other nodes, durably.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
-    pub fn save_peers(&self, addresses: &[String]) -> Result<(), DataDirError> {
-        let file = self.path.join(PEERS_FILE);
-        let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
-        write_atomically(&file, |out| out.write_all(text.as_bytes())).map_err(io_error("cannot write", &file))
-    }
-
-    /// The newest format version that each other node can read, as last known. The map is empty if the file is
-    /// unreadable or damaged, and the nodes then have to be asked again.
-    pub(crate) fn formats(&self) -> BTreeMap<NodeId, u8> {
-        let text = fs::read_to_string(self.path.join(PEER_FORMATS_FILE)).unwrap_or_default();
-        let entry = |line: &str| {
-            let (node, format) = line.strip_prefix("node ")?.split_once(' ')?;
-            Some((NodeId::new(node.parse().ok()?), format.parse().ok()?))
-        };
-
-        // Encoding the result again and comparing it with the file verifies the checksum.
-        let formats = text.lines().filter_map(entry).collect();
-        if encode_formats(&formats) == text { formats } else { BTreeMap::new() }
-    }
-
-    /// Durably saves the newest format version that each other node can read.
-    pub(crate) fn save_formats(&self, formats: &BTreeMap<NodeId, u8>) -> Result<(), DataDirError> {
-        let file = self.path.join(PEER_FORMATS_FILE);
-        write_atomically(&file, |out| out.write_all(encode_formats(formats).as_bytes()))
-            .map_err(io_error("cannot write", &file))
-    }
-
-    /// The last time at which the cluster ran a release that can't read a data format, by format. Only the times for
-    /// format 10 and for the newest format are saved. The map is empty if the file is missing or damaged.
-    pub(crate) fn upgraded_at(&self) -> BTreeMap<FormatVersion, Timestamp> {
-        let text = fs::read_to_string(self.path.join(UPGRADE_TIMES_FILE)).unwrap_or_default();
-        let entry = |line: &str| {
-            let (format, at) = line.strip_prefix("format ")?.split_once(" since ")?;
-            Some((FormatVersion::new(format.parse().ok()?)?, Timestamp::from_millis(at.parse().ok()?)))
-        };
-
-        let times = text.lines().filter_map(entry).collect();
-        if encode_upgrade_times(&times) == text { times } else { BTreeMap::new() }
-    }
-
-    /// Durably saves, for each given data format, when the cluster last ran a release that can't read it.
-    pub(crate) fn save_upgraded_at(&self, times: &BTreeMap<FormatVersion, Timestamp>) -> Result<(), DataDirError> {
-        let file = self.path.join(UPGRADE_TIMES_FILE);
-        write_atomically(&file, |out| out.write_all(encode_upgrade_times(times).as_bytes()))
-            .map_err(io_error("cannot write", &file))
-    }
-}
-
-fn encode_formats(formats: &BTreeMap<NodeId, u8>) -> String {
-    let lines: String = formats.iter().map(|(node, format)| format!("node {node} {format}\n")).collect();
-    with_checksum(&lines)
-}
-
-fn encode_upgrade_times(times: &BTreeMap<FormatVersion, Timestamp>) -> String {
-    let line =
-        |(format, at): (&FormatVersion, &Timestamp)| format!("format {} since {}\n", format.get(), at.as_millis());
-    with_checksum(&times.iter().map(line).collect::<String>())
-}
-
-fn with_checksum(lines: &str) -> String {
-    format!("{lines}crc32c {:08x}\n", crc32c::crc32c(lines.as_bytes()))
-}
-
-/// The file with the bootstrap plan that a node accepted before its cluster formed. The handle is cheap to clone. The
-/// lock of the [`DataDir`] protects the file.
-#[derive(Clone, Debug)]
-pub struct BootstrapPlanFile(PathBuf);
-
-impl BootstrapPlanFile {
-    /// Reads the encoded plan. Returns `None` if no plan is saved.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
-    pub fn read(&self) -> Result<Option<Vec<u8>>, DataDirError> {
-        match fs::read(&self.0) {
-            Ok(plan) => Ok(Some(plan)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io_error("cannot read", &self.0)(error)),
-        }
-    }
-
-    /// Saves or replaces the plan, durably.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
-    pub fn write(&self, plan: &[u8]) -> Result<(), DataDirError> {
-        write_atomically(&self.0, |out| out.write_all(plan)).map_err(io_error("cannot write", &self.0))
-    }
-
-    /// Removes the plan, durably, if there is one.
-    ///
-    /// # Errors
-    /// [`DataDirError::Io`].
-    pub fn remove(&self) -> Result<(), DataDirError> {
-        remove_durably(&self.0)
-    }
-
-    /// The error for a plan that can't be decoded.
-    #[must_use]
-    pub fn damaged(&self, what: String) -> DataDirError {
-        DataDirError::Damaged { file: self.0.clone(), what }
     }
 }
 
@@ -447,14 +330,14 @@ fn is_known_file(name: &OsStr) -> bool {
     .any(|ours| name == *ours)
         || name == REMOVED_MARKER_FILE
         || name == DIVERGED_MARKER_FILE
-        || name == FOUNDING_MARKER_FILE
+        || name == CREATING_CLUSTER_MARKER_FILE
         || [NODE_FILE, BOOTSTRAP_PLAN_FILE, PEERS_FILE, PEER_FORMATS_FILE, UPGRADE_TIMES_FILE]
             .iter()
             .any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX) || SetAside::is_known_name(name))
 }
 
-fn damaged(file: &Path, what: String) -> DataDirError {
+fn damage_error(file: &Path, what: String) -> DataDirError {
     DataDirError::Damaged { file: file.to_owned(), what }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{DataDirError, FORMAT_VERSION, Identity, damaged};
+use super::{DataDirError, FORMAT_VERSION, Identity, damage_error};
 use crate::domain::NodeId;
 
 /// Only the version field of `node.json`, which can be parsed whatever the layout of the other fields is.
@@ -38,19 +38,19 @@ pub(super) fn encode(identity: &Identity) -> String {
 }
 
 pub(super) fn decode(file: &Path, text: &str) -> Result<Identity, DataDirError> {
-    let not_json = |error: serde_json::Error| damaged(file, error.to_string());
+    let not_json = |error: serde_json::Error| damage_error(file, error.to_string());
     let VersionField { format } = serde_json::from_str(text).map_err(not_json)?;
     if format != FORMAT_VERSION {
         return Err(DataDirError::Version { file: file.to_owned(), found: format });
     }
 
     let node_file: NodeFile = serde_json::from_str(text).map_err(not_json)?;
-    let cluster = Uuid::try_parse(&node_file.cluster).map_err(|error| damaged(file, error.to_string()))?;
+    let cluster = Uuid::try_parse(&node_file.cluster).map_err(|error| damage_error(file, error.to_string()))?;
     let identity = Identity { cluster, node: node_file.node };
 
     if NodeFile::new(&identity).crc32c == node_file.crc32c {
         Ok(identity)
     } else {
-        Err(damaged(file, "cluster and node don't match their checksum".into()))
+        Err(damage_error(file, "cluster and node don't match their checksum".into()))
     }
 }

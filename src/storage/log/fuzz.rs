@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::mpsc;
 
-use super::record::Frame;
+use super::record::RawRecord;
 use super::*;
 use crate::fuzz::{Target, tmpfs_dir};
 
@@ -32,7 +32,7 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
 fn fuzz_segments() {
     let (dir, segment) = log();
     // The file with the last fsynced offset, which recovery overwrites.
-    let watermark = fs::read(watermark::SyncedOffsetFile::path(dir.path())).expect("a watermark");
+    let synced_offset = fs::read(synced_offset::SyncedOffsetFile::path(dir.path())).expect("a synced offset");
     let corpus = vec![fs::read(&segment).expect("a segment")];
     let options = LogOptions { cache_bytes: 4_096, ..LogOptions::default() };
     Target {
@@ -43,7 +43,7 @@ fn fuzz_segments() {
     }
     .run(|input| {
         fs::write(&segment, input).expect("written");
-        fs::write(watermark::SyncedOffsetFile::path(dir.path()), &watermark).expect("written");
+        fs::write(synced_offset::SyncedOffsetFile::path(dir.path()), &synced_offset).expect("written");
         let _ = recovery::recover(dir.path(), &options);
     });
 }
@@ -65,7 +65,7 @@ fn fuzz_records() {
                 *crc = crc32c::crc32c(covered).to_le_bytes();
             }
         }
-        let _ = Frame::find(&record, 0).and_then(|frame| frame.read());
-        let _ = Frame::find(input, 0);
+        let _ = RawRecord::parse(&record, 0).and_then(|raw_record| raw_record.decode());
+        let _ = RawRecord::parse(input, 0);
     });
 }

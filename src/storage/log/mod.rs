@@ -1,8 +1,8 @@
 //! The Raft log on disk: entries, vote and committed log id of a node, in one ordered stream of records.
 //!
-//! Callers queue records and read entries; one thread writes. Everything that is queued during a write goes into the next
-//! one, with one `fdatasync`, and then all its callbacks are called: group commit without a timer. Entries can be read as
-//! soon as they are queued.
+//! Callers queue records and read entries; one thread writes. Everything that is queued during a write goes into the
+//! next one, with one `fdatasync`, and then all its callbacks are called: group commit without a timer. Entries can be
+//! read as soon as they are queued.
 //!
 //! ```text
 //! append, save_vote, …  ──►  TailCache (newest entries, in memory)
@@ -21,15 +21,16 @@
 //! - Entries are consecutive, in memory and on disk.
 //! - After the last record of the newest segment there may be zeros, [preallocated](Writer) for the next writes, and
 //!   nothing else.
-//! - A segment is complete on disk before the next one begins. Segments are deleted oldest first, after the purge record
-//!   that covers them is on disk.
+//! - A segment is complete on disk before the next one begins. Segments are deleted oldest first, after the purge
+//!   record that covers them is on disk.
 //! - After a failed write or fsync nothing more is written, and all callers get the error. The exceptions are a lack of
 //!   disk space or of descriptors: the log retries, which looks like a slow disk to callers. The log also fails within
 //!   two seconds if its newest segment is deleted or unmounted.
-//! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
-//!   other damage, and names the file and the offset. Nothing is skipped. The caller can then examine the [`LogRemains`].
+//! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with
+//!   any other damage, and names the file and the offset. Nothing is skipped. The caller can then read the intact
+//!   records with [`SalvagedLog`].
 //!
-//! Later records and the [saved fsync offset](watermark) distinguish damage from a torn write. After a power cut
+//! Later records and the [saved fsync offset](synced_offset) distinguish damage from a torn write. After a power cut
 //! that offset may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
 //!
 //! A write is limited to about 1 MiB (see [`Writer`]). The cache holds [`LogOptions::cache_bytes`], or more if the
@@ -40,13 +41,13 @@ mod error;
 mod fuzz;
 mod record;
 mod recovery;
-mod remains;
+mod salvage;
 mod segment;
 mod shared;
+mod synced_offset;
 #[cfg(test)]
 mod tests;
 mod view;
-mod watermark;
 mod writer;
 
 use std::collections::VecDeque;
@@ -62,7 +63,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 pub use error::{LogError, LogFailure};
-pub(crate) use remains::LogRemains;
+pub(crate) use salvage::SalvagedLog;
 pub use view::LogState;
 
 use crate::domain::LogIndex;
@@ -134,7 +135,7 @@ impl Log {
     /// An I/O error, or the log is damaged.
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
         let (recovered, synced_offset_file) = recovery::recover(dir, &options)?;
-        let end = recovered.end;
+        let end = recovered.last_segment_bytes;
         let segment = recovered.segments.values().next_back().map(Arc::clone).expect("a log has a segment");
         let shared = Arc::new(Shared::new(recovered, &options));
 
@@ -245,13 +246,13 @@ impl Log {
 
     /// The index of the last entry in the segments that were closed before `time`. Purging up to this index deletes
     /// those segments.
-    pub(crate) fn last_closed_before(&self, time: Instant) -> Option<LogIndex> {
+    pub(crate) fn last_index_closed_before(&self, time: Instant) -> Option<LogIndex> {
         self.handle.shared.last_index_closed_before(time)
     }
 
     /// When the oldest segment was closed, or `None` if it is still being written.
-    pub(crate) fn oldest_closed_at(&self) -> Option<Instant> {
-        self.handle.shared.oldest_closed_at()
+    pub(crate) fn oldest_segment_closed_at(&self) -> Option<Instant> {
+        self.handle.shared.oldest_segment_closed_at()
     }
 
     /// A channel whose value becomes `Some` when a write or fsync has failed. The node must then stop.
@@ -274,8 +275,8 @@ impl Log {
 
     /// How long the current write has been running, or zero if the writer is idle. Each retry on a full disk counts as
     /// a new write.
-    pub(crate) fn write_age(&self) -> Duration {
-        self.handle.shared.write_age()
+    pub(crate) fn current_write_duration(&self) -> Duration {
+        self.handle.shared.current_write_duration()
     }
 
     /// The number of bytes written since the log was opened.
@@ -283,9 +284,10 @@ impl Log {
         self.handle.shared.written_bytes()
     }
 
-    /// How long the next flush is likely to take.
-    pub(crate) fn flush_time(&self) -> Duration {
-        self.handle.shared.last_fsync_duration().max(self.write_age())
+    /// Estimates how long the next fsync will take: as long as the last one, or as the write in progress if that has
+    /// already taken longer.
+    pub(crate) fn expected_fsync_duration(&self) -> Duration {
+        self.handle.shared.last_fsync_duration().max(self.current_write_duration())
     }
 
     #[must_use]

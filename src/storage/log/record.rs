@@ -4,8 +4,8 @@
 //! crc32c u32 │ body length u32 │ synced_len u64 │ kind u8 │ body          (little endian)
 //! ```
 //!
-//! The CRC covers everything after it and starts from the segment's random salt, so that neither a record of another segment
-//! nor bytes in a message can be mistaken for a record.
+//! The CRC covers everything after it and starts from the segment's random salt, so that neither a record of another
+//! segment nor bytes in a message can be mistaken for a record.
 //!
 //! `synced_len` is the length up to which the segment was known to be on disk when the record was written. It proves
 //! that everything before that offset was fsynced. Recovery thus tells damage from a torn, unacknowledged write.
@@ -108,19 +108,19 @@ pub(super) fn is_damaged_entry(bytes: &[u8], index: LogIndex) -> bool {
 
 /// A record with a valid checksum that is not decoded yet.
 #[derive(Debug)]
-pub(super) struct Frame<'a> {
+pub(super) struct RawRecord<'a> {
     /// The length up to which the segment had been fsynced when this record was written.
     pub(super) synced_len: u64,
     /// The length of the record on disk.
-    pub(super) bytes: usize,
+    pub(super) encoded_bytes: usize,
     kind: u8,
     body: &'a [u8],
 }
 
-impl<'a> Frame<'a> {
+impl<'a> RawRecord<'a> {
     /// The record at the start of `bytes`, if it is valid.
-    pub(super) fn find(bytes: &'a [u8], salt: u32) -> Option<Self> {
-        Self::find_with_synced_len(bytes, salt, &(0..=u64::MAX))
+    pub(super) fn parse(bytes: &'a [u8], salt: u32) -> Option<Self> {
+        Self::parse_with_synced_len(bytes, salt, &(0..=u64::MAX))
     }
 
     /// Scans a segment from the offset `from` for a valid record that was written after at least `synced_len_min` bytes
@@ -130,13 +130,13 @@ impl<'a> Frame<'a> {
             // Each record stores how much of the file was fsynced before it was written, which can't exceed its own
             // offset.
             let synced_lens = synced_len_min..=offset as u64;
-            Self::find_with_synced_len(segment.get(offset..).unwrap_or_default(), salt, &synced_lens).is_some()
+            Self::parse_with_synced_len(segment.get(offset..).unwrap_or_default(), salt, &synced_lens).is_some()
         })
     }
 
     /// Parses the record at the start of `bytes`, if it is valid and its `synced_len` field is within `synced_lens`.
     /// The CRC is checked last, since that is expensive.
-    fn find_with_synced_len(bytes: &'a [u8], salt: u32, synced_lens: &RangeInclusive<u64>) -> Option<Self> {
+    fn parse_with_synced_len(bytes: &'a [u8], salt: u32, synced_lens: &RangeInclusive<u64>) -> Option<Self> {
         let (crc, covered) = bytes.split_first_chunk()?;
         let (length, rest) = covered.split_first_chunk()?;
         let (synced_len, rest) = rest.split_first_chunk()?;
@@ -153,11 +153,11 @@ impl<'a> Frame<'a> {
             return None;
         }
 
-        Some(Self { synced_len, bytes: HEADER_BYTES + length, kind, body })
+        Some(Self { synced_len, encoded_bytes: HEADER_BYTES + length, kind, body })
     }
 
     /// Decodes the record. Returns `None` if it is malformed.
-    pub(super) fn read(&self) -> Option<Record> {
+    pub(super) fn decode(&self) -> Option<Record> {
         let indexed = || {
             let (index, rest) = self.body.split_first_chunk()?;
             Some((LogIndex::new(u64::from_le_bytes(*index)), Bytes::copy_from_slice(rest)))
@@ -203,9 +203,9 @@ mod tests {
             let bytes = encoded(&record);
             assert_eq!(bytes.len(), record.encoded_bytes());
             let followed = [&bytes[..], b"what follows"].concat();
-            let frame = Frame::find(&followed, SALT).expect("intact");
-            assert_eq!((frame.bytes, frame.synced_len), (bytes.len(), 42));
-            assert_eq!(format!("{:?}", frame.read()), format!("{:?}", Some(record)));
+            let raw_record = RawRecord::parse(&followed, SALT).expect("intact");
+            assert_eq!((raw_record.encoded_bytes, raw_record.synced_len), (bytes.len(), 42));
+            assert_eq!(format!("{:?}", raw_record.decode()), format!("{:?}", Some(record)));
         }
     }
 
@@ -213,12 +213,12 @@ mod tests {
     fn truncated_and_changed_records_are_invalid() {
         for bytes in samples().iter().map(encoded) {
             for length in 0..bytes.len() {
-                assert!(Frame::find(&bytes[..length], SALT).is_none());
+                assert!(RawRecord::parse(&bytes[..length], SALT).is_none());
             }
             for bit in 0..bytes.len() * 8 {
                 let mut flipped = bytes.clone();
                 flipped[bit / 8] ^= 1 << (bit % 8);
-                assert!(Frame::find(&flipped, SALT).is_none(), "bit {bit}");
+                assert!(RawRecord::parse(&flipped, SALT).is_none(), "bit {bit}");
             }
         }
     }
@@ -226,13 +226,13 @@ mod tests {
     #[test]
     fn a_record_of_another_segment_is_invalid() {
         let bytes = encoded(&samples()[0]);
-        assert!(Frame::find(&bytes, SALT + 1).is_none());
+        assert!(RawRecord::parse(&bytes, SALT + 1).is_none());
     }
 
     #[test]
     fn zeros_are_not_a_record() {
         for salt in [0, SALT] {
-            assert!(Frame::find(&[0; 64], salt).is_none());
+            assert!(RawRecord::parse(&[0; 64], salt).is_none());
         }
     }
 }

@@ -11,10 +11,10 @@ use tracing::warn;
 
 use super::LogOptions;
 use super::error::LogError;
-use super::record::Frame;
+use super::record::RawRecord;
 use super::segment::{self, ClosedSegment, Header, Location, Segment};
+use super::synced_offset::{LogOffset, SyncedOffsetFile};
 use super::view::{LogState, LogView};
-use super::watermark::{LogOffset, SyncedOffsetFile};
 use crate::storage::durable::as_instant;
 
 /// A log that was read from disk.
@@ -24,7 +24,7 @@ pub(super) struct RecoveredLog {
     /// The total length of the segments.
     pub(super) disk_bytes: u64,
     /// The length of the last segment. All of it is on disk.
-    pub(super) end: u64,
+    pub(super) last_segment_bytes: u64,
     /// A lower bound on when the first record was appended to the last segment, or `None` if nothing was appended since
     /// the segment was created.
     pub(super) first_record_at: Option<Instant>,
@@ -54,7 +54,7 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(RecoveredLog,
 
     // Everything that was recovered is durable now, so the end of the log is saved as the last fsynced offset.
     let segment = *recovered.segments.keys().next_back().expect("a log has a segment");
-    let end = LogOffset { segment, bytes: recovered.end };
+    let end = LogOffset { segment, bytes: recovered.last_segment_bytes };
     let synced_offset_file = match synced_offset_file {
         Some((mut synced_offset_file, _)) => {
             synced_offset_file.record(end)?;
@@ -78,7 +78,7 @@ fn create(dir: &Path) -> Result<RecoveredLog, LogError> {
         written: LogView::new(state),
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
-        end,
+        last_segment_bytes: end,
         first_record_at: None,
         first_segment: 1,
     })
@@ -140,8 +140,8 @@ fn read(
             segment.closed.get_or_init(|| ClosedSegment { bytes: scan.end as u64, at: modified });
         }
 
-        recovered.end = scan.end as u64;
-        recovered.disk_bytes += recovered.end;
+        recovered.last_segment_bytes = scan.end as u64;
+        recovered.disk_bytes += recovered.last_segment_bytes;
         recovered.segments.insert(number, Arc::new(segment));
         log = Some(recovered);
     }
@@ -152,7 +152,7 @@ fn read(
 struct SegmentScan {
     /// Where the last intact record ends.
     end: usize,
-    /// How much of the segment is known to have been on disk.
+    /// The length up to which the segment's header and records prove that it was fsynced.
     synced_len: usize,
     /// The offset at which new records begin, after the preamble that repeats the state of earlier segments.
     body_offset: usize,
@@ -167,7 +167,7 @@ impl SegmentScan {
     /// unless a later record proves that these bytes had been synced. Intact records of the torn write may follow,
     /// since the disk may have kept any part of the write, but they were not acknowledged either.
     fn ends_in_torn_write(&self, segment: &Segment, bytes: &[u8]) -> bool {
-        self.end >= self.body_offset && Frame::search(bytes, segment.salt, self.end, self.end as u64 + 1).is_none()
+        self.end >= self.body_offset && RawRecord::search(bytes, segment.salt, self.end, self.end as u64 + 1).is_none()
     }
 }
 
@@ -178,7 +178,7 @@ impl RecoveredLog {
             written: LogView::new(state),
             segments: BTreeMap::new(),
             disk_bytes: 0,
-            end: 0,
+            last_segment_bytes: 0,
             first_record_at: None,
             first_segment: header.number,
         }
@@ -190,8 +190,8 @@ impl RecoveredLog {
         if next.number != number + 1 {
             return Err(LogError::Missing { file: segment::path(dir, number + 1) });
         }
-        if header.previous_segment_bytes != self.end {
-            return Err(last.damaged(self.end, "its length differs from what the next segment says"));
+        if header.previous_segment_bytes != self.last_segment_bytes {
+            return Err(last.damaged(self.last_segment_bytes, "its length differs from what the next segment says"));
         }
         Ok(self)
     }
@@ -201,17 +201,17 @@ impl RecoveredLog {
         let body_offset =
             usize::try_from(header.body_offset).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
         let mut scan = SegmentScan { end: Header::BYTES, synced_len: body_offset, body_offset };
-        while let Some(frame) = bytes.get(scan.end..).and_then(|rest| Frame::find(rest, segment.salt)) {
+        while let Some(raw_record) = bytes.get(scan.end..).and_then(|rest| RawRecord::parse(rest, segment.salt)) {
             let offset = scan.end as u64;
-            let record = frame.read().ok_or_else(|| segment.damaged(offset, "a malformed record"))?;
+            let record = raw_record.decode().ok_or_else(|| segment.damaged(offset, "a malformed record"))?;
             if let Some(what) = self.written.state.validation_error(&record) {
                 return Err(segment.damaged(offset, what));
             }
 
-            let location = Location { segment: segment.number, offset, bytes: frame.bytes };
+            let location = Location { segment: segment.number, offset, bytes: raw_record.encoded_bytes };
             self.written.apply(&record, |_| location);
-            scan.end += frame.bytes;
-            scan.synced_len = scan.synced_len.max(usize::try_from(frame.synced_len).unwrap_or(scan.end));
+            scan.end += raw_record.encoded_bytes;
+            scan.synced_len = scan.synced_len.max(usize::try_from(raw_record.synced_len).unwrap_or(scan.end));
         }
         Ok(scan)
     }

@@ -20,7 +20,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::error::LogError;
-use super::record::{Frame, Record};
+use super::record::{RawRecord, Record};
 use super::view::LogState;
 use crate::domain::LogIndex;
 use crate::storage::descriptors;
@@ -95,25 +95,25 @@ impl Header {
     /// layout.
     fn decode(bytes: &[u8]) -> Result<Self, BadHeader> {
         let mut rest = bytes;
-        if take(&mut rest)? != MAGIC {
+        if take_bytes(&mut rest)? != MAGIC {
             return Err(BadHeader::Damaged);
         }
-        let version = u32::from_le_bytes(take(&mut rest)?);
+        let version = u32::from_le_bytes(take_bytes(&mut rest)?);
         if version != FORMAT_VERSION {
             return Err(BadHeader::Version(version));
         }
 
         let header = Self {
-            number: u64::from_le_bytes(take(&mut rest)?),
-            previous_segment_bytes: u64::from_le_bytes(take(&mut rest)?),
-            first: LogIndex::new(u64::from_le_bytes(take(&mut rest)?)),
-            next: LogIndex::new(u64::from_le_bytes(take(&mut rest)?)),
-            body_offset: u64::from_le_bytes(take(&mut rest)?),
-            salt: u32::from_le_bytes(take(&mut rest)?),
+            number: u64::from_le_bytes(take_bytes(&mut rest)?),
+            previous_segment_bytes: u64::from_le_bytes(take_bytes(&mut rest)?),
+            first: LogIndex::new(u64::from_le_bytes(take_bytes(&mut rest)?)),
+            next: LogIndex::new(u64::from_le_bytes(take_bytes(&mut rest)?)),
+            body_offset: u64::from_le_bytes(take_bytes(&mut rest)?),
+            salt: u32::from_le_bytes(take_bytes(&mut rest)?),
         };
 
         let covered = bytes.get(..Self::BYTES - 4).ok_or(BadHeader::Damaged)?;
-        let crc = u32::from_le_bytes(take(&mut rest)?);
+        let crc = u32::from_le_bytes(take_bytes(&mut rest)?);
         if crc32c::crc32c(covered) == crc { Ok(header) } else { Err(BadHeader::Damaged) }
     }
 }
@@ -123,16 +123,16 @@ enum BadHeader {
     Version(u32),
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadHeader> {
+fn take_bytes<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadHeader> {
     let (taken, rest) = bytes.split_first_chunk().ok_or(BadHeader::Damaged)?;
     *bytes = rest;
     Ok(*taken)
 }
 
 impl Segment {
-    /// Creates a segment that begins in `state` and has these `entries`, atomically and durably.
-    /// Returns its file and the offset of its body. Update the
-    /// [saved fsync offset](super::watermark) before anything in it is acknowledged.
+    /// Creates a segment that begins in `state` and has these `entries`, atomically and durably. Returns its file and
+    /// the offset of its body. The caller must update the [saved fsync offset](super::synced_offset) before anything in
+    /// the segment is acknowledged.
     pub(super) fn create(
         dir: &Path,
         number: u64,
@@ -216,7 +216,7 @@ impl Segment {
     pub(super) fn read(&self, file: &File, index: LogIndex, location: Location) -> Result<Bytes, LogError> {
         let mut bytes = vec![0; location.bytes];
         file.read_exact_at(&mut bytes, location.offset).map_err(LogError::io("read", &self.path))?;
-        match Frame::find(&bytes, self.salt).and_then(|frame| frame.read()) {
+        match RawRecord::parse(&bytes, self.salt).and_then(|raw_record| raw_record.decode()) {
             Some(Record::Entry { index: found, payload }) if found == index => Ok(payload),
             _ => Err(self.damaged(location.offset, "the entry is damaged")),
         }

@@ -27,7 +27,7 @@ pub(super) struct Shared {
     /// Wakes the writer when something is queued, or the last handle is dropped.
     wake_writer: Condvar,
     failed: watch::Sender<Option<LogFailure>>,
-    full: watch::Sender<Option<String>>,
+    disk_full_error: watch::Sender<Option<String>>,
     cache_bytes: u64,
     segment_bytes: u64,
 }
@@ -81,7 +81,7 @@ pub(super) struct WrittenBatch<'a> {
     pub(super) records: &'a [Record],
     pub(super) locations: &'a [Location],
     /// How long the fsync took, if there was one.
-    pub(super) fsync: Option<Duration>,
+    pub(super) fsync_duration: Option<Duration>,
 }
 
 /// Where to read an entry from.
@@ -114,7 +114,7 @@ impl Shared {
             }),
             wake_writer: Condvar::new(),
             failed: watch::Sender::new(None),
-            full: watch::Sender::new(None),
+            disk_full_error: watch::Sender::new(None),
             cache_bytes: options.cache_bytes,
             segment_bytes: options.segment_bytes,
         }
@@ -140,8 +140,8 @@ impl Shared {
 
         for record in records {
             state.records_queued += 1;
-            let seq = state.records_queued;
-            state.tail.apply_and_cache(&record, seq);
+            let record_number = state.records_queued;
+            state.tail.apply_and_cache(&record, record_number);
             state.queue.push_back(QueuedWork::Write(record));
         }
 
@@ -162,21 +162,21 @@ impl Shared {
     }
 
     pub(super) fn full(&self) -> watch::Receiver<Option<String>> {
-        self.full.subscribe()
+        self.disk_full_error.subscribe()
     }
 
     /// Publishes whether the disk is full, and returns whether to retry the write. If the disk is full, this first
     /// waits for the retry interval. Retries end when the log is closing or [`Self::fail_on_full_disk`] was called.
     pub(super) fn wait_for_space(&self, disk_full: Option<&LogError>) -> bool {
-        let was_full = self.full.borrow().is_some();
+        let was_full = self.disk_full_error.borrow().is_some();
         let Some(error) = disk_full else {
             if was_full {
-                self.full.send_replace(None);
+                self.disk_full_error.send_replace(None);
             }
             return false;
         };
         if !was_full {
-            self.full.send_replace(Some(error.to_string()));
+            self.disk_full_error.send_replace(Some(error.to_string()));
         }
 
         let should_retry = |state: &mut State| !state.closing && !state.fail_when_full;
@@ -192,13 +192,13 @@ impl Shared {
         self.wake_writer.notify_one();
     }
 
-    /// Resets [`Self::write_age`] between the fsyncs of one operation, so that a slow disk is not mistaken for a hung
-    /// disk.
-    pub(super) fn record_progress(&self) {
+    /// Resets [`Self::current_write_duration`] between the fsyncs of one operation, so that a slow disk is not mistaken
+    /// for a hung disk.
+    pub(super) fn restart_write_timer(&self) {
         self.lock().writing_since = Some(Instant::now());
     }
 
-    pub(super) fn write_age(&self) -> Duration {
+    pub(super) fn current_write_duration(&self) -> Duration {
         self.lock().writing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
@@ -308,7 +308,7 @@ impl Shared {
         if is_empty { None } else { Some(batch) }
     }
 
-    pub(super) fn record_written(&self, written: &WrittenBatch<'_>) {
+    pub(super) fn note_batch_written(&self, written: &WrittenBatch<'_>) {
         let mut state = self.lock();
         let state = &mut *state;
         for (record, location) in written.records.iter().zip(written.locations) {
@@ -323,7 +323,7 @@ impl Shared {
             state.first_record_at = Some(Instant::now());
         }
 
-        if let Some(took) = written.fsync {
+        if let Some(took) = written.fsync_duration {
             state.metrics.fsyncs.record(took);
             state.last_fsync_duration = took;
             state.writing_since = Some(Instant::now());
@@ -346,7 +346,7 @@ impl Shared {
     }
 
     /// Returns the oldest segment if all of its entries are purged, unless it is the only segment.
-    pub(super) fn purged_segment(&self) -> Option<Arc<Segment>> {
+    pub(super) fn deletable_segment(&self) -> Option<Arc<Segment>> {
         let state = self.lock();
         let (newest, _) = state.segments.last_key_value()?;
         // Entries are stored in index order, even after a truncation, so no segment before that of the oldest entry is
@@ -356,8 +356,8 @@ impl Shared {
         (oldest < needed).then(|| Arc::clone(segment))
     }
 
-    /// The last entry that precedes the newest `segments` segments. A segment that was closed before it was full counts
-    /// in proportion to its length.
+    /// The index of the last entry that precedes the newest `segments` segments. A segment that was closed before it
+    /// was full counts in proportion to its length.
     pub(super) fn last_index_before_newest(&self, segments: u64) -> Option<LogIndex> {
         let state = self.lock();
         let mut bytes_to_keep = segments.saturating_mul(self.segment_bytes);
@@ -374,14 +374,14 @@ impl Shared {
         None
     }
 
-    /// The last entry in the segments that were closed before this time.
+    /// The index of the last entry in the segments that were closed before this time.
     pub(super) fn last_index_closed_before(&self, time: Instant) -> Option<LogIndex> {
         let state = self.lock();
         let is_old = |segment: &&Arc<Segment>| segment.closed.get().is_some_and(|closed| closed.at < time);
         state.last_index_up_to(state.segments.values().rfind(is_old)?)
     }
 
-    pub(super) fn oldest_closed_at(&self) -> Option<Instant> {
+    pub(super) fn oldest_segment_closed_at(&self) -> Option<Instant> {
         Some(self.lock().segments.values().next()?.closed.get()?.at)
     }
 
@@ -429,7 +429,7 @@ fn read_located_entries(plan: Vec<(LogIndex, EntrySource)>) -> Result<Vec<(LogIn
 }
 
 impl State {
-    /// The last entry that is in this segment or an older one.
+    /// The index of the last entry that is in this segment or an older one.
     fn last_index_up_to(&self, segment: &Segment) -> Option<LogIndex> {
         let older = self.written.entries.partition_point(|location| location.segment <= segment.number);
         Some(LogIndex::new(self.written.first_index().get() + (older as u64).checked_sub(1)?))
@@ -464,7 +464,7 @@ impl State {
         let mut plan = Vec::new();
         let mut bytes: u64 = 0;
         for index in (from.get()..to_exclusive.get()).map(LogIndex::new) {
-            let (source, payload_bytes) = self.source(index);
+            let (source, payload_bytes) = self.locate_entry(index);
             bytes = bytes.saturating_add(payload_bytes as u64);
             if bytes > max_bytes && !plan.is_empty() {
                 break;
@@ -475,7 +475,7 @@ impl State {
     }
 
     /// Returns where to read an entry from, and the length of its payload.
-    fn source(&self, index: LogIndex) -> (EntrySource, usize) {
+    fn locate_entry(&self, index: LogIndex) -> (EntrySource, usize) {
         if let Some(cached) = self.tail.get(index) {
             return (EntrySource::Memory(cached.payload.clone()), cached.payload.len());
         }

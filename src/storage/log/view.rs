@@ -138,37 +138,39 @@ impl<E> LogView<E> {
 pub(super) struct CachedEntry {
     pub(super) payload: Bytes,
     /// The sequence number of the entry's record, counted since the log was opened. Unlike a log index, it is not
-    /// reused after a truncation, so it can show whether *this* entry is durable.
-    seq: u64,
+    /// reused after a truncation, so comparing it with the number of synced records shows whether this entry is
+    /// durable.
+    record_number: u64,
     /// The running total of payload bytes, up to and including this entry.
-    total_bytes: u64,
+    cumulative_bytes: u64,
 }
 
 /// The log as callers see it, including records that are not written yet. Caches the newest payloads.
 pub(super) type TailCache = LogView<CachedEntry>;
 
 impl TailCache {
-    pub(super) fn apply_and_cache(&mut self, record: &Record, seq: u64) {
-        let before = self.entries.back().map_or(0, |entry| entry.total_bytes);
+    pub(super) fn apply_and_cache(&mut self, record: &Record, record_number: u64) {
+        let before = self.entries.back().map_or(0, |entry| entry.cumulative_bytes);
         self.apply(record, |payload| CachedEntry {
             payload: payload.clone(),
-            seq,
-            total_bytes: before + payload.len() as u64,
+            record_number,
+            cumulative_bytes: before + payload.len() as u64,
         });
     }
 
-    /// Payload bytes in memory.
+    /// The total size of the cached payloads.
     pub(super) fn cached_bytes(&self) -> u64 {
         match (self.entries.front(), self.entries.back()) {
-            (Some(front), Some(back)) => back.total_bytes - front.total_bytes + front.payload.len() as u64,
+            (Some(front), Some(back)) => back.cumulative_bytes - front.cumulative_bytes + front.payload.len() as u64,
             _ => 0,
         }
     }
 
     /// Evicts the oldest payloads until at most `limit_bytes` are left. Entries with a sequence number greater than
-    /// `durable_seq` are not synced yet, and are always kept.
-    pub(super) fn evict(&mut self, durable_seq: u64, limit_bytes: u64) {
-        while self.cached_bytes() > limit_bytes && self.entries.front().is_some_and(|oldest| oldest.seq <= durable_seq)
+    /// `last_durable_record` are not synced yet, and are always kept.
+    pub(super) fn evict(&mut self, last_durable_record: u64, limit_bytes: u64) {
+        while self.cached_bytes() > limit_bytes
+            && self.entries.front().is_some_and(|oldest| oldest.record_number <= last_durable_record)
         {
             self.entries.pop_front();
         }

@@ -13,7 +13,7 @@ use super::error::LogError;
 use super::record::Record;
 use super::segment::{self, ClosedSegment, Location, Segment};
 use super::shared::{Batch, DurableCallback, Shared, WrittenBatch};
-use super::watermark::{LogOffset, SyncedOffsetFile};
+use super::synced_offset::{LogOffset, SyncedOffsetFile};
 
 /// Writes to the end of the newest segment.
 pub(super) struct Writer {
@@ -44,9 +44,9 @@ const FILE_EXISTENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// callers are waiting for.
 static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 
-/// The largest write after which space is preallocated. After a larger write, preallocation would cost as much as it
-/// saves.
-const PREALLOCATE_AFTER_BYTES_MAX: usize = ZEROS.len() / 4;
+/// The largest write after which space is preallocated. Larger writes use up the zeros so quickly that writing them
+/// costs as much time as the cheaper fsyncs save.
+const PREALLOCATING_WRITE_BYTES_MAX: usize = ZEROS.len() / 4;
 
 impl Writer {
     /// The maximum length of a write, unless a single record is longer. Disks reach their full throughput with less
@@ -130,8 +130,8 @@ impl Writer {
         self.buffer.shrink_to(Self::BATCH_BYTES_MAX);
 
         // Records that no callback waits for are synced with a later write.
-        let fsync = if self.callbacks.is_empty() { None } else { self.sync()? };
-        self.shared.record_written(&WrittenBatch { records, locations: &locations, fsync });
+        let fsync_duration = if self.callbacks.is_empty() { None } else { self.sync()? };
+        self.shared.note_batch_written(&WrittenBatch { records, locations: &locations, fsync_duration });
         Ok(())
     }
 
@@ -146,7 +146,7 @@ impl Writer {
         self.allocated_len = self.end;
         let wanted = self.options.segment_bytes.saturating_sub(self.end);
         let zeros = ZEROS.get(..usize::try_from(wanted).unwrap_or(usize::MAX)).unwrap_or(&ZEROS);
-        if zeros.is_empty() || self.buffer.len() > PREALLOCATE_AFTER_BYTES_MAX {
+        if zeros.is_empty() || self.buffer.len() > PREALLOCATING_WRITE_BYTES_MAX {
             return;
         }
 
@@ -188,17 +188,17 @@ impl Writer {
     /// Begins a new segment. Syncs the old one first, so that only the newest can have a torn end.
     fn roll(&mut self) -> Result<(), LogError> {
         if let Some(took) = self.sync()? {
-            self.shared.record_written(&WrittenBatch { records: &[], locations: &[], fsync: Some(took) });
+            self.shared.note_batch_written(&WrittenBatch { records: &[], locations: &[], fsync_duration: Some(took) });
         }
         self.trim_preallocation()?;
-        self.shared.record_progress();
+        self.shared.restart_write_timer();
 
         let state = self.shared.written_state();
         let (segment, file, body_offset) =
             Segment::create(&self.dir, self.segment.number + 1, self.end, &state, Vec::new())?;
-        self.shared.record_progress();
+        self.shared.restart_write_timer();
         self.synced_offset_file.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
-        self.shared.record_progress();
+        self.shared.restart_write_timer();
 
         self.segment.closed.get_or_init(|| ClosedSegment { bytes: self.end, at: Instant::now() });
         self.segment = Arc::new(segment);
@@ -213,11 +213,11 @@ impl Writer {
     /// Deletes segments with only purged entries, after the purge record is on disk.
     fn delete_purged(&mut self) -> Result<(), LogError> {
         while self.synced_len == self.end
-            && let Some(segment) = self.shared.purged_segment()
+            && let Some(segment) = self.shared.deletable_segment()
         {
             segment::delete(&self.dir, segment.number)?;
             self.shared.remove_segment(&segment);
-            self.shared.record_progress();
+            self.shared.restart_write_timer();
         }
         Ok(())
     }

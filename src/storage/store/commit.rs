@@ -7,9 +7,9 @@ use std::sync::{MutexGuard, PoisonError};
 
 use tracing::debug;
 
-use super::database::{BATCH_BYTES_MIN, Database, FlushMode, SledChanges, release_reserved_space};
+use super::database::{BATCH_RESERVATION_BYTES_MIN, Database, FlushMode, SledChanges, release_reserved_space};
 use super::key::Key;
-use super::segments::{Edit, Update};
+use super::segments::{Update, UpdateBuilder};
 use super::{Change, Store, StoreError, layout};
 
 /// The state that is needed only for writing. Its mutex serializes commits.
@@ -17,7 +17,7 @@ use super::{Change, Store, StoreError, layout};
 pub(super) struct Writer {
     pub(super) state: WriteState,
     /// The number `n` of the current database's directory, `state-<n>`.
-    pub(super) generation: u64,
+    pub(super) database_number: u64,
     /// The database for commits, or `None` until this process has created one. A database from an earlier process is
     /// never written to: sled can open a damaged file without losing a row, and then append at an offset that it won't
     /// read again.
@@ -74,7 +74,7 @@ impl Store {
     /// # Errors
     /// As [`Self::reserve`].
     pub(crate) fn has_room_for(&self, bytes: u64) -> Result<bool, StoreError> {
-        Ok(self.reserve(BATCH_BYTES_MIN)? && self.space()?.free >= bytes)
+        Ok(self.reserve(BATCH_RESERVATION_BYTES_MIN)? && self.space()?.free >= bytes)
     }
 
     /// Estimates how much a commit writes to sled and its backup copy if every segment's manifest record changes. Does
@@ -91,23 +91,23 @@ impl Store {
         self.replace_database(&mut *self.lock_writer()?)
     }
 
-    /// Writes new segments, and collects the changes of sled's rows.
+    /// Writes new segments, and collects the changes to the rows that are stored in sled.
     fn prepare(&self, changes: impl IntoIterator<Item = Change>) -> Result<(Update, SledChanges), StoreError> {
         let contents = self.contents();
-        let mut edit = Edit::new(&contents.segments, &self.inner.directory);
+        let mut builder = UpdateBuilder::new(&contents.segments, &self.inner.directory);
         let mut rows = SledChanges::new();
 
         for change in changes {
             match change {
                 Change::Put { key, value } => {
                     layout::check_row_size(&key, &value)?;
-                    match Key::of(&key) {
-                        Some(key) => edit.put(key, &value)?,
+                    match Key::parse(&key) {
+                        Some(key) => builder.put(key, &value)?,
                         None => drop(rows.insert(key, Some(value.into()))),
                     }
                 }
-                Change::Delete { key } => match Key::of(&key) {
-                    Some(key) => edit.delete(key),
+                Change::Delete { key } => match Key::parse(&key) {
+                    Some(key) => builder.delete(key),
                     None => drop(rows.insert(key, None)),
                 },
                 Change::DeleteRange { keys, keep_last } => {
@@ -122,7 +122,7 @@ impl Store {
                         // A packed row's key names its first message. If the kept row begins before `end`, it still
                         // contains evicted data, which a sweep must erase later.
                         if *kept != **end {
-                            edit.note_eviction(location);
+                            builder.note_eviction(location);
                         }
                     } else if keep_last {
                         in_sled.pop();
@@ -130,13 +130,13 @@ impl Store {
 
                     rows.extend(in_sled.into_iter().map(|key| (key.clone(), None)));
                     for (key, _) in in_segments {
-                        edit.delete(key);
+                        builder.delete(key);
                     }
                 }
             }
         }
 
-        Ok((edit.finish()?, rows))
+        Ok((builder.finish()?, rows))
     }
 
     /// Commits an update whose segment files are already written, together with changes to the rows in sled.
@@ -190,7 +190,7 @@ impl Store {
 
     fn replace_database(&self, writer: &mut Writer) -> Result<(), StoreError> {
         if writer.database.is_none() {
-            release_reserved_space(&self.inner.directory.database_path(writer.generation));
+            release_reserved_space(&self.inner.directory.database_path(writer.database_number));
         }
         let new = Database::create(&self.inner.directory.temporary_path(), writer.flush.clone(), &self.contents())?;
         self.install(writer, new)
@@ -200,15 +200,16 @@ impl Store {
     pub(super) fn install(&self, writer: &mut Writer, new: Database) -> Result<(), StoreError> {
         let directory = &self.inner.directory;
 
-        // If the rename fails, it is unknown which database a restart would find, so the state stays `Failed`.
+        // Installing renames the database's directory. If that fails, it is unknown which database a restart would
+        // find, so the state stays `Failed`.
         writer.state = WriteState::Failed;
-        writer.generation += 1;
-        let new = new.install(&directory.database_path(writer.generation))?;
+        writer.database_number += 1;
+        let new = new.install(&directory.database_path(writer.database_number))?;
         writer.state = WriteState::Open;
         writer.database = Some(new);
 
         // An old database that can't be removed now is removed when the store is opened again.
-        let _ = directory.remove_old_databases(writer.generation);
+        let _ = directory.remove_old_databases(writer.database_number);
         Ok(())
     }
 

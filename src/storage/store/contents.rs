@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::directory::Directory;
 use super::key::Key;
-use super::segments::{Edit, RowRef, Segments};
+use super::segments::{RowRef, Segments, UpdateBuilder};
 use super::{Row, StoreError, bulk};
 
 /// A row's key, with either its verified value or the read error.
@@ -54,25 +54,25 @@ impl Contents {
 
     /// Adds rows one segment at a time, to bound memory use. Dropping `self` deletes the new segments' files, unless
     /// [`Segments::keep_files_on_drop`] was called.
-    pub(super) fn fill(
+    pub(super) fn add_rows(
         &mut self,
         directory: &Arc<Directory>,
         rows: impl Iterator<Item = Result<Row, StoreError>>,
     ) -> Result<(), StoreError> {
         let mut rows = rows.fuse().peekable();
         while rows.peek().is_some() {
-            let mut edit = Edit::new(&self.segments, directory);
-            while !edit.has_full_segment()
+            let mut builder = UpdateBuilder::new(&self.segments, directory);
+            while !builder.has_full_segment()
                 && let Some(row) = rows.next()
             {
                 let (key, value) = row?;
-                match Key::of(&key) {
-                    Some(key) => edit.put(key, &value)?,
+                match Key::parse(&key) {
+                    Some(key) => builder.put(key, &value)?,
                     None => drop(Arc::make_mut(&mut self.in_sled).insert(key, value.into())),
                 }
             }
 
-            let update = edit.finish()?;
+            let update = builder.finish()?;
             self.segments.apply(update);
         }
         Ok(())

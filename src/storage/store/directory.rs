@@ -18,7 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::error::StoreError;
-use super::segment::BYTES_MAX;
+use super::segment::SEGMENT_BYTES_MAX;
 use crate::storage::Space;
 use crate::storage::durable::{DirectoryLock, create_directory, sync_directory};
 
@@ -73,7 +73,7 @@ impl Directory {
         let lock = lock.ok_or_else(|| StoreError::Locked { dir: path.to_owned() })?;
 
         let disk_bytes = Space::of(path).map_err(StoreError::io("cannot read", path))?.size;
-        let segment_bytes = BYTES_MAX.min(disk_bytes / SEGMENTS_PER_DISK_MIN);
+        let segment_bytes = SEGMENT_BYTES_MAX.min(disk_bytes / SEGMENTS_PER_DISK_MIN);
         Ok(Self {
             path: path.to_owned(),
             segment_bytes,
@@ -125,19 +125,19 @@ impl Directory {
         let cannot_remove = || StoreError::io("cannot remove old databases", &self.path);
         for number in list_numbers(&self.path, DATABASE_DIR_PREFIX, "").map_err(cannot_remove())? {
             if number != current {
-                remove(&self.database_path(number)).map_err(cannot_remove())?;
+                remove_dir_if_exists(&self.database_path(number)).map_err(cannot_remove())?;
             }
         }
         Ok(())
     }
 
     /// Removes all temporary databases. It must not be called while one of them is in use.
-    pub(super) fn remove_temporary(&self) -> Result<(), StoreError> {
+    pub(super) fn remove_temporary_databases(&self) -> Result<(), StoreError> {
         let cannot_remove = || StoreError::io("cannot remove old databases", &self.path);
         for number in list_numbers(&self.path, TEMPORARY_DIR_PREFIX, "").map_err(cannot_remove())? {
-            remove(&self.path.join(format!("{TEMPORARY_DIR_PREFIX}{number}"))).map_err(cannot_remove())?;
+            remove_dir_if_exists(&self.path.join(format!("{TEMPORARY_DIR_PREFIX}{number}"))).map_err(cannot_remove())?;
         }
-        remove(&self.path.join(LEGACY_STAGING_DIR)).map_err(cannot_remove())
+        remove_dir_if_exists(&self.path.join(LEGACY_STAGING_DIR)).map_err(cannot_remove())
     }
 
     /// The paths of a segment's file and of its copy.
@@ -148,7 +148,7 @@ impl Directory {
     /// Returns the numbers of the segments that are on disk but not in the sorted list `in_manifest`. It must be called
     /// before any segment is created, because it also creates the segments' directory and finds the highest number in
     /// use.
-    pub(super) fn scan_for_leftover_segments(&self, in_manifest: &[u64]) -> Result<Vec<u64>, StoreError> {
+    pub(super) fn scan_for_orphan_segments(&self, in_manifest: &[u64]) -> Result<Vec<u64>, StoreError> {
         let dir = self.path.join(SEGMENTS_DIR);
         if !in_manifest.is_empty() && !dir.exists() {
             return Err(self.damaged(format!("{} is missing", dir.display())));
@@ -212,7 +212,7 @@ fn list_numbers(dir: &Path, prefix: &str, suffix: &str) -> io::Result<Vec<u64>> 
     Ok(numbers)
 }
 
-fn remove(dir: &Path) -> io::Result<()> {
+fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

@@ -20,8 +20,8 @@ pub enum StoreError {
         found: u32,
         known: u32,
     },
-    /// Rows are missing or damaged. If the store can't be opened, [move it away](super::Store::quarantine), and fill a new one
-    /// from another node.
+    /// Rows are missing or damaged. If the store can't be opened, [move it away](super::Store::quarantine), and fill a
+    /// new one from another node.
     #[error("the store in {} is damaged: {what}", dir.display())]
     Damaged { dir: PathBuf, what: String },
     /// An exported file is incomplete or corrupt, and must be fetched again. The store is unchanged.
@@ -37,8 +37,8 @@ pub enum StoreError {
     /// An import has replaced this store. Use the store that [`super::Store::import`] has returned.
     #[error("the store was replaced by an import")]
     Replaced,
-    /// An I/O error, or an earlier commit has failed. Whether a failed commit is in the store is unknown until the store is
-    /// opened again.
+    /// An I/O error, or an earlier commit has failed. Whether a failed commit is in the store is unknown until the
+    /// store is opened again.
     #[error("{}: {doing}", path.display())]
     Io {
         /// The action that failed.

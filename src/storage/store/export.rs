@@ -152,7 +152,7 @@ pub fn exported_rows(file: &Path) -> Result<impl Iterator<Item = Result<Row, Sto
 /// Reads an export, and verifies each block before returning its rows.
 pub(super) struct Reader<'a> {
     file: &'a Path,
-    from: BufReader<File>,
+    input: BufReader<File>,
     hash: Context,
     rows: u64,
     /// The key of the previous row. Keys must be strictly increasing, which rules out duplicates.
@@ -164,13 +164,14 @@ pub(super) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(super) fn open(file: &'a Path) -> Result<Self, StoreError> {
-        let from = BufReader::new(File::open(file).map_err(StoreError::io("cannot open", file))?);
-        let mut reader = Self { file, from, hash: Context::new(&SHA256), rows: 0, last_key: None, hole_punching: None };
+        let input = BufReader::new(File::open(file).map_err(StoreError::io("cannot open", file))?);
+        let mut reader =
+            Self { file, input, hash: Context::new(&SHA256), rows: 0, last_key: None, hole_punching: None };
 
-        if reader.take::<8>()? != *MAGIC {
+        if reader.read_array::<8>()? != *MAGIC {
             return Err(reader.bad_export("its file format is not recognized"));
         }
-        match u32::from_le_bytes(reader.take()?) {
+        match u32::from_le_bytes(reader.read_array()?) {
             VERSION => Ok(reader),
             found => Err(StoreError::Version { path: file.to_owned(), found, known: VERSION }),
         }
@@ -202,7 +203,7 @@ impl<'a> Reader<'a> {
 
     fn free_what_was_read(&mut self) {
         if let Some((file, freed)) = &mut self.hole_punching
-            && let Ok(read) = self.from.stream_position()
+            && let Ok(read) = self.input.stream_position()
             && read - *freed >= HOLE_PUNCH_STEP_BYTES
         {
             let _ = platform::punch_hole(file, &(*freed..read));
@@ -214,15 +215,15 @@ impl<'a> Reader<'a> {
     fn next_block(&mut self) -> Result<Option<Vec<Row>>, StoreError> {
         self.free_what_was_read();
 
-        let header = BlockHeader::decode(self.take()?);
-        let crc = u32::from_le_bytes(self.take()?);
+        let header = BlockHeader::decode(self.read_array()?);
+        let crc = u32::from_le_bytes(self.read_array()?);
         let length = usize::try_from(header.length).unwrap_or(usize::MAX);
         if length > BLOCK_BYTES_MAX {
             return Err(self.bad_export("a block is too long"));
         }
 
         let mut block = Vec::new();
-        let taken = self.from.by_ref().take(u64::from(header.length)).read_to_end(&mut block);
+        let taken = self.input.by_ref().take(u64::from(header.length)).read_to_end(&mut block);
         taken.map_err(StoreError::io("cannot read", self.file))?;
         self.hash.update(&block);
         if block.len() != length || header.crc(&block) != crc {
@@ -256,19 +257,19 @@ impl<'a> Reader<'a> {
     }
 
     fn finish(&mut self) -> Result<(), StoreError> {
-        let rows = u64::from_le_bytes(self.take()?);
+        let rows = u64::from_le_bytes(self.read_array()?);
         let digest = digest_of(self.hash.clone());
-        if rows != self.rows || self.take::<32>()? != digest {
+        if rows != self.rows || self.read_array::<32>()? != digest {
             return Err(self.bad_export("it doesn't match its digest"));
         }
 
-        let rest = self.from.read(&mut [0]).map_err(StoreError::io("cannot read", self.file))?;
+        let rest = self.input.read(&mut [0]).map_err(StoreError::io("cannot read", self.file))?;
         if rest == 0 { Ok(()) } else { Err(self.bad_export("it has data after its end")) }
     }
 
-    fn take<const LEN: usize>(&mut self) -> Result<[u8; LEN], StoreError> {
+    fn read_array<const LEN: usize>(&mut self) -> Result<[u8; LEN], StoreError> {
         let mut bytes = [0; LEN];
-        self.from.read_exact(&mut bytes).map_err(|error| match error.kind() {
+        self.input.read_exact(&mut bytes).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => self.bad_export("it is incomplete"),
             _ => StoreError::io("cannot read", self.file)(error),
         })?;

@@ -22,7 +22,7 @@ use crate::storage::durable::write_atomically;
 const EXPORT_WRITE_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// The rows of a store at one moment. Commits continue, but the segments that they empty stay on disk until this value
-/// is dropped. It also keeps the old versions of the index blocks that those commits change in memory.
+/// is dropped. The index blocks that those commits replace stay in memory for as long.
 #[derive(Debug)]
 pub(crate) struct FrozenRows {
     contents: Contents,
@@ -31,11 +31,12 @@ pub(crate) struct FrozenRows {
     topic_row_overrides: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
-/// The export of [`FrozenRows`]. Its blocks are encoded whenever they are read.
+/// A snapshot of the store that reads like an exported file, although no such file exists. Its blocks are encoded from
+/// [`FrozenRows`] whenever they are read.
 #[derive(Debug)]
 pub(crate) struct VirtualExport {
     rows: FrozenRows,
-    boundaries: EvictionBoundaries,
+    eviction_boundaries: EvictionBoundaries,
     /// For each block, its offset in the export and the key from which to read its rows.
     blocks: Vec<(u64, Vec<u8>)>,
     trailer_offset: u64,
@@ -107,19 +108,19 @@ impl FrozenRows {
         Ok(left_out)
     }
 
-    /// Reads and verifies every row, to compute the length and the digest.
+    /// Reads and verifies every row, to compute the export's length and digest.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub(crate) fn export(self) -> Result<VirtualExport, StoreError> {
         // A topic's metadata row says which of its messages are evicted and must be omitted. It sorts before all packed
         // rows, so a single pass is enough.
-        let mut boundaries = EvictionBoundaries::default();
+        let mut eviction_boundaries = EvictionBoundaries::default();
         let mut push = |block: &mut Block, key: &[u8], value: Result<Vec<u8>, StoreError>| {
             if let Ok(value) = &value {
-                boundaries.collect(key, value, &self.contents.segments.index);
+                eviction_boundaries.note_topic_row(key, value, &self.contents.segments.index);
             }
-            self.push_retained(block, key, value, &boundaries)
+            self.push_retained(block, key, value, &eviction_boundaries)
         };
 
         let mut blocks = Vec::new();
@@ -134,7 +135,15 @@ impl FrozenRows {
 
         let row_count = trailer.rows();
         let (trailer, digest) = trailer.finish();
-        Ok(VirtualExport { rows: self, boundaries, blocks, trailer_offset: offset, trailer, row_count, digest })
+        Ok(VirtualExport {
+            rows: self,
+            eviction_boundaries,
+            blocks,
+            trailer_offset: offset,
+            trailer,
+            row_count,
+            digest,
+        })
     }
 
     /// Encodes the block that begins at the key `from`, and also returns the key at which the next block begins.
@@ -171,15 +180,15 @@ impl FrozenRows {
         block: &mut Block,
         key: &[u8],
         value: Result<Vec<u8>, StoreError>,
-        boundaries: &EvictionBoundaries,
+        eviction_boundaries: &EvictionBoundaries,
     ) -> Result<(), StoreError> {
-        let key_to_trim = Key::of(key).filter(|key| boundaries.first_retained_key_after(&key.0).is_some());
+        let key_to_trim = Key::parse(key).filter(|key| eviction_boundaries.first_retained_key_after(&key.0).is_some());
         match (key_to_trim, value) {
             (None, value) => block.push(key, &value?),
             // The damaged row can be skipped, because `leave_out_damage` has marked its contents as evicted.
             (Some(_), Err(StoreError::Damaged { .. })) if self.topic_row_overrides.is_some() => {}
             (Some(key), value) => {
-                if let Some((key, value)) = boundaries.trim(key, value?) {
+                if let Some((key, value)) = eviction_boundaries.trim(key, value?) {
                     block.push(&key, &value);
                 }
             }
@@ -237,9 +246,9 @@ impl VirtualExport {
     }
 
     fn encode_block(&self, from: &[u8]) -> Result<Block, StoreError> {
-        let found = self
-            .rows
-            .encode_block(from, |block, key, value| self.rows.push_retained(block, key, value, &self.boundaries))?;
+        let found = self.rows.encode_block(from, |block, key, value| {
+            self.rows.push_retained(block, key, value, &self.eviction_boundaries)
+        })?;
         Ok(found.expect("rows are frozen").0)
     }
 }

@@ -22,9 +22,9 @@ pub(crate) struct Import {
 ///
 /// # Errors
 /// As [`verify_export`](super::verify_export).
-pub(crate) fn import_bytes(file: &Path) -> Result<u64, StoreError> {
+pub(crate) fn disk_bytes_for_import(file: &Path) -> Result<u64, StoreError> {
     let reader = Reader::open(file)?;
-    let bytes = database::BYTES_MIN + reader.unfreed_bytes()?;
+    let bytes = database::NEW_DATABASE_BYTES + reader.unfreed_bytes()?;
     reader.rows().try_fold(bytes, |bytes, row| row.map(|(key, value)| bytes + disk_bytes(&key, &value)))
 }
 
@@ -39,7 +39,7 @@ impl Store {
     /// [`StoreError::Replaced`]. After [`StoreError::Io`] nothing has changed, unless the last step has failed: then
     /// commits are refused, and the store has the old or the new rows when it is opened again.
     pub fn import(&self, file: &Path) -> Result<Self, StoreError> {
-        let import = self.stage(Reader::open(file)?)?;
+        let import = self.stage_import(Reader::open(file)?)?;
         self.finish_import(import)
     }
 
@@ -49,7 +49,7 @@ impl Store {
     /// # Errors
     /// As [`Self::import`].
     pub(crate) fn begin_import(&self, file: &Path) -> Result<Import, StoreError> {
-        self.stage(Reader::open(file)?.with_hole_punching()?)
+        self.stage_import(Reader::open(file)?.with_hole_punching()?)
     }
 
     /// Atomically replaces the store with a staged import, and returns the new store. This needs no disk space.
@@ -59,7 +59,7 @@ impl Store {
     pub(crate) fn finish_import(&self, Import { contents, database }: Import) -> Result<Self, StoreError> {
         let mut writer = self.lock_writer()?;
         contents.segments.keep_files_on_drop();
-        let new = Self::new(contents, writer.generation, FlushMode::Synced, Arc::clone(&self.inner.directory));
+        let new = Self::new(contents, writer.database_number, FlushMode::Synced, Arc::clone(&self.inner.directory));
 
         // If the installation fails, a restart may find either store, so the old one must accept no more commits.
         writer.state = WriteState::Failed;
@@ -73,10 +73,10 @@ impl Store {
         Ok(new)
     }
 
-    fn stage(&self, reader: Reader<'_>) -> Result<Import, StoreError> {
+    fn stage_import(&self, reader: Reader<'_>) -> Result<Import, StoreError> {
         let directory = &self.inner.directory;
         let mut contents = Contents::default();
-        contents.fill(directory, reader.rows())?;
+        contents.add_rows(directory, reader.rows())?;
         let database = Database::create(&directory.temporary_path(), FlushMode::Synced, &contents)?;
         Ok(Import { contents, database })
     }

@@ -41,12 +41,12 @@ pub(super) struct Index(SortedSet<IndexBlock, 64>);
 
 impl Index {
     /// Builds an index from rows in any order.
-    pub(super) fn of(mut rows: Vec<(Key, RowLocation)>) -> Self {
+    pub(super) fn from_rows(mut rows: Vec<(Key, RowLocation)>) -> Self {
         rows.sort_unstable_by_key(|(key, _)| *key);
 
         let to_block = |rows: &[(Key, RowLocation)]| {
             let slots: Vec<_> = rows.iter().map(|(key, location)| encode_slot(*key, *location)).collect();
-            IndexBlock::of(&slots)
+            IndexBlock::compress(&slots)
         };
         let mut blocks = SortedSet::default();
         blocks.refill(rows.chunks(BLOCK_SLOTS_MAX).map(to_block));
@@ -87,7 +87,7 @@ impl Index {
     /// Sets the locations of rows, or removes the rows whose new location is `None`, and calls `on_location_freed` with
     /// each old location. The keys must be strictly increasing. Each block is rewritten once, however many of its rows
     /// change.
-    pub(super) fn change(
+    pub(super) fn apply_changes(
         &mut self,
         mut changes: &[(Key, Option<RowLocation>)],
         mut on_location_freed: impl FnMut(RowLocation),
@@ -106,11 +106,12 @@ impl Index {
             loop {
                 old.clear();
                 if let Some(block) = self.0.get(end) {
-                    block.copy(&mut old);
+                    block.decompress_into(&mut old);
                     end = self.0.after(end);
                 }
 
-                // The last block has no upper bound, and takes all remaining changes.
+                // A block takes the changes up to its highest key, except that the index's last block takes all
+                // remaining changes.
                 let last = if self.0.get(end).is_some() { old.last().map(key_of) } else { None };
                 let mut rest = old.as_slice();
                 while let Some(((key, location), later)) = changes.split_first()
@@ -141,7 +142,7 @@ impl Index {
             let mut rest = new.as_slice();
             for blocks in (1..=new.len().div_ceil(BLOCK_SLOTS_MAX)).rev() {
                 let (slots, later) = rest.split_at(rest.len() / blocks);
-                self.0.insert(IndexBlock::of(slots));
+                self.0.insert(IndexBlock::compress(slots));
                 rest = later;
             }
             new.clear();
@@ -187,13 +188,13 @@ mod tests {
             steps in prop::collection::vec((any::<bool>(), 0..20_000_u64, prop_oneof![4 => 0..3_u64, 4 => 0..200_u64, 1 => 0..20_000_u64], any::<u16>()), 40),
         ) {
             let mut model: BTreeMap<_, _> = (0..filled).map(|n| (key(2 * n), RowLocation::new(n, 0))).collect();
-            let mut index = Index::of(model.clone().into_iter().rev().collect());
+            let mut index = Index::from_rows(model.clone().into_iter().rev().collect());
             let (clone, cloned) = (index.clone(), model.clone());
             for (inserts, first, more, row) in steps {
                 let keys = (first..=first + if inserts { more % 200 } else { more }).step_by(1 + usize::from(row % 4 / 3) * 50);
                 let changes: Vec<_> = keys.map(|n| (key(n), inserts.then(|| RowLocation::new(n << 20, row)))).collect();
                 let mut on_location_freed = Vec::new();
-                index.change(&changes, |location| on_location_freed.push(location));
+                index.apply_changes(&changes, |location| on_location_freed.push(location));
                 let change = |(key, location)| match location { Some(location) => model.insert(key, location), None => model.remove(&key) };
                 prop_assert_eq!(on_location_freed, Vec::from_iter(changes.into_iter().filter_map(change)));
                 let (start, end) = (first.saturating_sub(70), first + 70);

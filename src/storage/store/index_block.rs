@@ -22,7 +22,7 @@ pub(super) struct IndexBlock {
 
 #[expect(clippy::indexing_slicing, reason = "`varying_bytes_mask` has only bits for the bytes of a slot")]
 impl IndexBlock {
-    pub(super) fn of(slots: &[Slot]) -> Self {
+    pub(super) fn compress(slots: &[Slot]) -> Self {
         let last = *slots.last().expect("no block is empty");
 
         let mut differences = Slot::default();
@@ -61,7 +61,7 @@ impl IndexBlock {
 
     /// Decompresses all slots and appends them to `to`. This is several times faster than calling [`Self::slot`] for
     /// each.
-    pub(super) fn copy(&self, to: &mut Vec<Slot>) {
+    pub(super) fn decompress_into(&self, to: &mut Vec<Slot>) {
         let start = to.len();
         to.resize(start + self.len(), self.last);
         for (at, column) in self.columns() {
@@ -130,7 +130,7 @@ mod tests {
     fn it_keeps_only_the_bytes_that_differ() {
         let slots: Vec<Slot> =
             (0..50).map(|n| array::from_fn(|at| if [0, 8, 23].contains(&at) { n } else { 7 })).collect();
-        let block = IndexBlock::of(&slots);
+        let block = IndexBlock::compress(&slots);
         assert_eq!(block.columns.len(), 3 * slots.len());
         assert!((0..block.len()).map(|number| block.slot(number)).eq(slots));
     }

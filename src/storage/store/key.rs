@@ -11,12 +11,12 @@ pub(super) struct Key(pub(super) PackedKey);
 
 impl Key {
     /// Parses the key of a packed row or a metadata row. Returns `None` for any other key, whose row belongs in sled.
-    pub(super) fn of(key: &[u8]) -> Option<Self> {
-        Self::take(key).and_then(|(key, rest)| rest.is_empty().then_some(key))
+    pub(super) fn parse(key: &[u8]) -> Option<Self> {
+        Self::parse_prefix(key).and_then(|(key, rest)| rest.is_empty().then_some(key))
     }
 
     /// Parses the key at the start of `bytes`, and also returns the remaining bytes.
-    pub(super) fn take(bytes: &[u8]) -> Option<(Self, &[u8])> {
+    pub(super) fn parse_prefix(bytes: &[u8]) -> Option<(Self, &[u8])> {
         if let Some((metadata, rest)) = bytes.split_first_chunk::<METADATA_KEY_BYTES>()
             && rows::is_metadata(metadata[0])
         {

@@ -2,22 +2,22 @@
 //!
 //! ```text
 //! HEADER key          → crc32c u32 · value length u32 · the first 4 KiB of the value
-//! PART key part u32   → the following 4 KiB, for part 1, 2, …
+//! FRAGMENT key n u32  → the following 4 KiB, for n = 1, 2, …
 //! SEGMENT number u64  → the segment's record in the manifest
 //! ```
 //!
-//! Headers are sorted by key, so a range takes one seek in either direction. Two keys never share a part, since its
-//! number has a fixed width. The checksum covers the key and the whole value, so that a mix of parts from different
+//! Headers are sorted by key, so a range takes one seek in either direction. Two keys never share a fragment, since its
+//! number has a fixed width. The checksum covers the key and the whole value, so that a mix of fragments from different
 //! versions is detected.
 
 use std::ops::Range;
 
 use super::error::StoreError;
 
-/// The size of the parts into which values are split. sled writes each tree node as a whole, and puts nodes above 128
-/// KiB in separate files that it never syncs. A leaf may temporarily have up to 20 rows (it is split above 16, and
+/// The size of the fragments into which values are split. sled writes each tree node as a whole, and puts nodes above
+/// 128 KiB in separate files that it never syncs. A leaf may temporarily have up to 20 rows (it is split above 16, and
 /// merged below 4). Values of 7,000 bytes were seen in such files, but never values of 6,000 bytes.
-const PART_BYTES: usize = 4096;
+const FRAGMENT_BYTES: usize = 4096;
 
 /// The maximum length of a key. It keeps sled's index nodes, which have up to 256 keys, below the 128 KiB at which sled
 /// moves a node to a file that it never syncs.
@@ -27,9 +27,9 @@ pub const KEY_BYTES_MAX: usize = 400;
 pub const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The key prefix of the database's internal entries, such as its version and its checksum.
-const META_KEY_PREFIX: u8 = 0;
+const INTERNAL_KEY_PREFIX: u8 = 0;
 const HEADER_KEY_PREFIX: u8 = 1;
-const PART_KEY_PREFIX: u8 = 2;
+const FRAGMENT_KEY_PREFIX: u8 = 2;
 const SEGMENT_KEY_PREFIX: u8 = 3;
 
 /// The checksum and length of a row.
@@ -50,7 +50,7 @@ impl RowHeader {
         check_row_size(key, value).map(|value_len| Self { crc: crc(key, value), value_len })
     }
 
-    /// Decodes a stored header, and the first part of the value.
+    /// Decodes a stored header, and the first fragment of the value.
     pub(super) fn decode(stored: &[u8]) -> Option<(Self, &[u8])> {
         let (crc, rest) = stored.split_first_chunk::<4>()?;
         let (value_len, first) = rest.split_first_chunk::<4>()?;
@@ -60,20 +60,23 @@ impl RowHeader {
 
     /// Splits a row into sled entries: one with the header and the value's first 4 KiB, and one for each further 4 KiB.
     pub(super) fn encode<'a>(self, key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + 'a {
-        let (first, rest) = value.split_at(value.len().min(PART_BYTES));
+        let (first, rest) = value.split_at(value.len().min(FRAGMENT_BYTES));
         let mut stored = Vec::with_capacity(Self::BYTES + first.len());
         stored.extend_from_slice(&self.crc.to_le_bytes());
         stored.extend_from_slice(&self.value_len.to_le_bytes());
         stored.extend_from_slice(first);
 
-        let parts = rest.chunks(PART_BYTES).zip(1..).map(|(part, number)| (part_key(key, number), part.to_vec()));
-        std::iter::once((header_key(key), stored)).chain(parts)
+        let fragments = rest
+            .chunks(FRAGMENT_BYTES)
+            .zip(1..)
+            .map(|(fragment, number)| (fragment_key(key, number), fragment.to_vec()));
+        std::iter::once((header_key(key), stored)).chain(fragments)
     }
 
     /// The numbers of the additional sled entries that hold the value beyond its first 4 KiB.
-    pub(super) fn parts(self) -> Range<u32> {
-        let part_bytes = u32::try_from(PART_BYTES).expect("4 KiB");
-        1..self.value_len.div_ceil(part_bytes).max(1)
+    pub(super) fn fragment_numbers(self) -> Range<u32> {
+        let fragment_bytes = u32::try_from(FRAGMENT_BYTES).expect("4 KiB");
+        1..self.value_len.div_ceil(fragment_bytes).max(1)
     }
 
     /// Whether key and value match the checksum.
@@ -119,8 +122,8 @@ impl StoreChecksum {
 }
 
 /// sled's key for one of the database's internal entries.
-pub(super) fn meta_key(name: &str) -> Vec<u8> {
-    prefixed(META_KEY_PREFIX, name.as_bytes())
+pub(super) fn internal_key(name: &str) -> Vec<u8> {
+    prefixed(INTERNAL_KEY_PREFIX, name.as_bytes())
 }
 
 /// sled's key for the header of a row. Sorted like the rows' keys.
@@ -149,8 +152,8 @@ pub(super) fn segment_key(number: u64) -> Vec<u8> {
 }
 
 /// sled's key for one of the 4 KiB fragments into which a long value is split.
-pub(super) fn part_key(key: &[u8], number: u32) -> Vec<u8> {
-    let mut stored = prefixed(PART_KEY_PREFIX, key);
+pub(super) fn fragment_key(key: &[u8], number: u32) -> Vec<u8> {
+    let mut stored = prefixed(FRAGMENT_KEY_PREFIX, key);
     stored.extend_from_slice(&number.to_be_bytes());
     stored
 }
@@ -188,16 +191,23 @@ mod tests {
 
     #[test]
     fn values_are_split_into_parts() {
-        let parts = |len: usize| RowHeader::new(b"key", &vec![7; len]).map(|header| header.parts().count()).ok();
-        let cases =
-            [(0, 0), (1, 0), (PART_BYTES, 0), (PART_BYTES + 1, 1), (3 * PART_BYTES, 2), (3 * PART_BYTES + 1, 3)];
+        let fragments =
+            |len: usize| RowHeader::new(b"key", &vec![7; len]).map(|header| header.fragment_numbers().count()).ok();
+        let cases = [
+            (0, 0),
+            (1, 0),
+            (FRAGMENT_BYTES, 0),
+            (FRAGMENT_BYTES + 1, 1),
+            (3 * FRAGMENT_BYTES, 2),
+            (3 * FRAGMENT_BYTES + 1, 3),
+        ];
         for (len, expected) in cases {
-            assert_eq!(parts(len), Some(expected), "{len} bytes");
+            assert_eq!(fragments(len), Some(expected), "{len} bytes");
             let value = vec![7; len];
             let header = RowHeader::new(b"key", &value).expect("fits");
             let rows: Vec<_> = header.encode(b"key", &value).collect();
             assert_eq!(rows.len(), 1 + expected, "{len} bytes");
-            assert!(rows.iter().all(|(_, stored)| stored.len() <= RowHeader::BYTES + PART_BYTES));
+            assert!(rows.iter().all(|(_, stored)| stored.len() <= RowHeader::BYTES + FRAGMENT_BYTES));
         }
     }
 

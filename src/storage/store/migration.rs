@@ -1,8 +1,8 @@
 //! Converts a store of an earlier version by copying rows from sled to segments. Version 2 kept the metadata rows in
 //! sled, and version 1 also kept the packed rows there.
 //!
-//! The old database stays the current one until a rename replaces it. After a crash the new segments are leftovers, and the
-//! conversion begins again.
+//! The old database stays the current one until a rename replaces it. After a crash the new segments are orphans, and
+//! the conversion begins again.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +26,7 @@ impl Store {
     pub(super) fn convert(&self, mut reader: Reader) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
         let directory = &self.inner.directory;
-        let old = directory.database_path(writer.generation);
+        let old = directory.database_path(writer.database_number);
 
         let bytes = reader.segments_bytes;
         let needed = bytes + bytes / 64 + HEADROOM_BYTES;
@@ -57,7 +57,7 @@ impl Store {
             }
         });
 
-        contents.fill(directory, rows)?;
+        contents.add_rows(directory, rows)?;
         drop(reader);
         if copied_bytes != bytes {
             return Err(self.missing_data_error("a row that it had a moment ago"));

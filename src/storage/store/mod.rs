@@ -10,10 +10,11 @@
 //! of any other kind, of which a node has two. Memory use, disk use and the time to open the store therefore depend on
 //! how much data is retained, not on how much was ever written.
 //!
-//! - *Atomic.* A [commit] syncs its segments, then one sled batch. A segment that no manifest names is a leftover, which
+//! - *Atomic.* A [commit] syncs its segments, then one sled batch. A segment that no manifest names is an orphan, which
 //!   [opening] removes once the manifest is known to be the newest.
-//! - *Verified.* Each row has a checksum, which every read checks. Opening reads all of sled, the table of each segment, and
-//!   the newest segments; a [scrub] reads the rest. No row is silently missing: damage is [`StoreError::Damaged`].
+//! - *Verified.* Each row has a checksum, which every read checks. Opening reads all of sled, the table of each
+//!   segment, and the newest segments; a [scrub] reads the rest. No row is silently missing: damage is
+//!   [`StoreError::Damaged`].
 //! - *Redundant.* Everything except packed rows is stored twice.
 //! - *Compact.* Segments are [rewritten](reclaim) when deleted rows take too much space, or have been in them for too
 //!   long.
@@ -67,10 +68,10 @@ use crate::state::rows::PackedKey;
 pub use self::error::StoreError;
 pub use self::export::{Export, exported_rows, verify_export};
 pub(crate) use self::frozen::{FrozenRows, VirtualExport};
-pub(crate) use self::import::{Import, import_bytes};
+pub(crate) use self::import::{Import, disk_bytes_for_import};
 pub use self::iter::Rows;
 pub use self::layout::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-pub(crate) use self::opening::StoreRemains;
+pub(crate) use self::opening::SalvagedStore;
 pub(crate) use self::reclaim::DeadBytes;
 pub(crate) use self::scrub::DamagedRow;
 
@@ -145,8 +146,9 @@ impl Store {
         Self::open_intact(dir, FlushMode::Notify(Arc::new(synced)))
     }
 
-    fn new(contents: Contents, generation: u64, flush: FlushMode, directory: Arc<Directory>) -> Self {
-        let writer = Writer { state: WriteState::Open, generation, database: None, flush, orphan_segments: Vec::new() };
+    fn new(contents: Contents, database_number: u64, flush: FlushMode, directory: Arc<Directory>) -> Self {
+        let writer =
+            Writer { state: WriteState::Open, database_number, database: None, flush, orphan_segments: Vec::new() };
         Self { inner: Arc::new(Inner { contents: contents.into(), writer: writer.into(), directory }) }
     }
 
@@ -158,12 +160,12 @@ impl Store {
     pub fn quarantine(dir: &Path) -> Result<PathBuf, StoreError> {
         // The lock is released first, since some file systems can't rename a directory with an open file.
         drop(Directory::open(dir)?);
-        SetAside::of(dir).add(dir).map_err(StoreError::io("cannot rename", dir))
+        SetAside::beside_store(dir).add(dir).map_err(StoreError::io("cannot rename", dir))
     }
 
     /// The damaged stores and logs that were set aside next to this store.
     pub(crate) fn set_aside_dirs(&self) -> SetAside {
-        SetAside::of(self.inner.directory.path())
+        SetAside::beside_store(self.inner.directory.path())
     }
 
     /// Reads the value of a row, and verifies its checksum.
@@ -171,7 +173,9 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let Some(key) = Key::of(key) else { return Ok(self.contents().in_sled.get(key).map(|value| value.to_vec())) };
+        let Some(key) = Key::parse(key) else {
+            return Ok(self.contents().in_sled.get(key).map(|value| value.to_vec()));
+        };
         let row = self.segments().get(key);
         row.map(|row| row.read()).transpose()
     }

@@ -15,7 +15,7 @@ use super::{Store, StoreError, migration};
 
 /// A possibly damaged store that is opened without cleanup or conversion, to find out what can be salvaged.
 #[derive(Debug)]
-pub(crate) struct StoreRemains {
+pub(crate) struct SalvagedStore {
     /// The readable part of the store. Its first commit permanently drops the lost segments from the manifest.
     pub(crate) store: Store,
     /// An error message for each segment of metadata rows that is entirely unreadable.
@@ -26,16 +26,17 @@ pub(crate) struct StoreRemains {
 }
 
 impl Store {
-    /// Opens a store without tidying or converting it. Returns `None` if it is [blank](Self::is_blank).
+    /// Opens a store without deleting orphan segments or converting its format. Returns `None` if it is
+    /// [blank](Self::is_blank).
     ///
     /// # Errors
     /// As [`Self::open`]. [`StoreError::Damaged`] means that the manifest or all segments are lost.
-    pub(crate) fn remains_in(dir: &Path) -> Result<Option<StoreRemains>, StoreError> {
+    pub(crate) fn open_for_salvage(dir: &Path) -> Result<Option<SalvagedStore>, StoreError> {
         if Self::is_blank(dir) {
             return Ok(None);
         }
-        let (remains, _) = Self::read(open_directory(dir)?, FlushMode::Synced)?;
-        Ok(Some(remains))
+        let (salvaged, _) = Self::read(open_directory(dir)?, FlushMode::Synced)?;
+        Ok(Some(salvaged))
     }
 
     /// Whether a directory has no part of a store, so that opening it creates one.
@@ -60,14 +61,14 @@ impl Store {
         Self::open_in(dir, flush, |store| store.damage().map_or(Ok(()), Err))
     }
 
-    /// Deletes the segments that were unreadable when the store was opened, and any leftover segments that aren't in
+    /// Deletes the segments that were unreadable when the store was opened, and any orphan segments that aren't in
     /// the manifest. The caller must make sure that they hold no retained data.
     ///
     /// # Errors
     /// As [`Self::commit`].
     pub(crate) fn forget_unreadable(&self) -> Result<(), StoreError> {
         let mut writer = self.lock_writer()?;
-        let update = self.segments().without_unreadable();
+        let update = self.segments().update_dropping_unreadable();
         writer.orphan_segments.extend(&update.dropped_unreadable_segments);
         self.commit_update(&mut writer, update, &SledChanges::new())?;
 
@@ -87,9 +88,9 @@ impl Store {
             return Ok(Self::create(directory, flush)?);
         }
 
-        let (StoreRemains { store, mut lost_segments, .. }, found) = Self::read(directory, flush)?;
-        // The store must not be used with a metadata segment missing: its rows could reappear after newer rows have
-        // replaced them.
+        let (SalvagedStore { store, mut lost_segments, .. }, found) = Self::read(directory, flush)?;
+        // The store must not be used with a metadata segment missing: if the file became readable again later, its
+        // stale rows would reappear beside the rows that have replaced them.
         if let Some(why) = lost_segments.pop() {
             return Err(store.inner.directory.damaged(why).into());
         }
@@ -102,35 +103,35 @@ impl Store {
     fn create(directory: Arc<Directory>, flush: FlushMode) -> Result<Self, StoreError> {
         let store = Self::new(Contents::default(), 0, flush, directory);
         store.renew_database()?;
-        store.inner.directory.scan_for_leftover_segments(&[])?;
+        store.inner.directory.scan_for_orphan_segments(&[])?;
         Ok(store)
     }
 
-    fn read(directory: Arc<Directory>, flush: FlushMode) -> Result<(StoreRemains, LoadedDatabase), StoreError> {
-        let Some(generation) = directory.newest_database_number()? else {
+    fn read(directory: Arc<Directory>, flush: FlushMode) -> Result<(SalvagedStore, LoadedDatabase), StoreError> {
+        let Some(database_number) = directory.newest_database_number()? else {
             return Err(directory.damaged("it has segments, but its database `state-<n>` is missing".to_owned()));
         };
-        let dir = directory.database_path(generation);
+        let dir = directory.database_path(database_number);
         migration::reject_unfinished_conversion(&dir)?;
         let found = LoadedDatabase::read(&dir, Some(TemporaryDir(directory.temporary_path())))?;
 
         let committed = &found.committed;
         let orphan_segments =
-            directory.scan_for_leftover_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
+            directory.scan_for_orphan_segments(&Vec::from_iter(committed.manifest.keys().copied()))?;
         let mut segments = Segments::open(&directory, &committed.manifest)?;
         let lost_segments = segments.unreadable.extract_if(.., |lost| lost.is_metadata).map(|lost| lost.why).collect();
         segments.verify_newest()?;
 
         let contents = Contents { in_sled: Arc::clone(&committed.rows), segments };
-        let store = Self::new(contents, generation, flush, directory);
+        let store = Self::new(contents, database_number, flush, directory);
         store.lock_writer()?.orphan_segments = orphan_segments;
-        Ok((StoreRemains { store, lost_segments, needs_conversion: found.old_format_reader.is_some() }, found))
+        Ok((SalvagedStore { store, lost_segments, needs_conversion: found.old_format_reader.is_some() }, found))
     }
 
     /// Removes what a crash has left, and converts a store of an earlier version.
     fn clean_up_and_convert(&self, found: LoadedDatabase) -> Result<(), StoreError> {
-        self.inner.directory.remove_old_databases(self.lock_writer()?.generation)?;
-        if self.unreadable().is_none() {
+        self.inner.directory.remove_old_databases(self.lock_writer()?.database_number)?;
+        if self.unreadable_segment_error().is_none() {
             // All segments are readable, so this call only deletes the segment files that the manifest doesn't list. It
             // commits nothing, so it is safe even if the store still has an old format.
             self.forget_unreadable()?;
@@ -148,6 +149,6 @@ impl Store {
 
 fn open_directory(path: &Path) -> Result<Arc<Directory>, StoreError> {
     let directory = Directory::open(path)?;
-    directory.remove_temporary()?;
+    directory.remove_temporary_databases()?;
     Ok(Arc::new(directory))
 }

@@ -6,9 +6,9 @@ use std::time::Instant;
 use tracing::{debug, info};
 
 use super::commit::{WriteState, Writer};
-use super::database::{BATCH_BYTES_MIN, SledChanges};
-use super::segment::{BYTES_MAX, ROWS_MAX};
-use super::segments::{Edit, SegmentUsage, Segments, Update};
+use super::database::{BATCH_RESERVATION_BYTES_MIN, SledChanges};
+use super::segment::{ROWS_MAX, SEGMENT_BYTES_MAX};
+use super::segments::{SegmentUsage, Segments, Update, UpdateBuilder};
 use super::trim::EvictionBoundaries;
 use super::{Store, StoreError, bulk};
 
@@ -32,7 +32,7 @@ pub(crate) struct DeadBytes {
     /// The deleted bytes in segments that compaction can rewrite.
     pub(crate) reclaimable: u64,
     /// The deleted bytes that can't be freed yet, because a backup or a snapshot is reading their segments.
-    pub(crate) held: u64,
+    pub(crate) pinned_by_exports: u64,
 }
 
 impl Store {
@@ -47,7 +47,7 @@ impl Store {
         let segments = self.segments();
         // Live rows may contain evicted messages, whose space compaction could free. Measuring them requires reading
         // the rows, so it is done here only when space is short.
-        let uncounted = if spare_bytes < BYTES_MAX {
+        let unmeasured = if spare_bytes < SEGMENT_BYTES_MAX {
             rewritable_segments(&segments, free_bytes).find(|usage| usage.evicted_bytes.is_none())
         } else {
             None
@@ -55,14 +55,14 @@ impl Store {
         let chosen = choose_segments(&segments, free_bytes, spare_bytes, self.inner.directory.segment_bytes);
         // Clone only after choosing: `choose_segments` skips a segment that has a second reference, because it assumes
         // that a reader is using it.
-        let uncounted = uncounted.cloned();
+        let unmeasured = unmeasured.cloned();
         drop(segments);
 
         if !chosen.is_empty() {
             return self.rewrite(&mut writer, &chosen);
         }
 
-        let Some(usage) = uncounted else { return Ok(false) };
+        let Some(usage) = unmeasured else { return Ok(false) };
         self.measure_evicted_bytes(&usage)?;
         Ok(true)
     }
@@ -115,23 +115,23 @@ impl Store {
     /// Whether a backup or a snapshot is keeping any segment from being rewritten or deleted.
     pub(crate) fn is_pinned_by_export(&self) -> bool {
         let has_retired = !self.inner.directory.retired_segments().is_empty();
-        has_retired || self.segments().all().any(SegmentUsage::is_shared)
+        has_retired || self.segments().all().any(SegmentUsage::has_readers)
     }
 
     /// Sums the disk space that deleted data still occupies. Does no I/O.
     pub(crate) fn dead_bytes(&self) -> DeadBytes {
         let retired: u64 = self.inner.directory.retired_segments().values().map(|retired| retired.bytes).sum();
         let segments = self.segments();
-        let dead = |is_shared| -> u64 {
-            segments.all().filter(|usage| usage.is_shared() == is_shared).map(SegmentUsage::dead_bytes).sum()
+        let dead = |has_readers| -> u64 {
+            segments.all().filter(|usage| usage.has_readers() == has_readers).map(SegmentUsage::dead_bytes).sum()
         };
-        DeadBytes { reclaimable: dead(false), held: retired + dead(true) }
+        DeadBytes { reclaimable: dead(false), pinned_by_exports: retired + dead(true) }
     }
 
     /// Moves the retained data of the `chosen` segments to new segments. Returns `false` if the disk is too full.
     pub(super) fn rewrite(&self, writer: &mut Writer, chosen: &[SegmentUsage]) -> Result<bool, StoreError> {
         debug!(segments = chosen.len(), "rewriting segments");
-        let reserved = self.database(writer).and_then(|database| database.reserve(BATCH_BYTES_MIN));
+        let reserved = self.database(writer).and_then(|database| database.reserve(BATCH_RESERVATION_BYTES_MIN));
         let copied = reserved.and_then(|()| self.copy_retained(chosen));
         match copied.and_then(|update| self.commit_update(writer, update, &SledChanges::new())) {
             Err(error) if error.is_disk_full() && writer.state == WriteState::Open => return Ok(false),
@@ -152,27 +152,27 @@ impl Store {
         }
         rows.sort_by_key(|row| row.key);
 
-        let boundaries = EvictionBoundaries::of(&rows, &segments)?;
-        let mut edit = Edit::new(&segments, &self.inner.directory);
+        let boundaries = EvictionBoundaries::for_rows(&rows, &segments)?;
+        let mut builder = UpdateBuilder::new(&segments, &self.inner.directory);
         for (old, value) in bulk::read(rows) {
             // Removing a row's evicted messages may empty the row or change its key. In both cases, the old key must be
             // deleted.
             let retained = boundaries.trim(old, value?);
             if retained.as_ref().is_none_or(|(key, _)| *key != old) {
-                edit.delete(old);
+                builder.delete(old);
             }
             if let Some((key, value)) = retained {
-                edit.put(key, &value)?;
+                builder.put(key, &value)?;
             }
         }
-        edit.finish()
+        builder.finish()
     }
 
     /// Measures and saves the size of the evicted messages and idempotency keys that a segment's live rows still
     /// contain. It skips the packed rows that have none. The caller must hold the writer lock.
     fn measure_evicted_bytes(&self, usage: &SegmentUsage) -> Result<(), StoreError> {
         let rows = self.segments().live_rows(usage)?;
-        let boundaries = EvictionBoundaries::of(&rows, &self.segments())?;
+        let boundaries = EvictionBoundaries::for_rows(&rows, &self.segments())?;
 
         let mut bytes = 0;
         for row in rows.iter().filter(|row| boundaries.first_retained_key_after(&row.key.0).is_some()) {
@@ -192,9 +192,9 @@ fn choose_segments(segments: &Segments, free_bytes: u64, spare_bytes: u64, segme
     let dead: u64 = segments.all().map(SegmentUsage::dead_bytes).sum();
     let candidates = || rewritable_segments(segments, free_bytes);
 
-    let mut wanted: Vec<_> = candidates().filter(|usage| usage.segment.damage().is_any()).collect();
+    let mut wanted: Vec<_> = candidates().filter(|usage| usage.segment.damage().has_any()).collect();
 
-    let tolerated = (BYTES_MAX + live / LIVE_BYTES_PER_TOLERATED_DEAD_BYTE).min(spare_bytes / 2);
+    let tolerated = (SEGMENT_BYTES_MAX + live / LIVE_BYTES_PER_TOLERATED_DEAD_BYTE).min(spare_bytes / 2);
     if dead > tolerated && wanted.is_empty() {
         // Take the segments whose own ratio of deleted to live bytes exceeds the tolerated ratio, worst first.
         let divisor =
@@ -230,7 +230,7 @@ fn choose_segments(segments: &Segments, free_bytes: u64, spare_bytes: u64, segme
 /// and no reader such as an export would keep the old file.
 fn rewritable_segments(segments: &Segments, free_bytes: u64) -> impl Iterator<Item = &SegmentUsage> {
     let fits = move |usage: &SegmentUsage| usage.live_disk_bytes() <= write_budget(free_bytes);
-    segments.all().filter(move |usage| fits(usage) && !usage.is_shared() && !usage.has_damaged_rows())
+    segments.all().filter(move |usage| fits(usage) && !usage.has_readers() && !usage.has_damaged_rows())
 }
 
 /// The number of bytes that one compaction step may write.

@@ -44,7 +44,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Io`].
-    pub(crate) fn assess_damage(&self) -> Result<bool, StoreError> {
+    pub(crate) fn rescan_damaged_segments(&self) -> Result<bool, StoreError> {
         let damaged: Vec<_> = self.segments().all().filter(|usage| usage.has_damaged_rows()).cloned().collect();
         let has_new = damaged.iter().any(|usage| usage.segment.damage().needs_rescan);
 
@@ -93,7 +93,7 @@ impl Store {
     /// Returns the corrupt value of a damaged metadata row from each of its files. The result is empty if a later read
     /// of the row may still succeed.
     pub(crate) fn corrupt_values(&self, key: &[u8]) -> Vec<Vec<u8>> {
-        let row = Key::of(key).filter(Key::is_metadata).and_then(|key| self.segments().get(key));
+        let row = Key::parse(key).filter(Key::is_metadata).and_then(|key| self.segments().get(key));
         row.map(|row| row.segment.corrupt_values(row.row, row.key)).unwrap_or_default()
     }
 
@@ -118,12 +118,12 @@ impl Store {
     pub(crate) fn damage(&self) -> Option<StoreError> {
         let error = |usage: &SegmentUsage| usage.segment.damaged("has rows that can't be read");
         let damaged = self.segments().all().find(|usage| usage.has_damaged_rows()).map(error);
-        damaged.or_else(|| self.unreadable())
+        damaged.or_else(|| self.unreadable_segment_error())
     }
 
     /// Returns an error if a whole segment was unreadable when the store was opened. The keys of that segment's rows
     /// are unknown.
-    pub(crate) fn unreadable(&self) -> Option<StoreError> {
+    pub(crate) fn unreadable_segment_error(&self) -> Option<StoreError> {
         self.segments().unreadable.first().map(|segment| self.inner.directory.damaged(segment.why.clone()))
     }
 

@@ -36,7 +36,7 @@ use crate::storage::durable::as_instant;
 
 /// The length of a full segment, unless the disk is small. It bounds the work and the free space that rewriting a
 /// segment needs.
-pub(super) const BYTES_MAX: u64 = 16 * 1024 * 1024;
+pub(super) const SEGMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The maximum number of rows in a segment. The segment's manifest record has a bit for each row, and must stay below
 /// the 4 KiB that sled stores safely.
@@ -70,8 +70,8 @@ pub(super) struct TableEntry<'a> {
 
 impl<'a> TableEntry<'a> {
     /// Decodes the entry at the start of `bytes`, and also returns the remaining bytes.
-    fn take(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (key, rest) = Key::take(bytes)?;
+    fn parse_prefix(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        let (key, rest) = Key::parse_prefix(bytes)?;
         let ((len, summary), rest) = postcard::take_from_bytes(rest).ok()?;
         Some((Self { key, len, summary }, rest))
     }
@@ -97,22 +97,22 @@ pub(super) struct Segment {
 /// The damage that reads have found in a segment.
 #[derive(Debug, Default)]
 pub(super) struct Damage {
-    pub(super) table: bool,
+    pub(super) in_table: bool,
     pub(super) rows: BTreeMap<u16, Key>,
     /// Whether damage was found in one of a metadata segment's two files.
-    pub(super) copy: bool,
+    pub(super) in_one_file: bool,
     /// Whether a row that was not yet known to be damaged failed a read since the whole segment was last scanned.
     pub(super) needs_rescan: bool,
 }
 
 impl Damage {
-    pub(super) fn is_any(&self) -> bool {
+    pub(super) fn has_any(&self) -> bool {
         self.is_hidden_by_redundancy() || !self.rows.is_empty()
     }
 
     /// Whether there is damage that redundancy hides from readers: in the table of contents, or in one of two files.
     pub(super) fn is_hidden_by_redundancy(&self) -> bool {
-        self.table || self.copy
+        self.in_table || self.in_one_file
     }
 }
 
@@ -191,8 +191,8 @@ impl SegmentFile {
     }
 
     /// Reads the table of contents, and corrects a single flipped bit, which would otherwise make all of the segment's
-    /// rows unreachable. A wrong correction can't go unnoticed: rows have their own checksums, and summaries must add
-    /// up to the digests of their topics.
+    /// rows unreachable. A wrong correction can't go unnoticed: rows have their own checksums, and the table's message
+    /// summaries are checked against the digests of their topics.
     fn read_table(&self, TableLocation { offset, len, crc }: TableLocation) -> Result<Table, StoreError> {
         let read = self.read((offset, len), true, |bytes| crc32c::crc32c(bytes) ^ crc, || "has a damaged table".into());
         read.map(|(bytes, was_damaged)| Table { bytes, was_damaged })
@@ -233,7 +233,7 @@ impl Table {
     pub(super) fn entries(&self) -> impl Iterator<Item = (u16, TableEntry<'_>)> {
         let mut rest = self.bytes.as_slice();
         (0..=u16::MAX).map_while(move |row| {
-            let (entry, after) = TableEntry::take(rest)?;
+            let (entry, after) = TableEntry::parse_prefix(rest)?;
             rest = after;
             Some((row, entry))
         })
@@ -241,7 +241,7 @@ impl Table {
 }
 
 impl Segment {
-    /// Opens a segment of the manifest.
+    /// Opens a segment that the manifest lists, and reads its table of contents.
     pub(super) fn open(
         directory: &Arc<Directory>,
         number: u64,
@@ -261,7 +261,7 @@ impl Segment {
         }
 
         let segment = Self::new(file, offsets, at);
-        segment.damage().table = table.was_damaged;
+        segment.damage().in_table = table.was_damaged;
         Ok((segment, table))
     }
 
@@ -289,13 +289,13 @@ impl Segment {
     }
 
     /// The total length of the segment's rows in bytes, without the table of contents.
-    pub(super) fn rows_bytes(&self) -> u64 {
+    pub(super) fn total_row_bytes(&self) -> u64 {
         self.table.offset.into()
     }
 
     /// The total length of the segment's files, including its copy.
     pub(super) fn file_bytes(&self) -> u64 {
-        self.file_count() * (self.rows_bytes() + u64::from(self.table.len))
+        self.file_count() * (self.total_row_bytes() + u64::from(self.table.len))
     }
 
     pub(super) fn row_bytes(&self, row: u16) -> u64 {
@@ -335,7 +335,7 @@ impl Segment {
                 bytes.drain(..CRC_BYTES.min(bytes.len()));
 
                 let mut damage = self.damage();
-                damage.copy |= was_damaged;
+                damage.in_one_file |= was_damaged;
                 damage.rows.remove(&row);
                 Ok(bytes)
             }
@@ -356,7 +356,7 @@ impl Segment {
         for run in rows.chunk_by(|(one, _), (next, _)| {
             self.row_offset_and_len(*next).0 <= self.row_end_offset(*one) + COALESCED_READ_GAP_BYTES_MAX
         }) {
-            match file.as_ref().and_then(|file| self.read_intact(file, run)) {
+            match file.as_ref().and_then(|file| self.read_coalesced(file, run)) {
                 Some(intact) => values.extend(intact.into_iter().map(Ok)),
                 // Read the rows one by one, to find out which of them fail and why.
                 None => values.extend(run.iter().map(|(row, key)| self.read(*row, *key))),
@@ -367,7 +367,7 @@ impl Segment {
 
     /// Reads nearby rows with one system call. Returns `None` if the read fails, if a requested row is damaged, or if
     /// any row from the first to the last, requested or not, was damaged when it was last read.
-    fn read_intact(&self, file: &File, run: &[(u16, Key)]) -> Option<Vec<Vec<u8>>> {
+    fn read_coalesced(&self, file: &File, run: &[(u16, Key)]) -> Option<Vec<Vec<u8>>> {
         let first = run.first()?.0;
         let last = run.last()?.0;
         if self.damage().rows.range(first..=last).next().is_some() {
@@ -391,7 +391,7 @@ impl Segment {
 
     pub(super) fn read_table(&self) -> Result<Table, StoreError> {
         let table = self.file.read_table(self.table);
-        self.damage().table = matches!(table, Ok(Table { was_damaged: true, .. }) | Err(StoreError::Damaged { .. }));
+        self.damage().in_table = matches!(table, Ok(Table { was_damaged: true, .. }) | Err(StoreError::Damaged { .. }));
         table
     }
 
@@ -419,7 +419,7 @@ impl Segment {
             Err(error) if error.kind() == io::ErrorKind::NotFound || is_bad_sector(&error) => true,
             compared => compared.map_err(StoreError::io("cannot read", file))?,
         };
-        self.damage().copy |= differ;
+        self.damage().in_one_file |= differ;
         Ok(())
     }
 
@@ -513,7 +513,7 @@ impl SegmentWriter {
 
 /// The disk space that a row takes in a segment's files, or zero if the row belongs in sled.
 pub(super) fn disk_bytes(key: &[u8], value: &[u8]) -> u64 {
-    let Some(key) = Key::of(key) else { return 0 };
+    let Some(key) = Key::parse(key) else { return 0 };
     let mut entry = Vec::new();
     TableEntry::append(&mut entry, key, value);
     ((CRC_BYTES + value.len() + entry.len()) * (1 + usize::from(key.is_metadata()))) as u64

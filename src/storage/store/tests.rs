@@ -1,11 +1,12 @@
-//! What only the crate can call: reclaiming, scrubs, virtual exports, and the migration. `tests/durability` has the rest.
+//! What only the crate can call: reclaiming, scrubs, virtual exports, and the migration. `tests/durability` has the
+//! rest.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::time::Instant;
 
-use super::segment::BYTES_MAX;
+use super::segment::SEGMENT_BYTES_MAX;
 use super::*;
 use crate::fuzz::{Target, tmpfs_dir};
 
@@ -73,7 +74,7 @@ fn segments_go_with_their_last_row_and_sparse_ones_are_rewritten_in_bounded_step
     assert_eq!(files(dir.path()).iter().filter(|file| !before.contains(file)).count(), 1);
     assert_eq!(files(dir.path()).len(), before.len(), "one segment fits into half of the room");
     while store.reclaim(PLENTY, PLENTY).expect("works") {}
-    assert!(disk_bytes(dir.path()) < 20 * 1024 * 1024 + BYTES_MAX);
+    assert!(disk_bytes(dir.path()) < 20 * 1024 * 1024 + SEGMENT_BYTES_MAX);
     drop(store);
 
     let store = Store::open(dir.path()).expect("opens");
@@ -163,7 +164,7 @@ fn any_one_bit_of_a_table_is_corrected_when_the_store_is_opened() {
         fs::write(&file, bytes).expect("writes");
         let segments = Segments::open(&store.inner.directory, &manifest).expect("opens");
         assert!(segments.index.all().eq(store.segments().index.all()), "bit {bit}");
-        assert!(segments.all().all(|usage| usage.segment.damage().table), "it is to be rewritten");
+        assert!(segments.all().all(|usage| usage.segment.damage().in_table), "it is to be rewritten");
     }
 }
 
@@ -323,7 +324,7 @@ fn a_leftover_stays_while_a_segment_is_missing() {
 
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
     let store = Store::open_with_check(dir.path(), |_| Ok::<_, StoreError>(())).expect("opens");
-    assert!(store.unreadable().is_some() && leftover.exists());
+    assert!(store.unreadable_segment_error().is_some() && leftover.exists());
     store.forget_unreadable().expect("commits");
     assert!(store.damage().is_none() && files(dir.path()).is_empty());
 }

@@ -1,4 +1,5 @@
-//! Takes evicted records out of the rows that are copied, to another segment or into an export.
+//! Removes evicted records (messages and idempotency keys) from the packed rows that are copied to another segment or
+//! into an export.
 //!
 //! The topic's metadata row *in the same store* decides which records are evicted. The running state machine may have
 //! evicted more, but a restart begins from the store, and needs every record that the checkpoint retained.
@@ -17,22 +18,22 @@ pub(super) struct EvictionBoundaries([Vec<PackedKey>; 2]);
 
 impl EvictionBoundaries {
     /// Reads where the retained data begins in each topic to which `rows` belong.
-    pub(super) fn of(rows: &[RowRef], segments: &Segments) -> Result<Self, StoreError> {
-        let topic = |row: &RowRef| Key::of(&eviction::topic_key(row.key.packed()?));
+    pub(super) fn for_rows(rows: &[RowRef], segments: &Segments) -> Result<Self, StoreError> {
+        let topic = |row: &RowRef| Key::parse(&eviction::topic_key(row.key.packed()?));
         let mut topics: Vec<_> = rows.iter().filter_map(topic).collect();
         topics.sort_unstable();
         topics.dedup();
 
         let mut boundaries = Self::default();
         for (key, value) in bulk::read(topics.into_iter().filter_map(|key| segments.get(key))) {
-            boundaries.collect(&key, &value?, &segments.index);
+            boundaries.note_topic_row(&key, &value?, &segments.index);
         }
         Ok(boundaries)
     }
 
     /// If the given row is a topic's metadata row, notes where that topic's retained data begins. Rows must be passed
     /// in key order.
-    pub(super) fn collect(&mut self, key: &[u8], value: &[u8], index: &Index) {
+    pub(super) fn note_topic_row(&mut self, key: &[u8], value: &[u8], index: &Index) {
         for (sorted, boundary) in self.0.iter_mut().zip(eviction::boundaries(key, value).into_iter().flatten()) {
             if eviction::key_before(&boundary).is_some_and(|evicted| index.at_or_before(Key(evicted)).is_some()) {
                 sorted.push(boundary);

@@ -3,7 +3,7 @@
 //! `tests/durability/` has random histories, crashes, and damage at every byte.
 
 mod opening;
-mod remains;
+mod salvage;
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -367,7 +367,7 @@ fn reading_a_damaged_entry_is_an_error() {
 }
 
 #[test]
-fn a_long_log_keeps_only_the_newest_segment_and_the_watermark_open() {
+fn a_long_log_keeps_only_the_newest_segment_and_the_synced_offset_open() {
     let (dir, log) = new_log(small());
     (0..40).for_each(|i| append(&log, i..i + 1, 5000));
     drop(log);
@@ -396,12 +396,12 @@ fn segments_that_are_closed_early_can_be_purged_by_age_and_count_by_their_size()
     roll(&log);
     assert_eq!((segments(&dir).len(), log.newest_segment_age()), (5, None));
     assert_eq!((log.last_before(1), log.last_before(2)), (Some(index(3)), None));
-    assert_eq!(log.last_closed_before(between), Some(index(2)));
+    assert_eq!(log.last_index_closed_before(between), Some(index(2)));
 
     drop(log);
     let log = reopen(&dir);
-    assert_eq!(log.last_closed_before(Instant::now() + DEADLINE), Some(index(3)));
+    assert_eq!(log.last_index_closed_before(Instant::now() + DEADLINE), Some(index(3)));
     wait_for_callback(|done| log.purge(index(3), Bytes::new(), done)).expect("durable");
     append(&log, 4..5, 10);
-    assert_eq!((segments(&dir).len(), log.oldest_closed_at()), (1, None));
+    assert_eq!((segments(&dir).len(), log.oldest_segment_closed_at()), (1, None));
 }

@@ -1,6 +1,6 @@
 //! Opening logs that are intact, torn or damaged.
 
-use super::super::watermark::SyncedOffsetFile;
+use super::super::synced_offset::SyncedOffsetFile;
 use super::*;
 
 /// Checks the error of opening `dir`, and that the files are unchanged.
@@ -85,12 +85,12 @@ fn an_unfinished_segment_is_ignored() {
     assert_eq!(read_all(&log), entries(0..150, 256));
 }
 
-/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The watermark (the file
-/// with the last fsynced offset) doesn't include that write, as after a power cut.
+/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The synced offset (the
+/// file with the last fsynced offset) doesn't include that write, as after a power cut.
 fn log_with_unsynced_write() -> (TempDir, u64) {
     let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
-    let offset = without_watermark_update(&dir, || {
+    let offset = without_synced_offset_update(&dir, || {
         append(&log, 10..15, 256);
         let record = Record::ENTRY_OVERHEAD_BYTES as u64 + 256;
         let end = log.metrics().disk_bytes;
@@ -100,12 +100,12 @@ fn log_with_unsynced_write() -> (TempDir, u64) {
     (dir, offset)
 }
 
-/// Writes without updating the watermark.
-fn without_watermark_update<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
+/// Writes without updating the synced offset.
+fn without_synced_offset_update<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
     let path = SyncedOffsetFile::path(dir.path());
-    let watermark = fs::read(&path).expect("the file exists");
+    let synced_offset = fs::read(&path).expect("the file exists");
     let written = write();
-    fs::write(path, watermark).expect("written");
+    fs::write(path, synced_offset).expect("written");
     written
 }
 
@@ -180,7 +180,7 @@ fn recovery_ignores_a_forged_record_in_a_payload() {
     // A publisher who knows the format and the offset, but not the segment's salt, could send this.
     let mut forged = Vec::new();
     Record::Vote(Bytes::from_static(b"forged")).encode(0, end + 1, &mut forged);
-    without_watermark_update(&dir, || {
+    without_synced_offset_update(&dir, || {
         wait_for_callback(|done| log.append(vec![(index(10), forged.into())], done)).expect("durable");
         drop(log);
     });
@@ -212,7 +212,7 @@ fn a_missing_newest_segment_is_detected() {
 }
 
 #[test]
-fn a_torn_record_is_damage_if_the_watermark_covers_it() {
+fn a_torn_record_is_damage_if_the_synced_offset_covers_it() {
     let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
     drop(log);
@@ -229,12 +229,12 @@ fn a_torn_record_is_damage_if_the_watermark_covers_it() {
 }
 
 #[test]
-fn a_missing_watermark_is_detected() {
+fn a_missing_synced_offset_is_detected() {
     let dir = hundred_entries();
-    let watermark = SyncedOffsetFile::path(dir.path());
-    fs::remove_file(&watermark).expect("removed");
-    let error = Log::open(dir.path(), small()).expect_err("the watermark is missing");
-    assert!(matches!(&error, LogError::Missing { file } if *file == watermark), "{error}");
+    let synced_offset = SyncedOffsetFile::path(dir.path());
+    fs::remove_file(&synced_offset).expect("removed");
+    let error = Log::open(dir.path(), small()).expect_err("the synced offset is missing");
+    assert!(matches!(&error, LogError::Missing { file } if *file == synced_offset), "{error}");
     // A crash right after a log was created may leave it without one.
     let dir = TempDir::new().expect("a directory");
     drop(Log::open(dir.path(), small()).expect("a new log"));

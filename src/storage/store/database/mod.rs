@@ -1,9 +1,9 @@
-//! A sled database in a directory, which commits the manifest and the rows that aren't in segments. Only this folder uses sled,
-//! version 0.34, by these rules:
+//! A sled database in a directory, which commits the manifest and the rows that aren't in segments. Only this folder
+//! uses sled, version 0.34, by these rules:
 //!
-//! - *One tree, one batch.* A commit is one sled batch, which is atomic even in a crash. The batch of commit *k*+1 never
-//!   overwrites what *k* needs: sled reuses a part of its file only after the batch that freed it is completely written, and
-//!   that batch is synced before the next one begins.
+//! - *One tree, one batch.* A commit is one sled batch, which is atomic even in a crash. The batch of commit *k*+1
+//!   never overwrites what *k* needs: sled reuses a part of its file only after the batch that freed it is completely
+//!   written, and that batch is synced before the next one begins.
 //! - *Written or [read](reading), never both.* A read makes sled split and merge nodes outside of any batch, and power
 //!   cuts after such reads have lost rows of old commits. All rows are therefore kept in memory, and each process
 //!   commits only to a database that it has created.
@@ -42,12 +42,12 @@ use crate::storage::durable::{parent, sync_directory};
 /// The size of sled's page cache. While it works, sled needs about the same amount of memory in addition.
 const CACHE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// The minimum disk space that is reserved for a batch. Half of it covers the overhead of sled, which fills segments of
-/// 512 KiB and moves pages.
-pub(super) const BATCH_BYTES_MIN: u64 = 2 * 1024 * 1024;
+/// The minimum disk space that is reserved for a batch. Half of it covers the overhead of sled, which writes its file
+/// in units of 512 KiB and relocates existing pages.
+pub(super) const BATCH_RESERVATION_BYTES_MIN: u64 = 2 * 1024 * 1024;
 
 /// The disk space that a new database takes, including the space reserved for its next batch.
-pub(super) const BYTES_MIN: u64 = BATCH_BYTES_MIN + 1024 * 1024;
+pub(super) const NEW_DATABASE_BYTES: u64 = BATCH_RESERVATION_BYTES_MIN + 1024 * 1024;
 
 /// sled reuses its file, but promises no bound. A database is replaced once the file exceeds both this length and
 /// [`GROWTH_FACTOR_MAX`] times its initial length.
@@ -108,7 +108,7 @@ impl Database {
     pub(super) fn create(dir: &Path, flush: FlushMode, contents: &Contents) -> Result<Self, StoreError> {
         let temporary = Some(TemporaryDir(dir.to_owned()));
         let space = Space::of(parent(dir)).map_err(StoreError::io("cannot read", parent(dir)))?;
-        if space.free < BATCH_BYTES_MIN {
+        if space.free < BATCH_RESERVATION_BYTES_MIN {
             return Err(StoreError::io("cannot create", dir)(io::ErrorKind::StorageFull.into()));
         }
 
@@ -151,15 +151,15 @@ impl Database {
                 let old = RowHeader::new(key, &old)?;
                 checksum.remove(key, old);
                 changes.remove(layout::header_key(key));
-                for number in old.parts() {
-                    changes.remove(layout::part_key(key, number));
+                for number in old.fragment_numbers() {
+                    changes.remove(layout::fragment_key(key, number));
                 }
             }
             if let Some(value) = value {
                 let header = RowHeader::new(key, value)?;
                 checksum.add(key, header);
-                for (sled_key, part) in header.encode(key, value) {
-                    changes.insert(sled_key, part);
+                for (sled_key, fragment) in header.encode(key, value) {
+                    changes.insert(sled_key, fragment);
                 }
                 Arc::make_mut(&mut committed.rows).insert(key.clone(), Arc::clone(value));
             }
@@ -184,13 +184,13 @@ impl Database {
         for (name, payload) in
             [(VERSION_KEY, version.as_slice()), (CHECKSUM_KEY, &checksum.encode()), (COMMIT_COUNT_KEY, &commits)]
         {
-            changes.insert(layout::meta_key(name), add_crc(name, payload));
+            changes.insert(layout::internal_key(name), add_crc(name, payload));
         }
 
-        // sled writes whole pages, so even a short row takes about 1 KiB (measured).
+        // sled writes whole pages, so the disk space estimate allows 1 KiB even for a short row (measured).
         let values = rows.values().chain(manifest.iter().map(|(_, record)| record));
         let bytes: usize = values.map(|value| 1024 + 3 * value.as_ref().map_or(0, |value| value.len())).sum();
-        self.reserve(BATCH_BYTES_MIN.max(BATCH_BYTES_MIN / 2 + bytes as u64))?;
+        self.reserve(BATCH_RESERVATION_BYTES_MIN.max(BATCH_RESERVATION_BYTES_MIN / 2 + bytes as u64))?;
 
         Ok(Batch { changes, committed, checksum })
     }

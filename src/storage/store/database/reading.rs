@@ -44,25 +44,25 @@ pub(in crate::storage::store) struct Reader {
     /// The disk space that the database's rows would take in segments.
     pub(in crate::storage::store) segments_bytes: u64,
     /// The temporary copy that sled has opened in place of the original files, if there is one.
-    scratch: Option<TemporaryDir>,
+    scratch_copy: Option<TemporaryDir>,
 }
 
 impl LoadedDatabase {
     /// Reads and verifies a whole database. sled modifies the files that it opens, so they are first copied to
-    /// `scratch` if there is room.
-    pub(in crate::storage::store) fn read(dir: &Path, scratch: Option<TemporaryDir>) -> Result<Self, StoreError> {
+    /// `scratch_copy` if there is room.
+    pub(in crate::storage::store) fn read(dir: &Path, scratch_copy: Option<TemporaryDir>) -> Result<Self, StoreError> {
         // After a kill, the last commit may be only in the page cache. It must be durable before the files that it has
         // made obsolete are removed.
         sync_files(dir).and_then(|()| sync_directory(parent(dir))).map_err(StoreError::io("cannot sync", dir))?;
 
-        let scratch = if let Some(scratch) = scratch
-            && copy_files(dir, &scratch.0).is_ok()
+        let scratch_copy = if let Some(scratch_copy) = scratch_copy
+            && copy_files(dir, &scratch_copy.0).is_ok()
         {
-            Some(scratch)
+            Some(scratch_copy)
         } else {
             None
         };
-        let found = Reader::open(dir, scratch).and_then(Reader::check).map_err(|error| match error {
+        let found = Reader::open(dir, scratch_copy).and_then(Reader::check).map_err(|error| match error {
             StoreError::Damaged { what, .. } => damaged(dir, what),
             StoreError::Io { source, .. } if segment::is_bad_sector(&source) => damaged(dir, source.to_string()),
             StoreError::Version { found, known, .. } => StoreError::Version { path: dir.to_owned(), found, known },
@@ -85,11 +85,11 @@ impl LoadedDatabase {
 }
 
 impl Reader {
-    pub(super) fn open(dir: &Path, scratch: Option<TemporaryDir>) -> Result<Self, StoreError> {
-        let dir = scratch.as_ref().map_or(dir, |scratch| &scratch.0);
+    pub(super) fn open(dir: &Path, scratch_copy: Option<TemporaryDir>) -> Result<Self, StoreError> {
+        let dir = scratch_copy.as_ref().map_or(dir, |scratch_copy| &scratch_copy.0);
         wait_until_closed(dir)?;
         remove_unfinished_snapshots(dir).map_err(StoreError::io("cannot clean up", dir))?;
-        Ok(Self { sled: Sled::start(dir)?, segments_bytes: 0, scratch })
+        Ok(Self { sled: Sled::start(dir)?, segments_bytes: 0, scratch_copy })
     }
 
     /// All rows, verified and sorted.
@@ -102,9 +102,9 @@ impl Reader {
 
             let (header, first) = RowHeader::decode(&stored).ok_or_else(damaged)?;
             let mut value = first.to_vec();
-            for number in header.parts() {
-                let part = self.sled.call_catching_panics(|db| db.get(layout::part_key(key, number)))?;
-                value.extend_from_slice(&part.ok_or_else(damaged)?);
+            for number in header.fragment_numbers() {
+                let fragment = self.sled.call_catching_panics(|db| db.get(layout::fragment_key(key, number)))?;
+                value.extend_from_slice(&fragment.ok_or_else(damaged)?);
             }
 
             if header.matches_row(key, &value) { Ok((key.to_vec(), value)) } else { Err(damaged()) }
@@ -129,7 +129,7 @@ impl Reader {
             let (key, value) = row?;
             checksum.add(&key, RowHeader::new(&key, &value)?);
             segments_bytes += segment::disk_bytes(&key, &value);
-            if Key::of(&key).is_none() {
+            if Key::parse(&key).is_none() {
                 Arc::make_mut(&mut committed.rows).insert(key, value.into());
             }
         }
@@ -149,7 +149,7 @@ impl Reader {
             return Err(damaged(&self.sled.dir, what));
         }
 
-        if self.scratch.is_none() {
+        if self.scratch_copy.is_none() {
             // sled has modified the original files: it has rewritten its index, and zeroed anything that a crash left
             // after the last commit.
             self.sled.sync_all()?;
@@ -170,7 +170,7 @@ impl Reader {
     }
 
     fn read_internal_entry<const LEN: usize>(&self, name: &str) -> Result<[u8; LEN], StoreError> {
-        let stored = self.sled.call_catching_panics(|db| db.get(layout::meta_key(name)))?;
+        let stored = self.sled.call_catching_panics(|db| db.get(layout::internal_key(name)))?;
         let payload = stored.and_then(|stored| strip_crc(name, &stored)?.try_into().ok());
         payload.ok_or_else(|| damaged(&self.sled.dir, format!("its row `{name}` is missing or damaged")))
     }

@@ -78,8 +78,8 @@ fn a_damaged_row_is_never_returned() {
     let removed = |key: Vec<u8>| move |db: &sled::Db| drop(db.remove(key).expect("removes").expect("was there"));
     for what in [
         damage(changed(layout::header_key(b"b"))),
-        damage(changed(layout::part_key(b"b", 1))),
-        damage(removed(layout::part_key(b"b", 2))),
+        damage(changed(layout::fragment_key(b"b", 1))),
+        damage(removed(layout::fragment_key(b"b", 2))),
     ] {
         assert_eq!(what, "the row \"b\" is damaged");
     }
@@ -102,7 +102,7 @@ fn missing_and_outdated_rows_are_detected_when_the_store_is_opened() {
 #[test]
 fn another_version_is_refused() {
     let version = add_crc(VERSION_KEY, &7_u32.to_le_bytes());
-    let refused = refusal(|db| drop(db.insert(layout::meta_key(VERSION_KEY), version).expect("writes")));
+    let refused = refusal(|db| drop(db.insert(layout::internal_key(VERSION_KEY), version).expect("writes")));
     assert!(matches!(refused, StoreError::Version { found: 7, known: FORMAT_VERSION, .. }));
 }
 

@@ -4,7 +4,7 @@
 //! row that was deleted or replaced. Deleting a gigabyte therefore changes only a few kilobytes. A segment's file is
 //! deleted when its last live row is deleted.
 
-mod edit;
+mod update_builder;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::edit::Edit;
+pub(super) use self::update_builder::UpdateBuilder;
 use super::directory::Directory;
 use super::error::StoreError;
 use super::index::{Index, RowLocation};
@@ -96,7 +96,7 @@ impl SegmentUsage {
         Self {
             dead_rows_bitmap: vec![0; segment.rows().div_ceil(8)],
             live_rows: segment.rows(),
-            live_bytes: segment.rows_bytes(),
+            live_bytes: segment.total_row_bytes(),
             segment: Arc::new(segment),
             evicted_bytes: None,
             unswept_since: Some(written_at),
@@ -105,7 +105,7 @@ impl SegmentUsage {
 
     /// The disk space of the live rows, including their share of the table of contents and of the copy.
     pub(super) fn live_disk_bytes(&self) -> u64 {
-        self.segment.file_bytes() * self.live_bytes / self.segment.rows_bytes().max(1)
+        self.segment.file_bytes() * self.live_bytes / self.segment.total_row_bytes().max(1)
     }
 
     /// The disk space that compacting the segment would free. Evicted messages inside live rows count only once they
@@ -115,7 +115,7 @@ impl SegmentUsage {
     }
 
     pub(super) fn is_live(&self, row: u16) -> bool {
-        !is_set(&self.dead_rows_bitmap, row)
+        !is_bit_set(&self.dead_rows_bitmap, row)
     }
 
     pub(super) fn row(&self, key: Key, row: u16) -> RowRef {
@@ -123,7 +123,7 @@ impl SegmentUsage {
     }
 
     /// Whether anything else, such as an export or a reader, holds a reference to the segment.
-    pub(super) fn is_shared(&self) -> bool {
+    pub(super) fn has_readers(&self) -> bool {
         Arc::strong_count(&self.segment) > 1
     }
 
@@ -144,7 +144,7 @@ impl SegmentUsage {
 
     fn note_deletion(&mut self) {
         // A deletion invalidates the measured size of the evicted messages in packed rows. Metadata rows hold no
-        // messages, so their size is always zero.
+        // messages, so for them that size is always zero.
         self.evicted_bytes = if self.segment.is_metadata() { Some(0) } else { None };
         self.unswept_since.get_or_insert_with(Instant::now);
     }
@@ -175,7 +175,7 @@ impl SegmentUsage {
     }
 }
 
-fn is_set(bits: &[u8], row: u16) -> bool {
+fn is_bit_set(bits: &[u8], row: u16) -> bool {
     bits.get(usize::from(row / 8)).is_some_and(|byte| byte & 1 << (row % 8) != 0)
 }
 
@@ -208,7 +208,7 @@ impl Segments {
             let written_at = segment.written_at()?;
             let mut usage = SegmentUsage::new(segment, written_at);
             for (row, entry) in table.entries() {
-                if is_set(dead_rows_bitmap, row) {
+                if is_bit_set(dead_rows_bitmap, row) {
                     usage.mark_dead(row);
                 } else {
                     rows.push((entry.key, RowLocation::new(*number, row)));
@@ -217,7 +217,7 @@ impl Segments {
             segments.by_number.insert(*number, usage);
         }
 
-        Ok(Self { index: Index::of(rows), ..segments })
+        Ok(Self { index: Index::from_rows(rows), ..segments })
     }
 
     /// Iterates over the readable segments, oldest first.
@@ -263,7 +263,7 @@ impl Segments {
     }
 
     /// The update that removes the unreadable segments from the manifest.
-    pub(super) fn without_unreadable(&self) -> Update {
+    pub(super) fn update_dropping_unreadable(&self) -> Update {
         let dropped_unreadable_segments = self.unreadable.iter().map(|segment| segment.number).collect();
         Update { index: self.index.clone(), changed_segments: BTreeMap::new(), dropped_unreadable_segments }
     }

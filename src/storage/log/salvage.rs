@@ -1,8 +1,8 @@
 //! Reads what is left of a damaged log, and writes a new log from it.
 //!
-//! A *hole* is a part of the log that can't be read: damaged bytes, or a missing file. It may have held any record, so it casts
-//! doubt on the vote and on all entries before it. Only later records remove that doubt. Each segment repeats the vote, and
-//! says with which entry it continues.
+//! A *hole* is a part of the log that can't be read: damaged bytes, or a missing file. It may have held any record, so
+//! it casts doubt on the vote and on all entries before it. Only later records remove that doubt. Each segment repeats
+//! the vote, and says with which entry it continues.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,22 +12,22 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::error::LogError;
-use super::record::{self, Frame, Record};
+use super::record::{self, RawRecord, Record};
 use super::segment::{self, Header, Location, Segment};
+use super::synced_offset::{LogOffset, SyncedOffsetFile};
 use super::view::LogState;
-use super::watermark::{LogOffset, SyncedOffsetFile};
 use crate::domain::LogIndex;
 use crate::storage::durable;
 
 /// All intact records of a log that is not open. Its methods may do blocking I/O.
 #[derive(Debug, Default)]
-pub(crate) struct LogRemains {
+pub(crate) struct SalvagedLog {
     dir: PathBuf,
     segments: BTreeMap<u64, Segment>,
     /// The readable entries by index, including purged ones whose files are still there.
     entries: BTreeMap<u64, Location>,
     /// The index after the last entry that is known to have existed.
-    next: u64,
+    next_index: u64,
     purged: Option<(LogIndex, Bytes)>,
     vote: Option<Bytes>,
     /// Whether `vote` is certainly the latest vote, because no unreadable part of the log follows it.
@@ -39,7 +39,7 @@ pub(crate) struct LogRemains {
     last_segment: u64,
 }
 
-impl LogRemains {
+impl SalvagedLog {
     /// Reads the intact records of the log in `dir`, without changing any file. The directory may be missing.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl LogRemains {
         };
 
         let last_segment = synced_offset.map_or(0, |synced_offset| synced_offset.segment);
-        let mut remains = Self { dir: dir.to_owned(), last_segment, ..Self::default() };
+        let mut salvaged = Self { dir: dir.to_owned(), last_segment, ..Self::default() };
         let mut end = LogOffset { segment: 0, bytes: 0 };
         let mut has_stray_segment = false;
         for &number in &numbers {
@@ -62,31 +62,31 @@ impl LogRemains {
                 && synced_offset.is_some_and(|synced_offset| number > synced_offset.segment)
             {
                 // This segment doesn't continue the previous one, and lies beyond the last fsynced offset. It doesn't
-                // belong to this log, unless a crash interrupted `rewrite` after that had created it.
-                has_stray_segment = header.previous_segment_bytes != 0 || number != remains.last_segment + 1;
-                if has_stray_segment && header.next.get() < remains.next {
-                    remains.add_segment(segment);
+                // belong to this log, unless a crash interrupted `rewrite` just after it created this segment.
+                has_stray_segment = header.previous_segment_bytes != 0 || number != salvaged.last_segment + 1;
+                if has_stray_segment && header.next.get() < salvaged.next_index {
+                    salvaged.add_segment(segment);
                     continue;
                 }
             }
 
-            remains.begin_segment(header.as_ref(), end);
+            salvaged.begin_segment(header.as_ref(), end);
             let synced_len = match synced_offset {
                 Some(synced_offset) if synced_offset.segment == number && numbers.last() == Some(&number) => {
                     synced_offset.bytes
                 }
                 Some(_) | None => bytes.len() as u64,
             };
-            end = LogOffset { segment: number, bytes: remains.read_records(&segment, &bytes, synced_len) };
-            remains.add_segment(segment);
+            end = LogOffset { segment: number, bytes: salvaged.read_records(&segment, &bytes, synced_len) };
+            salvaged.add_segment(segment);
         }
 
         // The end of the log may be missing, unless reading has reached the saved offset of the last fsync and found no
-        // stray segment.
+        // segment that doesn't belong to this log.
         if has_stray_segment || synced_offset.is_none_or(|synced_offset| synced_offset > end) {
-            remains.note_unreadable_range();
+            salvaged.note_unreadable_range();
         }
-        Ok(remains)
+        Ok(salvaged)
     }
 
     /// Whether the vote is provably the last one that was saved.
@@ -96,12 +96,13 @@ impl LogRemains {
 
     /// Whether the entries from this index to the end of the log are provably all there.
     pub(crate) fn is_complete_from(&self, index: u64) -> bool {
-        self.reliable_from_index.is_some_and(|from| from <= index) && self.run_from(index).end >= self.next
+        self.reliable_from_index.is_some_and(|from| from <= index)
+            && self.readable_range_from(index).end >= self.next_index
     }
 
     /// The index after the last entry that is known to have existed.
     pub(crate) fn next_index(&self) -> u64 {
-        self.next
+        self.next_index
     }
 
     /// The last purged index and its log id, as in [`LogState::purged`].
@@ -110,14 +111,14 @@ impl LogRemains {
     }
 
     /// The range of consecutive readable entries that begins at `start`. It may be empty.
-    pub(crate) fn run_from(&self, start: u64) -> Range<u64> {
+    pub(crate) fn readable_range_from(&self, start: u64) -> Range<u64> {
         start..(start..u64::MAX).find(|index| !self.entries.contains_key(index)).unwrap_or(start)
     }
 
     /// The longest run of consecutive readable entries.
-    pub(crate) fn longest_run(&self) -> Range<u64> {
+    pub(crate) fn longest_readable_range(&self) -> Range<u64> {
         let starts = self.entries.keys().filter(|index| !self.entries.contains_key(&index.wrapping_sub(1)));
-        starts.map(|start| self.run_from(*start)).max_by_key(|run| run.end - run.start).unwrap_or_default()
+        starts.map(|start| self.readable_range_from(*start)).max_by_key(|run| run.end - run.start).unwrap_or_default()
     }
 
     /// The payloads of the readable entries in a range.
@@ -168,8 +169,8 @@ impl LogRemains {
         }
 
         self.truncate_and_set_next_index(header.next.get());
-        // Forget an earlier purge if it covers entries that this header lists as present. If a purge is in effect, the
-        // segment's first records repeat it.
+        // The header is newer than any purge record read so far, so a purge of entries that the header lists as present
+        // no longer applies. If a purge is in effect, the segment's first records repeat it.
         self.purged.take_if(|(upto, _)| *upto >= header.first);
     }
 
@@ -178,25 +179,31 @@ impl LogRemains {
     fn read_records(&mut self, segment: &Segment, bytes: &[u8], synced_len: u64) -> u64 {
         let mut offset = Header::BYTES;
         while let Some(rest @ [_, ..]) = bytes.get(offset..) {
-            if let Some(frame) = Frame::find(rest, segment.salt)
-                && let Some(record) = frame.read()
+            if let Some(raw_record) = RawRecord::parse(rest, segment.salt)
+                && let Some(record) = raw_record.decode()
             {
-                self.apply(record, Location { segment: segment.number, offset: offset as u64, bytes: frame.bytes });
-                offset += frame.bytes;
+                self.apply(
+                    record,
+                    Location { segment: segment.number, offset: offset as u64, bytes: raw_record.encoded_bytes },
+                );
+                offset += raw_record.encoded_bytes;
                 continue;
             }
 
-            let search = |synced_len_min| Frame::search(bytes, segment.salt, offset + 1, synced_len_min);
+            let search = |synced_len_min| RawRecord::search(bytes, segment.salt, offset + 1, synced_len_min);
             if offset as u64 >= synced_len && search(offset as u64 + 1).is_none() {
                 // The rest is a torn write that was never acknowledged, or preallocated space.
                 break;
             }
 
-            // Skip to the next intact record. Damage that covers exactly one entry can't hide a vote or a truncation.
+            // Skip to the next intact record. If the skipped bytes are exactly one entry, they can't have held a vote
+            // or a truncation, so the earlier records stay reliable.
             let end = search(0).unwrap_or_else(|| usize::try_from(synced_len).unwrap_or(usize::MAX));
-            if bytes.get(offset..end).is_some_and(|damaged| record::is_damaged_entry(damaged, LogIndex::new(self.next)))
+            if bytes
+                .get(offset..end)
+                .is_some_and(|damaged| record::is_damaged_entry(damaged, LogIndex::new(self.next_index)))
             {
-                self.next += 1;
+                self.next_index += 1;
             } else {
                 self.note_unreadable_range();
             }
@@ -210,16 +217,16 @@ impl LogRemains {
             Record::Entry { index, .. } => {
                 self.truncate_and_set_next_index(index.get());
                 self.entries.insert(index.get(), location);
-                self.next += 1;
+                self.next_index += 1;
             }
             Record::Vote(vote) => {
                 self.vote = Some(vote);
                 self.is_vote_certain = true;
             }
-            Record::Truncate { from } if from.get() < self.next => self.truncate_and_set_next_index(from.get()),
+            Record::Truncate { from } if from.get() < self.next_index => self.truncate_and_set_next_index(from.get()),
             Record::Truncate { .. } | Record::Committed(_) => {}
             Record::Purge { upto, log_id } => {
-                self.next = self.next.max(upto.next().get());
+                self.next_index = self.next_index.max(upto.next().get());
                 self.purged = self.purged.take().max(Some((upto, log_id)));
             }
         }
@@ -228,10 +235,10 @@ impl LogRemains {
     /// Records that the next entry has this index. Any entries from `index` on are discarded, so earlier damage can't
     /// affect that part of the log.
     fn truncate_and_set_next_index(&mut self, index: u64) {
-        if index < self.next {
+        if index < self.next_index {
             self.entries.split_off(&index);
         }
-        self.next = index;
+        self.next_index = index;
         self.reliable_from_index = Some(self.reliable_from_index.map_or(index, |from| from.min(index)));
     }
 

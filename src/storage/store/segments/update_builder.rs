@@ -15,7 +15,7 @@ use crate::storage::store::segment::SegmentWriter;
 /// A commit in preparation. It writes new rows to segment files, and collects the changes to the index and the manifest
 /// in an [`Update`].
 #[derive(Debug)]
-pub(in crate::storage::store) struct Edit<'a> {
+pub(in crate::storage::store) struct UpdateBuilder<'a> {
     old_segments: &'a Segments,
     directory: &'a Arc<Directory>,
     changed_segments: BTreeMap<u64, SegmentUsage>,
@@ -25,7 +25,7 @@ pub(in crate::storage::store) struct Edit<'a> {
     writers: BTreeMap<bool, SegmentWriter>,
 }
 
-impl<'a> Edit<'a> {
+impl<'a> UpdateBuilder<'a> {
     pub(in crate::storage::store) fn new(old_segments: &'a Segments, directory: &'a Arc<Directory>) -> Self {
         Self {
             old_segments,
@@ -85,7 +85,7 @@ impl<'a> Edit<'a> {
         });
 
         let mut index = self.old_segments.index.clone();
-        index.change(&locations, |old| self.mark_dead(old));
+        index.apply_changes(&locations, |old| self.mark_dead(old));
         Ok(Update { index, changed_segments: self.changed_segments, dropped_unreadable_segments: Vec::new() })
     }
 

@@ -23,10 +23,11 @@ fn written_log() -> TempDir {
 
 /// Whether a start would accept the log. If so, checks that it would get the right entries.
 fn is_accepted(dir: &TempDir) -> bool {
-    let Ok(remains) = LogRemains::read(dir.path()) else { return false };
-    let is_accepted = remains.is_vote_certain() && remains.is_complete_from(NEEDED);
+    let Ok(salvaged) = SalvagedLog::read(dir.path()) else { return false };
+    let is_accepted = salvaged.is_vote_certain() && salvaged.is_complete_from(NEEDED);
     if is_accepted {
-        let payloads: Vec<_> = remains.payloads(remains.run_from(NEEDED)).map(|read| read.expect("intact")).collect();
+        let payloads: Vec<_> =
+            salvaged.payloads(salvaged.readable_range_from(NEEDED)).map(|read| read.expect("intact")).collect();
         assert_eq!(payloads, [payload(6, 9), payload(7, 9)]);
     }
     is_accepted
@@ -61,8 +62,8 @@ fn a_log_with_a_leftover_segment_is_rewritten_with_its_vote() {
     assert!(Log::open(dir.path(), small()).is_err() && is_accepted(&dir));
 
     let aside = TempDir::new().expect("a directory");
-    let remains = LogRemains::read(dir.path()).expect("readable");
-    remains.rewrite(Some((index(5), "log id".into())), vec![payload(6, 9)], aside.path()).expect("written");
+    let salvaged = SalvagedLog::read(dir.path()).expect("readable");
+    salvaged.rewrite(Some((index(5), "log id".into())), vec![payload(6, 9)], aside.path()).expect("written");
     let log = reopen(&dir);
     assert_eq!(read_all(&log), entries(6..7, 9));
     assert_eq!(log.state().vote, Some("last vote".into()));
@@ -79,5 +80,5 @@ fn a_later_segment_of_another_log_replaces_no_entry_and_stops_a_start() {
     fs::copy(&stray, dir.path().join(stray.file_name().expect("a name"))).expect("copied");
 
     assert!(!is_accepted(&dir));
-    assert_eq!(LogRemains::read(dir.path()).expect("readable").run_from(0), 0..12);
+    assert_eq!(SalvagedLog::read(dir.path()).expect("readable").readable_range_from(0), 0..12);
 }

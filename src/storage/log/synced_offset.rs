@@ -120,8 +120,8 @@ mod tests {
         assert_eq!(recorded(dir), None);
         drop(SyncedOffsetFile::create(dir, offset(1, 64)).expect("created"));
         for next in [offset(1, 100), offset(1, 200), offset(2, 64), offset(2, 300)] {
-            let (mut watermark, before) = SyncedOffsetFile::open(dir).expect("readable").expect("the file exists");
-            watermark.record(next).expect("recorded");
+            let (mut synced_offset, before) = SyncedOffsetFile::open(dir).expect("readable").expect("the file exists");
+            synced_offset.record(next).expect("recorded");
             assert_eq!(recorded(dir), Some(next));
             let whole = fs::read(&path).expect("a file");
             for at in 0..whole.len() {
