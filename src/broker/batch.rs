@@ -7,7 +7,8 @@ use crate::domain::{Position, Timestamp, TopicName};
 /// copied into each log, so that it can be batched with other frames.
 pub(super) const SHARED_FRAME_BYTES_MIN: usize = 2 * 1024;
 
-/// Node-local event number. Unlike a message position it is unique: a topic deletion reuses the previous position.
+/// An event's serial number, which orders all events on this node. Positions can't do that, because a topic deletion
+/// reuses the previous position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Serial(u64);
 
@@ -22,12 +23,12 @@ impl Serial {
 pub(super) struct FrameInfo {
     pub(super) serial: Serial,
     pub(super) position: Position,
-    /// Publish time; `None` for control events.
-    pub(super) published: Option<Timestamp>,
+    /// When the message was published, or `None` for a control event.
+    pub(super) published_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Frame {
+struct FrameIndexEntry {
     serial: Serial,
     position: Position,
     /// The offset in the buffer at which the frame ends.
@@ -38,8 +39,8 @@ struct Frame {
 #[derive(Debug)]
 pub(super) struct Frames<B> {
     buffer: B,
-    index: Vec<Frame>,
-    is_shared: bool,
+    index: Vec<FrameIndexEntry>,
+    is_shared_between_logs: bool,
     /// The publish time of the oldest message, from which the delivery latency is measured.
     oldest_published_at: Option<Timestamp>,
     /// The topic of the frames, if they all belong to the same topic.
@@ -73,7 +74,7 @@ impl AsRef<[u8]> for OpenBuffer {
 
 /// A batch to which frames are still added.
 pub(super) type OpenBatch = Frames<OpenBuffer>;
-/// A sealed (immutable) batch, which every subscriber writes unchanged.
+/// A sealed (immutable) batch, whose bytes every subscriber writes to its connection unchanged.
 pub(super) type Batch = Frames<Chunk>;
 
 /// Consecutive frames (encoded SSE events) that are handed to a subscriber as one chunk.
@@ -94,7 +95,7 @@ impl<B: AsRef<[u8]>> Frames<B> {
     }
 
     /// The serial number of the last frame.
-    pub(super) fn last(&self) -> Serial {
+    pub(super) fn last_serial(&self) -> Serial {
         self.index.last().map_or_else(Serial::default, |frame| frame.serial)
     }
 
@@ -106,7 +107,7 @@ impl<B: AsRef<[u8]>> Frames<B> {
     /// Appends to `out` the frames after its last frame, up to and including `until`, as long as `out` stays within
     /// `bytes_max`. An empty `out` accepts one frame of any size. Returns the serial number of this batch's next frame,
     /// or `None` if nothing was copied or no frame is left.
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
+    pub(super) fn copy_frames(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
         let skipped = self.count_frames_up_to(out.serial);
         let start = self.end_offset_of_frames(skipped);
         let space = bytes_max.saturating_sub(out.buffer.len());
@@ -152,7 +153,7 @@ pub(super) struct MergedFrames {
 }
 
 impl MergedFrames {
-    pub(super) fn after(serial: Serial) -> Self {
+    pub(super) fn starting_after(serial: Serial) -> Self {
         Self {
             buffer: ChunkBuffer::default(),
             frames: 0,
@@ -180,7 +181,7 @@ impl MergedFrames {
 
 impl OpenBatch {
     pub(super) fn new(info: FrameInfo, topic: Option<&TopicName>, frame: FrameBytes<'_>) -> Self {
-        let is_shared = matches!(frame, FrameBytes::Shared(_));
+        let is_shared_between_logs = matches!(frame, FrameBytes::Shared(_));
         let buffer = match frame {
             FrameBytes::Own(bytes) => {
                 let mut buffer = ChunkBuffer::with_capacity(bytes.len());
@@ -190,7 +191,13 @@ impl OpenBatch {
             FrameBytes::Shared(chunk) => OpenBuffer::Shared(chunk.clone()),
         };
 
-        let mut batch = Self { buffer, index: Vec::new(), is_shared, oldest_published_at: None, topic: topic.cloned() };
+        let mut batch = Self {
+            buffer,
+            index: Vec::new(),
+            is_shared_between_logs,
+            oldest_published_at: None,
+            topic: topic.cloned(),
+        };
         batch.add_to_index(info);
         batch
     }
@@ -228,15 +235,15 @@ impl OpenBatch {
         Batch {
             buffer,
             index: self.index,
-            is_shared: self.is_shared,
+            is_shared_between_logs: self.is_shared_between_logs,
             oldest_published_at: self.oldest_published_at,
             topic: self.topic,
         }
     }
 
-    fn add_to_index(&mut self, FrameInfo { serial, position, published }: FrameInfo) {
-        self.index.push(Frame { serial, position, end_offset: self.buffer.as_ref().len() });
-        self.oldest_published_at = self.oldest_published_at.into_iter().chain(published).min();
+    fn add_to_index(&mut self, FrameInfo { serial, position, published_at }: FrameInfo) {
+        self.index.push(FrameIndexEntry { serial, position, end_offset: self.buffer.as_ref().len() });
+        self.oldest_published_at = self.oldest_published_at.into_iter().chain(published_at).min();
     }
 }
 
@@ -250,19 +257,19 @@ impl FrameBytes<'_> {
 }
 
 impl Batch {
-    /// Memory use, including the index.
+    /// The batch's memory use, including its index of frames.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.buffer.http_chunk().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
+        self.buffer.http_chunk().len() + self.index.len() * size_of::<FrameIndexEntry>() + size_of::<Self>()
     }
 
     /// The part of [`Self::memory_bytes`] that is shared with other logs.
     pub(super) fn shared_bytes(&self) -> usize {
-        if self.is_shared { self.buffer.http_chunk().len() } else { 0 }
+        if self.is_shared_between_logs { self.buffer.http_chunk().len() } else { 0 }
     }
 
     /// Returns the frames with serial numbers greater than `after`. A whole batch is shared, and a partial one is
     /// copied.
-    pub(super) fn after(&self, after: Serial) -> Option<BatchSlice> {
+    pub(super) fn slice_after(&self, after: Serial) -> Option<BatchSlice> {
         let skipped = self.count_frames_up_to(after);
         let frames = self.len() - skipped;
         if frames == 0 {

@@ -15,17 +15,17 @@ use super::topic_log::TopicLog;
 use super::{BrokerShared, wake_all};
 
 /// Work for the broker's background task. The queue needs no explicit limit: a subscription's waker is in at most one
-/// job, and a topic log schedules at most a timeout and a delay between two flushes.
+/// job, and a topic log schedules at most two timers between two flushes.
 #[derive(Debug)]
 pub(super) enum FlushTimerJob {
     Wake(Vec<Waker>),
-    /// Flushes the pending events of `log` to its subscribers after the delay `within`, unless another flush has ended
-    /// `flush_round` by then. The delay counts from when the task receives the job, because if this task runs late, so
-    /// do the subscribers' tasks.
+    /// Flushes the pending events of `log` to its subscribers after `delay`, unless the log's flush counter has moved
+    /// past `flush_round` by then. The delay counts from when the task receives the job, because if this task runs
+    /// late, so do the subscribers' tasks.
     FlushAfter {
         log: Arc<TopicLog>,
         flush_round: u64,
-        within: Duration,
+        delay: Duration,
     },
     /// Drops buffered events, because the broker has exceeded its memory budget.
     TrimToBudget,
@@ -77,8 +77,8 @@ impl FlushTimer {
     fn handle(&mut self, job: FlushTimerJob) {
         match job {
             FlushTimerJob::Wake(wakers) => wake_all(wakers),
-            FlushTimerJob::FlushAfter { log, flush_round, within } => {
-                let due = Instant::now() + within;
+            FlushTimerJob::FlushAfter { log, flush_round, delay } => {
+                let due = Instant::now() + delay;
                 self.last_timer_id += 1;
                 self.timers.insert((due, self.last_timer_id), (log, flush_round));
             }

@@ -1,8 +1,8 @@
 //! Encodes messages and control events as Server-Sent Events.
 //!
-//! The usual encoders break user payloads: they double CRLF, drop empty data, or panic on a line break in a type. Two rules
-//! come from tests with eight clients: every event has an `id:` of its own, and only events are followed by a blank line,
-//! since several clients would show an empty event.
+//! The usual encoders break user payloads: they double CRLF, drop empty data, or panic on a line break in a type. Two
+//! rules come from tests with eight clients: every event has an `id:` of its own, and only events are followed by a
+//! blank line, since several clients would show an empty event.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -272,7 +272,7 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
 
 /// Finds the first [`LAST_PART_MARKER`] in the events of a raw stream. Returns the position that the marker names, and
 /// the offset at which its line ends.
-pub(crate) fn last_part_in(events: &[u8]) -> Option<(Position, usize)> {
+pub(crate) fn find_last_part_marker(events: &[u8]) -> Option<(Position, usize)> {
     let mut end = 0;
     events.split_inclusive(|byte| *byte == b'\n').find_map(|line| {
         end += line.len();

@@ -37,24 +37,29 @@ impl LogMerge {
     /// The capacity to which the vector of logs to poll shrinks while the subscription waits, to save memory.
     const IDLE_READY_LOGS_CAPACITY: usize = 8;
 
-    pub(super) fn new(registry: &Registry, subjects: &[LogSelector], format: Encoding) -> (StartPoint, Self) {
+    pub(super) fn new(registry: &Registry, selectors: &[LogSelector], format: Encoding) -> (StartPoint, Self) {
         let ready_list = Arc::default();
-        let (start, subscribed_logs) = registry.add_multi_topic_subscriber(subjects, format, &ready_list);
+        let (start, subscribed_logs) = registry.add_multi_log_subscriber(selectors, format, &ready_list);
         (start, Self { ready_list, ready_logs: subscribed_logs.to_vec(), subscribed_logs })
     }
 
     pub(super) fn remove_from(&self, registry: &Registry, wakers: &mut Vec<Waker>) {
-        registry.remove_multi_topic_subscriber(&self.subscribed_logs, &self.ready_list, wakers);
+        registry.remove_multi_log_subscriber(&self.subscribed_logs, &self.ready_list, wakers);
     }
 
     /// Returns the next frames after the serial number `after`. If there are none yet, registers `waker` to be woken by
     /// the next flush.
-    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wakers: &mut Vec<Waker>) -> LogPollResult<BatchSlice> {
+    pub(super) fn poll_frames(
+        &mut self,
+        after: Serial,
+        waker: &Waker,
+        wakers: &mut Vec<Waker>,
+    ) -> LogPollResult<BatchSlice> {
         loop {
             self.collect_ready_logs();
             let mut until = None;
             for (log, _) in &self.ready_logs {
-                match log.peek(after) {
+                match log.last_flushed_serial_after(after) {
                     LogPollResult::Behind => return LogPollResult::Behind,
                     LogPollResult::Ready(flushed) => until = until.max(Some(flushed)),
                     LogPollResult::Pending => {}
@@ -109,14 +114,14 @@ impl LogMerge {
             return LogPollResult::Ready(slice);
         }
 
-        let mut merged = MergedFrames::after(after);
+        let mut merged = MergedFrames::starting_after(after);
         while let Some(Reverse((_, at))) = heads.pop() {
             // Copy from this topic log until another log has the next event. If both logs have that event, it is copied
             // here, and the other log skips it.
             let stop = heads.peek().map_or(until, |Reverse((next, _))| *next);
             let Some((log, _)) = self.ready_logs.get(at) else { break };
             // Stopping early is safe, because the frames that were merged so far have no gaps.
-            let ControlFlow::Continue(next) = log.copy(stop, MERGED_BYTES_MAX, &mut merged) else { break };
+            let ControlFlow::Continue(next) = log.copy_frames(stop, MERGED_BYTES_MAX, &mut merged) else { break };
             heads.extend(head(at, next));
         }
         merged.finish().map_or(LogPollResult::Behind, LogPollResult::Ready)
@@ -142,7 +147,7 @@ impl LogMerge {
     }
 
     fn collect_ready_logs(&mut self) {
-        self.ready_list.take(&mut self.ready_logs);
+        self.ready_list.drain_into(&mut self.ready_logs);
     }
 }
 
@@ -156,14 +161,17 @@ mod tests {
     fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
         // Every publish forces a flush, so that `a` flushes although no subscriber waits there.
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
-        let (StartPoint { serial, .. }, mut merge) =
-            LogMerge::new(&fixture.broker.inner.registry, &LogSelector::all_of(select("a x:*")), Encoding::Full);
+        let (StartPoint { serial, .. }, mut merge) = LogMerge::new(
+            &fixture.broker.inner.registry,
+            &LogSelector::from_selection(select("a x:*")),
+            Encoding::Full,
+        );
         // Only `x:*` goes idle.
         let (pattern, id) = merge.ready_logs.pop().expect("patterns come last");
         assert_eq!(pattern.park(id, serial, &mut Vec::new()), ParkResult::Idle);
         fixture.publish(&["x:1", "a"]);
         let [(a, _)] = merge.ready_logs.as_slice() else { panic!("only `a` is ready") };
-        let LogPollResult::Ready(until) = a.peek(serial) else { panic!("`a` has been flushed") };
+        let LogPollResult::Ready(until) = a.last_flushed_serial_after(serial) else { panic!("`a` has been flushed") };
         let LogPollResult::Ready(slice) = merge.read(serial, until) else { panic!("frames") };
         assert_eq!((slice.frames, slice.serial), (2, until));
     }
@@ -172,11 +180,13 @@ mod tests {
     fn frames_that_are_evicted_after_their_log_was_polled_are_not_skipped() {
         let mut fixture = Fixture::with(without_delays());
         let (StartPoint { serial, .. }, mut merge) =
-            LogMerge::new(&fixture.broker.inner.registry, &LogSelector::all_of(select("a b")), Encoding::Full);
-        assert!(matches!(merge.take(serial, Waker::noop(), &mut Vec::new()), LogPollResult::Pending));
+            LogMerge::new(&fixture.broker.inner.registry, &LogSelector::from_selection(select("a b")), Encoding::Full);
+        assert!(matches!(merge.poll_frames(serial, Waker::noop(), &mut Vec::new()), LogPollResult::Pending));
         fixture.publish(&["a", "b"]);
         let [(a, _), (b, _)] = &*merge.subscribed_logs else { panic!("two logs") };
-        let (LogPollResult::Ready(_), LogPollResult::Ready(until)) = (a.peek(serial), b.peek(serial)) else {
+        let (LogPollResult::Ready(_), LogPollResult::Ready(until)) =
+            (a.last_flushed_serial_after(serial), b.last_flushed_serial_after(serial))
+        else {
             panic!("both have been flushed")
         };
         a.drop_batches();

@@ -27,8 +27,8 @@
 //!
 //! The broker does *not* store history. It keeps only what a subscriber may be about to take; one that falls behind is
 //! notified, reads from the store, and subscribes again. It has no queue for each subscriber either: nothing that
-//! belongs to one subscriber grows with what is published, and nothing is kept for a topic that only patterns select. It knows
-//! nothing of Raft, and never waits for a subscriber.
+//! belongs to one subscriber grows with what is published, and nothing is kept for a topic that only patterns select.
+//! It knows nothing of Raft, and never waits for a subscriber.
 //!
 //! Invariants:
 //!
@@ -36,8 +36,8 @@
 //!   over all its topics, or [`Delivery::Behind`].
 //! - A chunk names a topic only if all its frames belong to it, since that allows compressing them together.
 //! - Frames are appended in one order over all logs: if one is visible, so are all before it.
-//! - Locks are taken in the order registry, log, ready list. Each is private to its file and held for a few lines. Nothing
-//!   is woken, encoded or awaited under one.
+//! - Locks are taken in the order registry, log, ready list. Each is private to its file and held for a few lines.
+//!   Nothing is woken, encoded or awaited under one.
 //! - A write group's lock comes before a log's, and is held while the group writes. The producer never takes it.
 
 mod batch;
@@ -145,7 +145,7 @@ struct BrokerShared {
     jobs: mpsc::WeakUnboundedSender<FlushTimerJob>,
     /// The position up to which all events have been appended to the in-memory topic logs.
     position: AtomicU64,
-    /// The position of the newest final message: one that closes its topic.
+    /// The position of the newest final message: one that ends its topic.
     last_final_message_position: AtomicU64,
 }
 
@@ -203,7 +203,7 @@ impl Broker {
         self.inner.shared.position()
     }
 
-    /// Whether a delivery that ends at `position` may include a message that closes its topic.
+    /// Whether a delivery that ends at `position` may include a message that ends its topic.
     #[must_use]
     pub fn may_include_final_message(&self, position: Position) -> bool {
         position.get() <= self.inner.shared.last_final_message_position.load(Ordering::Acquire)

@@ -73,8 +73,9 @@ impl Producer {
         let RoutedEvents { appends, logs_to_reset, position } = self.inner.registry.route(events, budget_bytes);
         let mut wakers = Vec::new();
 
-        // These topic logs were too costly to match and may miss events, so a reset sends their subscribers to history.
-        // That must happen before any append, or a subscriber could get a later event and skip the missed one.
+        // Routing skipped the patterns or filters of these topic logs to bound its cost, so the logs may miss events.
+        // Resetting them makes their subscribers catch up from the stored history. That must happen before any append,
+        // or a subscriber could get a later event and skip the missed one.
         for (log, serial) in logs_to_reset {
             log.reset(serial, &mut wakers);
         }
@@ -94,7 +95,7 @@ impl Producer {
                 // The flush is deferred until the subscribers are ready for another batch. Force it if that takes too
                 // long.
                 let flush_timeout = self.inner.shared.options.round_max;
-                self.send(FlushTimerJob::FlushAfter { log, flush_round, within: flush_timeout });
+                self.send(FlushTimerJob::FlushAfter { log, flush_round, delay: flush_timeout });
             }
         }
 
@@ -139,7 +140,7 @@ impl Producer {
         let frame = chunk.as_ref().map_or(FrameBytes::Own(bytes), FrameBytes::Shared);
 
         let message = if let Event::Published(message) = event { Some(message) } else { None };
-        let info = FrameInfo { serial: *serial, position: *position, published: message.map(|one| one.created_at) };
+        let info = FrameInfo { serial: *serial, position: *position, published_at: message.map(|one| one.created_at) };
         for PendingAppend { log, .. } in appends {
             if message.is_some_and(|message| message.end) {
                 log.set_final_message(*position);
@@ -149,8 +150,8 @@ impl Producer {
         }
     }
 
-    /// Publishes the broker's new position. All frames up to `position` must already be appended, because an idle
-    /// subscription assumes that it has seen them.
+    /// Publishes the broker's new position. All frames up to `position` must already be appended, because a
+    /// subscription with no unread frames tells its client to resume from this position.
     fn advance_position(&self, position: Position) {
         self.inner.shared.position.store(position.get(), Ordering::Release);
     }

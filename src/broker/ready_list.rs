@@ -29,7 +29,7 @@ impl ReadyList {
     }
 
     /// Moves all logs from this list to the end of `ready_logs`.
-    pub(super) fn take(&self, ready_logs: &mut Vec<SubscribedLog>) {
+    pub(super) fn drain_into(&self, ready_logs: &mut Vec<SubscribedLog>) {
         ready_logs.append(&mut self.lock().ready_logs);
     }
 

@@ -17,7 +17,7 @@ use crate::mercure::{Envelope, FilterIndex, StreamFilter};
 use crate::state::Event;
 
 /// The number of pattern shapes (wildcard layouts) that are always matched against events, regardless of the memory
-/// budget. It exceeds the number of possible shapes with up to five levels.
+/// budget. It is enough for all patterns of up to five name levels.
 const PATTERN_SHAPES_MIN: usize = 128;
 
 /// The approximate memory that a buffered event takes in addition to the size of its message.
@@ -34,7 +34,7 @@ pub(super) struct Registry {
 #[derive(Debug)]
 struct State {
     /// The serial number and position of the last routed event.
-    head: StartPoint,
+    last_routed: StartPoint,
     /// The subscribed names and patterns, with one index for each encoding in the order of [`Encoding::ALL`].
     indexes: [SubscriptionIndex; Encoding::ALL.len()],
     filters: FilterIndex<Arc<TopicLog>>,
@@ -71,26 +71,26 @@ pub(super) struct RoutedEvents<'a> {
 impl Registry {
     pub(super) fn new(shared: &Arc<BrokerShared>) -> Self {
         let indexes = Encoding::ALL.map(|format| SubscriptionIndex::new(format, Arc::clone(shared)));
-        let head = StartPoint { serial: Serial::default(), position: Position::ZERO };
-        Self { state: Mutex::new(State { head, indexes, filters: FilterIndex::default() }) }
+        let last_routed = StartPoint { serial: Serial::default(), position: Position::ZERO };
+        Self { state: Mutex::new(State { last_routed, indexes, filters: FilterIndex::default() }) }
     }
 
     /// The serial number and position of the last routed event, after which a new subscription would start.
-    pub(super) fn head(&self) -> StartPoint {
-        self.lock().head
+    pub(super) fn last_routed(&self) -> StartPoint {
+        self.lock().last_routed
     }
 
     /// Adds a subscription to one name or pattern.
-    pub(super) fn add_single_topic_subscriber(
+    pub(super) fn add_single_log_subscriber(
         &self,
-        subject: &LogSelector,
+        selector: &LogSelector,
         format: Encoding,
     ) -> (StartPoint, Arc<TopicLog>, SubscriberId) {
         let mut state = self.lock();
         let index = state.index(format);
-        let log = index.add(&index.substitute_if_index_full(subject), None);
-        let id = log.add_single_topic_subscriber();
-        (state.head, log, id)
+        let log = index.add(&index.broaden_if_index_full(selector), None);
+        let id = log.add_single_log_subscriber();
+        (state.last_routed, log, id)
     }
 
     /// Adds a subscription to the Mercure hub. Streams with equal filters share one in-memory log of events.
@@ -99,17 +99,17 @@ impl Registry {
         filter: StreamFilter,
         shared: &Arc<BrokerShared>,
     ) -> (StartPoint, Arc<StreamFilter>, Arc<TopicLog>, SubscriberId) {
-        let State { head, filters, .. } = &mut *self.lock();
+        let State { last_routed, filters, .. } = &mut *self.lock();
         let new_log =
             || Arc::new(TopicLog::new(LogSelector::Topic(TopicName::hub()), Encoding::Value, Arc::clone(shared)));
         let (filter, log) = filters.acquire(filter, new_log);
-        (*head, filter, Arc::clone(log), log.add_single_topic_subscriber())
+        (*last_routed, filter, Arc::clone(log), log.add_single_log_subscriber())
     }
 
     /// Adds a subscription to several names and patterns. `ready_list` is its queue of logs with new events.
-    pub(super) fn add_multi_topic_subscriber(
+    pub(super) fn add_multi_log_subscriber(
         &self,
-        subjects: &[LogSelector],
+        selectors: &[LogSelector],
         format: Encoding,
         ready_list: &Arc<ReadyList>,
     ) -> (StartPoint, Box<[SubscribedLog]>) {
@@ -117,22 +117,22 @@ impl Registry {
         let index = state.index(format);
 
         let mut seen = BTreeSet::new();
-        let mut subscribed = Vec::with_capacity(subjects.len());
-        for subject in subjects {
-            let subject = index.substitute_if_index_full(subject);
+        let mut subscribed = Vec::with_capacity(selectors.len());
+        for selector in selectors {
+            let selector = index.broaden_if_index_full(selector);
             // A full index replaces patterns with broader ones, so several patterns may resolve to the same topic log.
             // The subscription must read that log only once.
-            if seen.insert(subject.clone()) {
-                let log = index.add(&subject, Some(ready_list));
-                let id = log.add_multi_topic_subscriber(Arc::clone(ready_list));
+            if seen.insert(selector.clone()) {
+                let log = index.add(&selector, Some(ready_list));
+                let id = log.add_multi_log_subscriber(Arc::clone(ready_list));
                 subscribed.push((log, id));
             }
         }
 
-        (state.head, subscribed.into_boxed_slice())
+        (state.last_routed, subscribed.into_boxed_slice())
     }
 
-    pub(super) fn remove_single_topic_subscriber(
+    pub(super) fn remove_single_log_subscriber(
         &self,
         log: &Arc<TopicLog>,
         id: SubscriberId,
@@ -142,12 +142,12 @@ impl Registry {
         let mut state = self.lock();
         match filter {
             Some(filter) => state.filters.release(filter),
-            None => state.index(log.format()).remove(log.subject(), None),
+            None => state.index(log.format()).remove(log.selector(), None),
         }
         log.remove(id, wakers);
     }
 
-    pub(super) fn remove_multi_topic_subscriber(
+    pub(super) fn remove_multi_log_subscriber(
         &self,
         subscribed: &[SubscribedLog],
         ready_list: &ReadyList,
@@ -155,7 +155,7 @@ impl Registry {
     ) {
         let mut state = self.lock();
         for (log, id) in subscribed {
-            state.index(log.format()).remove(log.subject(), Some(ready_list));
+            state.index(log.format()).remove(log.selector(), Some(ready_list));
             log.remove(*id, wakers);
         }
     }
@@ -164,13 +164,13 @@ impl Registry {
     pub(super) fn route<'a>(&self, events: &'a [Event], budget_bytes: usize) -> RoutedEvents<'a> {
         let shapes_max = pattern_shapes_within_budget(events, budget_bytes);
         let mut state = self.lock();
-        let State { head, indexes, filters } = &mut *state;
+        let State { last_routed, indexes, filters } = &mut *state;
 
         let mut appends = Vec::new();
         let mut logs_to_reset = Vec::new();
         for event in events {
-            *head = StartPoint { serial: head.serial.next(), position: event.position() };
-            let StartPoint { serial, position } = *head;
+            *last_routed = StartPoint { serial: last_routed.serial.next(), position: event.position() };
+            let StartPoint { serial, position } = *last_routed;
 
             let name = &match event {
                 Event::TopicCreated { .. } => continue,
@@ -202,7 +202,7 @@ impl Registry {
             for index in indexes.iter().filter(|index| !index.is_empty()) {
                 let logs = index.find(name, shapes_max);
                 appends.extend(logs.map(|log| PendingAppend { log: Arc::clone(log), serial, position, event }));
-                logs_to_reset.extend(index.substitutes(name).map(|log| (Arc::clone(log), serial)));
+                logs_to_reset.extend(index.matching_fallback_logs(name).map(|log| (Arc::clone(log), serial)));
             }
         }
 
@@ -210,18 +210,18 @@ impl Registry {
         // events, so their logs are reset, which makes their subscribers read from history.
         for index in indexes.iter().filter(|index| !index.is_empty()) {
             let skipped_pattern_logs = index.skipped_pattern_logs(events.iter().filter_map(topic_of), shapes_max);
-            logs_to_reset.extend(skipped_pattern_logs.map(|log| (Arc::clone(log), head.serial)));
+            logs_to_reset.extend(skipped_pattern_logs.map(|log| (Arc::clone(log), last_routed.serial)));
         }
 
-        RoutedEvents { appends, logs_to_reset, position: head.position }
+        RoutedEvents { appends, logs_to_reset, position: last_routed.position }
     }
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state. Returns the serial number up to
     /// which all frames count as evicted, and the logs that the caller must reset to that number.
     pub(super) fn reset(&self, position: Position) -> (Serial, Vec<Arc<TopicLog>>) {
         let mut state = self.lock();
-        state.head = StartPoint { serial: state.head.serial.next(), position };
-        (state.head.serial, state.logs())
+        state.last_routed = StartPoint { serial: state.last_routed.serial.next(), position };
+        (state.last_routed.serial, state.logs())
     }
 
     pub(super) fn logs(&self) -> Vec<Arc<TopicLog>> {

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use super::batch::{Batch, BatchSlice, FrameBytes, FrameInfo, MergedFrames, OpenBatch, Serial};
 use crate::domain::TopicName;
 
-/// Frames by node-local serial number: flushed batches (immutable, visible to subscribers), then pending frames.
+/// The buffered frames of one topic log, in event order: flushed batches (immutable, visible to subscribers), then
+/// pending frames.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     flushed: VecDeque<Batch>,
@@ -65,7 +66,7 @@ impl Ring {
             let Some(batch) = self.flushed.pop_front() else { break };
             self.flushed_bytes -= batch.memory_bytes();
             self.shared_bytes -= batch.shared_bytes();
-            self.last_evicted_serial = batch.last();
+            self.last_evicted_serial = batch.last_serial();
         }
     }
 
@@ -110,7 +111,7 @@ impl Ring {
     }
 
     pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
-        self.flushed.back().map(Batch::last)
+        self.flushed.back().map(Batch::last_serial)
     }
 
     /// The serial number of the last frame that was flushed to subscribers, if it is greater than `after`.
@@ -128,19 +129,21 @@ impl Ring {
 
     /// The next flushed frames after the serial number `after`, up to the end of their batch.
     pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
-        self.flushed.get(self.count_batches_up_to(after))?.after(after)
+        self.flushed.get(self.count_batches_up_to(after))?.slice_after(after)
     }
 
     /// Appends the next frames of one batch to `out`, up to the serial number `until` and the size `bytes_max`. Returns
     /// the serial number of that batch's next frame, or `None` if nothing was copied or no frame is left.
-    pub(super) fn copy(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
+    pub(super) fn copy_frames(&self, until: Serial, bytes_max: usize, out: &mut MergedFrames) -> Option<Serial> {
         match self.flushed.get(self.count_batches_up_to(out.serial())) {
-            Some(batch) => batch.copy(until, bytes_max, out),
-            None => self.pending.iter().find(|batch| batch.last() > out.serial())?.copy(until, bytes_max, out),
+            Some(batch) => batch.copy_frames(until, bytes_max, out),
+            None => {
+                self.pending.iter().find(|batch| batch.last_serial() > out.serial())?.copy_frames(until, bytes_max, out)
+            }
         }
     }
 
     fn count_batches_up_to(&self, serial: Serial) -> usize {
-        self.flushed.partition_point(|batch| batch.last() <= serial)
+        self.flushed.partition_point(|batch| batch.last_serial() <= serial)
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Counters {
     forced_flushes: AtomicU64,
     delivered_frames: AtomicU64,
     delivered_bytes: AtomicU64,
-    behind: AtomicU64,
+    times_fallen_behind: AtomicU64,
     pub(super) delivery_latency: DurationHistogram,
 }
 
@@ -73,7 +73,7 @@ impl Counters {
     }
 
     pub(super) fn count_fell_behind(&self) {
-        self.behind.fetch_add(1, Ordering::Relaxed);
+        self.times_fallen_behind.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn snapshot(&self, logs: usize) -> BrokerStats {
@@ -87,7 +87,7 @@ impl Counters {
             rounds_cut: read(&self.forced_flushes),
             delivered_frames: read(&self.delivered_frames),
             delivered_bytes: read(&self.delivered_bytes),
-            behind: read(&self.behind),
+            behind: read(&self.times_fallen_behind),
         }
     }
 }

@@ -28,15 +28,15 @@ pub(super) enum SubscriberState {
 /// Identifies a subscription among the subscribers of one topic log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubscriberId {
-    SingleTopic(u32),
-    MultiTopic(u32),
+    SingleLog(u32),
+    MultiLog(u32),
 }
 
 /// The subscriptions that read one log. Subscriptions that also read other logs are notified through their ready lists.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberSet {
-    single_topic: Slab<Subscriber<Option<Waker>>>,
-    multi_topic: Slab<Subscriber<Arc<ReadyList>>>,
+    single_log: Slab<Subscriber<Option<Waker>>>,
+    multi_log: Slab<Subscriber<Arc<ReadyList>>>,
     counts: StateCounts,
 }
 
@@ -76,27 +76,23 @@ impl StateCounts {
 
 impl SubscriberSet {
     /// Adds a subscriber in the `CatchingUp` state, since it may have to read history first.
-    pub(super) fn add_single_topic_subscriber(&mut self) -> SubscriberId {
+    pub(super) fn add_single_log_subscriber(&mut self) -> SubscriberId {
         self.counts.catching_up += 1;
-        SubscriberId::SingleTopic(key(self
-            .single_topic
-            .insert(Subscriber { notify: None, state: SubscriberState::CatchingUp })))
+        SubscriberId::SingleLog(slab_key_to_u32(
+            self.single_log.insert(Subscriber { notify: None, state: SubscriberState::CatchingUp }),
+        ))
     }
 
-    pub(super) fn add_multi_topic_subscriber(&mut self, ready_list: Arc<ReadyList>) -> SubscriberId {
+    pub(super) fn add_multi_log_subscriber(&mut self, ready_list: Arc<ReadyList>) -> SubscriberId {
         self.counts.catching_up += 1;
-        let slot = self.multi_topic.insert(Subscriber { notify: ready_list, state: SubscriberState::CatchingUp });
-        SubscriberId::MultiTopic(key(slot))
+        let slot = self.multi_log.insert(Subscriber { notify: ready_list, state: SubscriberState::CatchingUp });
+        SubscriberId::MultiLog(slab_key_to_u32(slot))
     }
 
     pub(super) fn remove(&mut self, id: SubscriberId) {
         let state = match id {
-            SubscriberId::SingleTopic(key) => {
-                self.single_topic.try_remove(key as usize).map(|subscriber| subscriber.state)
-            }
-            SubscriberId::MultiTopic(key) => {
-                self.multi_topic.try_remove(key as usize).map(|subscriber| subscriber.state)
-            }
+            SubscriberId::SingleLog(key) => self.single_log.try_remove(key as usize).map(|subscriber| subscriber.state),
+            SubscriberId::MultiLog(key) => self.multi_log.try_remove(key as usize).map(|subscriber| subscriber.state),
         };
         if let Some(state) = state {
             *self.counts.count_mut(state) -= 1;
@@ -105,20 +101,18 @@ impl SubscriberSet {
 
     pub(super) fn is_waiting(&self, id: SubscriberId) -> bool {
         let state = match id {
-            SubscriberId::SingleTopic(key) => self.single_topic.get(key as usize).map(|subscriber| subscriber.state),
-            SubscriberId::MultiTopic(key) => self.multi_topic.get(key as usize).map(|subscriber| subscriber.state),
+            SubscriberId::SingleLog(key) => self.single_log.get(key as usize).map(|subscriber| subscriber.state),
+            SubscriberId::MultiLog(key) => self.multi_log.get(key as usize).map(|subscriber| subscriber.state),
         };
         state == Some(SubscriberState::Waiting)
     }
 
     pub(super) fn set_state(&mut self, id: SubscriberId, to: SubscriberState) {
         let state = match id {
-            SubscriberId::SingleTopic(key) => {
-                self.single_topic.get_mut(key as usize).map(|subscriber| &mut subscriber.state)
+            SubscriberId::SingleLog(key) => {
+                self.single_log.get_mut(key as usize).map(|subscriber| &mut subscriber.state)
             }
-            SubscriberId::MultiTopic(key) => {
-                self.multi_topic.get_mut(key as usize).map(|subscriber| &mut subscriber.state)
-            }
+            SubscriberId::MultiLog(key) => self.multi_log.get_mut(key as usize).map(|subscriber| &mut subscriber.state),
         };
         if let Some(state) = state {
             self.counts.transition(state, to);
@@ -128,8 +122,8 @@ impl SubscriberSet {
     /// Sets the waker that the next flush wakes. This does nothing for a subscription to several logs, whose waker is
     /// in its ready list.
     pub(super) fn set_waker(&mut self, id: SubscriberId, waker: &Waker) {
-        if let SubscriberId::SingleTopic(key) = id
-            && let Some(subscriber) = self.single_topic.get_mut(key as usize)
+        if let SubscriberId::SingleLog(key) = id
+            && let Some(subscriber) = self.single_log.get_mut(key as usize)
         {
             match &mut subscriber.notify {
                 Some(known) => known.clone_from(waker),
@@ -145,10 +139,10 @@ impl SubscriberSet {
             return;
         }
 
-        for (at, subscriber) in &mut self.multi_topic {
+        for (at, subscriber) in &mut self.multi_log {
             if subscriber.state == SubscriberState::Idle {
                 self.counts.transition(&mut subscriber.state, SubscriberState::Waiting);
-                notify(&subscriber.notify, SubscriberId::MultiTopic(key(at)));
+                notify(&subscriber.notify, SubscriberId::MultiLog(slab_key_to_u32(at)));
             }
         }
     }
@@ -160,14 +154,14 @@ impl SubscriberSet {
         }
 
         wakers.reserve(self.counts.waiting);
-        for (_, subscriber) in &mut self.single_topic {
+        for (_, subscriber) in &mut self.single_log {
             if subscriber.state == SubscriberState::Waiting {
                 self.counts.transition(&mut subscriber.state, SubscriberState::Writing);
                 wakers.extend(subscriber.notify.take());
             }
         }
 
-        for (_, subscriber) in &mut self.multi_topic {
+        for (_, subscriber) in &mut self.multi_log {
             if subscriber.state == SubscriberState::Waiting {
                 self.counts.transition(&mut subscriber.state, SubscriberState::Writing);
                 wakers.push(Waker::from(Arc::clone(&subscriber.notify)));
@@ -178,20 +172,20 @@ impl SubscriberSet {
     /// Marks the subscribers that are still writing the last batch as `CatchingUp`, so that they no longer delay the
     /// next batch.
     pub(super) fn stop_waiting_for_writing_subscribers(&mut self) {
-        let single_topic = self.single_topic.iter_mut().map(|(_, subscriber)| &mut subscriber.state);
-        for state in single_topic.chain(self.multi_topic.iter_mut().map(|(_, subscriber)| &mut subscriber.state)) {
+        let single_log = self.single_log.iter_mut().map(|(_, subscriber)| &mut subscriber.state);
+        for state in single_log.chain(self.multi_log.iter_mut().map(|(_, subscriber)| &mut subscriber.state)) {
             if *state == SubscriberState::Writing {
                 self.counts.transition(state, SubscriberState::CatchingUp);
             }
         }
     }
 
-    pub(super) fn single_topic_subscriber_count(&self) -> usize {
-        self.single_topic.len()
+    pub(super) fn single_log_subscriber_count(&self) -> usize {
+        self.single_log.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.single_topic.is_empty() && self.multi_topic.is_empty()
+        self.single_log.is_empty() && self.multi_log.is_empty()
     }
 
     pub(super) fn has_waiting(&self) -> bool {
@@ -208,6 +202,6 @@ impl SubscriberSet {
     }
 }
 
-fn key(key: usize) -> u32 {
+fn slab_key_to_u32(key: usize) -> u32 {
     u32::try_from(key).expect("a log has fewer than 2^32 subscribers")
 }

@@ -43,20 +43,20 @@ pub enum Delivery {
 /// published, or to how many topics.
 pub struct Subscription {
     inner: Arc<Inner>,
-    source: EventSource,
+    source: LogSource,
     /// The node-local number of the event after which the next delivery begins.
     serial: Serial,
     position: Position,
     start_position: Position,
     is_behind: bool,
     /// Whether the subscription may join a write group (one task that writes for several subscribers). A group sends
-    /// only small, whole batches, so the last delivery must have been a small batch.
+    /// only batches of one small event, so the last delivery must have been such a batch.
     may_join_write_group: bool,
 }
 
-enum EventSource {
+enum LogSource {
     /// A subscription to a single topic log, whose batches need no merging.
-    Topic {
+    SingleLog {
         log: Arc<TopicLog>,
         id: SubscriberId,
         /// Mercure hub only: the topic selectors and read permissions that filter this log.
@@ -67,14 +67,14 @@ enum EventSource {
 
 impl Subscription {
     pub(super) fn new(inner: Arc<Inner>, selection: Selection, format: Encoding) -> Self {
-        let (start, source) = match LogSelector::all_of(selection).as_slice() {
-            [subject] => {
-                let (start, log, id) = inner.registry.add_single_topic_subscriber(subject, format);
-                (start, EventSource::Topic { log, id, filter: None })
+        let (start, source) = match LogSelector::from_selection(selection).as_slice() {
+            [selector] => {
+                let (start, log, id) = inner.registry.add_single_log_subscriber(selector, format);
+                (start, LogSource::SingleLog { log, id, filter: None })
             }
-            subjects => {
-                let (start, merge) = LogMerge::new(&inner.registry, subjects, format);
-                (start, EventSource::Merge(Box::new(merge)))
+            selectors => {
+                let (start, merge) = LogMerge::new(&inner.registry, selectors, format);
+                (start, LogSource::Merge(Box::new(merge)))
             }
         };
         Self::starting_at(inner, start, source)
@@ -82,10 +82,10 @@ impl Subscription {
 
     pub(super) fn filtered(inner: Arc<Inner>, filter: StreamFilter) -> (Self, Arc<StreamFilter>) {
         let (start, filter, log, id) = inner.registry.add_filtered_subscriber(filter, &inner.shared);
-        (Self::starting_at(inner, start, EventSource::Topic { log, id, filter: Some(Arc::clone(&filter)) }), filter)
+        (Self::starting_at(inner, start, LogSource::SingleLog { log, id, filter: Some(Arc::clone(&filter)) }), filter)
     }
 
-    fn starting_at(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: EventSource) -> Self {
+    fn starting_at(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: LogSource) -> Self {
         inner.shared.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
         Self {
             inner,
@@ -130,8 +130,8 @@ impl Subscription {
 
         let mut wakers = Vec::new();
         let polled = match &mut self.source {
-            EventSource::Topic { log, id, .. } => log.take(*id, self.serial, context.waker(), &mut wakers),
-            EventSource::Merge(merge) => merge.take(self.serial, context.waker(), &mut wakers),
+            LogSource::SingleLog { log, id, .. } => log.poll_frames(*id, self.serial, context.waker(), &mut wakers),
+            LogSource::Merge(merge) => merge.poll_frames(self.serial, context.waker(), &mut wakers),
         };
         wake_all(wakers);
 
@@ -158,8 +158,8 @@ impl Subscription {
         // The position is read before the logs are checked. A frame that arrives in between can then never be skipped.
         let arrived = self.inner.shared.position();
         let has_more = match &mut self.source {
-            EventSource::Topic { log, .. } => log.has_frame_after(self.serial),
-            EventSource::Merge(merge) => merge.has_frame_after(self.serial),
+            LogSource::SingleLog { log, .. } => log.has_frame_after(self.serial),
+            LogSource::Merge(merge) => merge.has_frame_after(self.serial),
         };
 
         if self.is_behind || has_more { None } else { Some(arrived.max(self.position)) }
@@ -168,7 +168,7 @@ impl Subscription {
     /// Restarts the subscription after [`Delivery::Behind`]. Deliveries continue after the returned position, and the
     /// events up to it must be read from history.
     pub fn resubscribe(&mut self) -> Position {
-        let StartPoint { serial, position } = self.inner.registry.head();
+        let StartPoint { serial, position } = self.inner.registry.last_routed();
         self.serial = serial;
         self.position = position;
         self.start_position = position;
@@ -189,27 +189,27 @@ struct PendingDelivery<'a> {
 impl PendingDelivery<'_> {
     fn poll(&mut self, context: &mut Context<'_>, sink: impl Fn() -> Option<Box<dyn Sink>>) -> Poll<Delivery> {
         if let Some(membership) = &self.membership {
-            ready!(membership.poll_resumed(context));
+            ready!(membership.poll_released(context));
             self.leave_group();
         }
 
         let polled = self.subscription.poll_next(context);
 
         // A subscription that has caught up with a popular topic joins a write group. One task then writes the next
-        // batches for all members, which is cheaper than waking each member's task.
+        // batches for all subscribers in the group, which is cheaper than waking each subscriber's task.
         let Subscription { inner, source, serial, may_join_write_group, .. } = &*self.subscription;
         if polled.is_pending()
             && *may_join_write_group
-            && let EventSource::Topic { log, id, .. } = source
-            && log.single_topic_subscriber_count() >= SUBSCRIBERS_MIN
+            && let LogSource::SingleLog { log, id, .. } = source
+            && log.single_log_subscriber_count() >= SUBSCRIBERS_MIN
             && let sink @ Some(_) = sink()
         {
             let member = GroupedSubscriber {
                 subscriber: *id,
                 joined_after_serial: *serial,
-                sent: None,
+                last_sent: None,
                 sink,
-                task: context.waker().clone(),
+                waker: context.waker().clone(),
             };
             self.membership = GroupMembership::join(log, &inner.shared, member);
         }
@@ -237,10 +237,10 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut wakers = Vec::new();
         match &mut self.source {
-            EventSource::Topic { log, id, filter } => {
-                self.inner.registry.remove_single_topic_subscriber(log, *id, filter.as_deref(), &mut wakers);
+            LogSource::SingleLog { log, id, filter } => {
+                self.inner.registry.remove_single_log_subscriber(log, *id, filter.as_deref(), &mut wakers);
             }
-            EventSource::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wakers),
+            LogSource::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wakers),
         }
         wake_all(wakers);
         self.inner.shared.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
@@ -250,8 +250,8 @@ impl Drop for Subscription {
 impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let logs = match &self.source {
-            EventSource::Topic { .. } => 1,
-            EventSource::Merge(merge) => merge.log_count(),
+            LogSource::SingleLog { .. } => 1,
+            LogSource::Merge(merge) => merge.log_count(),
         };
         f.debug_struct("Subscription")
             .field("logs", &logs)

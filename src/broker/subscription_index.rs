@@ -18,7 +18,7 @@ pub(super) struct SubscriptionIndex {
     shared: Arc<BrokerShared>,
     topics: HashMap<TopicName, Entry>,
     patterns: PatternIndex<Entry>,
-    substitutes: PatternIndex<Entry>,
+    fallback_patterns: PatternIndex<Entry>,
 }
 
 #[derive(Debug)]
@@ -38,49 +38,49 @@ impl SubscriptionIndex {
             shared,
             topics: HashMap::new(),
             patterns: PatternIndex::default(),
-            substitutes: PatternIndex::default(),
+            fallback_patterns: PatternIndex::default(),
         }
     }
 
-    /// Returns the topic or pattern under which to register `subject`: `subject` itself, or a [broader
-    /// pattern](LogSelector::Substitute) if the index has no room for it.
-    pub(super) fn substitute_if_index_full(&self, subject: &LogSelector) -> LogSelector {
+    /// Returns the topic or pattern under which to register `selector`: `selector` itself, or a [broader
+    /// pattern](LogSelector::FallbackPattern) if the index has no room for it.
+    pub(super) fn broaden_if_index_full(&self, selector: &LogSelector) -> LogSelector {
         let substitute =
-            if let LogSelector::Pattern(pattern) = subject { self.patterns.substitute(pattern) } else { None };
-        substitute.map_or_else(|| subject.clone(), LogSelector::Substitute)
+            if let LogSelector::Pattern(pattern) = selector { self.patterns.substitute(pattern) } else { None };
+        substitute.map_or_else(|| selector.clone(), LogSelector::FallbackPattern)
     }
 
-    /// Registers a subscription and returns the subject's log, which is created if necessary. `ready_list` is given if
+    /// Registers a subscription and returns the selector's log, which is created if necessary. `ready_list` is given if
     /// the subscription reads several logs.
-    pub(super) fn add(&mut self, subject: &LogSelector, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
+    pub(super) fn add(&mut self, selector: &LogSelector, ready_list: Option<&ReadyList>) -> Arc<TopicLog> {
         let new = || {
-            let log = Arc::new(TopicLog::new(subject.clone(), self.format, Arc::clone(&self.shared)));
+            let log = Arc::new(TopicLog::new(selector.clone(), self.format, Arc::clone(&self.shared)));
             Entry { log, single_log_subscribers: 0, multi_log_subscribers: BTreeSet::new() }
         };
-        let entry = match subject {
+        let entry = match selector {
             LogSelector::Topic(name) => self.topics.entry(name.clone()).or_insert_with(new),
             LogSelector::Pattern(pattern) => self.patterns.get_or_insert_with(pattern, new),
-            LogSelector::Substitute(pattern) => self.substitutes.get_or_insert_with(pattern, new),
+            LogSelector::FallbackPattern(pattern) => self.fallback_patterns.get_or_insert_with(pattern, new),
         };
 
         match ready_list {
-            Some(ready_list) => _ = entry.multi_log_subscribers.insert(address(ready_list)),
+            Some(ready_list) => _ = entry.multi_log_subscribers.insert(subscription_identity(ready_list)),
             None => entry.single_log_subscribers += 1,
         }
         Arc::clone(&entry.log)
     }
 
     /// Undoes [`Self::add`]. A log is removed when its last subscription is removed.
-    pub(super) fn remove(&mut self, subject: &LogSelector, ready_list: Option<&ReadyList>) {
+    pub(super) fn remove(&mut self, selector: &LogSelector, ready_list: Option<&ReadyList>) {
         let remove_subscriber = |entry: &mut Entry| {
             match ready_list {
-                Some(ready_list) => _ = entry.multi_log_subscribers.remove(&address(ready_list)),
+                Some(ready_list) => _ = entry.multi_log_subscribers.remove(&subscription_identity(ready_list)),
                 None => entry.single_log_subscribers -= 1,
             }
             entry.single_log_subscribers == 0 && entry.multi_log_subscribers.is_empty()
         };
 
-        match subject {
+        match selector {
             LogSelector::Topic(name) => {
                 let is_unused = self.topics.get_mut(name).is_some_and(remove_subscriber);
                 if is_unused {
@@ -88,7 +88,7 @@ impl SubscriptionIndex {
                 }
             }
             LogSelector::Pattern(pattern) => self.patterns.remove_if(pattern, remove_subscriber),
-            LogSelector::Substitute(pattern) => self.substitutes.remove_if(pattern, remove_subscriber),
+            LogSelector::FallbackPattern(pattern) => self.fallback_patterns.remove_if(pattern, remove_subscriber),
         }
     }
 
@@ -98,10 +98,10 @@ impl SubscriptionIndex {
         self.entries(name, shapes_max).map(|entry| &entry.log)
     }
 
-    /// Finds the logs of the substitutes that match the topic `name`. A substitute is a broader pattern that stands in
-    /// for patterns for which the index has no room.
-    pub(super) fn substitutes(&self, name: &TopicName) -> impl Iterator<Item = &Arc<TopicLog>> {
-        self.substitutes.matching(name, usize::MAX).map(|entry| &entry.log)
+    /// Finds the logs of the fallback patterns that match the topic `name`. A fallback is a broader pattern that stands
+    /// in for patterns for which the index has no room.
+    pub(super) fn matching_fallback_logs(&self, name: &TopicName) -> impl Iterator<Item = &Arc<TopicLog>> {
+        self.fallback_patterns.matching(name, usize::MAX).map(|entry| &entry.log)
     }
 
     /// Finds the logs of the patterns that may match one of `names`, but that [`Self::find`] skips because it tries
@@ -115,15 +115,19 @@ impl SubscriptionIndex {
     }
 
     pub(super) fn logs(&self) -> impl Iterator<Item = &Arc<TopicLog>> {
-        self.topics.values().chain(self.patterns.values()).chain(self.substitutes.values()).map(|entry| &entry.log)
+        self.topics
+            .values()
+            .chain(self.patterns.values())
+            .chain(self.fallback_patterns.values())
+            .map(|entry| &entry.log)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.topics.is_empty() && self.patterns.is_empty() && self.substitutes.is_empty()
+        self.topics.is_empty() && self.patterns.is_empty() && self.fallback_patterns.is_empty()
     }
 
     pub(super) fn log_count(&self) -> usize {
-        self.topics.len() + self.patterns.len() + self.substitutes.len()
+        self.topics.len() + self.patterns.len() + self.fallback_patterns.len()
     }
 
     /// Counts the subscriptions to a topic. A subscription counts once, however many of its patterns match.
@@ -144,6 +148,6 @@ impl SubscriptionIndex {
     }
 }
 
-fn address(ready_list: &ReadyList) -> usize {
+fn subscription_identity(ready_list: &ReadyList) -> usize {
     std::ptr::from_ref(ready_list).addr()
 }

@@ -34,13 +34,13 @@ pub(super) enum LogSelector {
     Pattern(Pattern),
     /// A broader pattern that stands in for patterns for which the index has no room. Its log holds no events. Each
     /// matching event resets the log, so that its subscribers read from history.
-    Substitute(Pattern),
+    FallbackPattern(Pattern),
 }
 
 impl LogSelector {
-    /// The subjects of the logs that a selection reads. A topic name is omitted if one of the selection's patterns
+    /// The selectors of the logs that a selection reads. A topic name is omitted if one of the selection's patterns
     /// already matches it.
-    pub(super) fn all_of(Selection { topics, patterns }: Selection) -> Vec<Self> {
+    pub(super) fn from_selection(Selection { topics, patterns }: Selection) -> Vec<Self> {
         let named = topics.into_iter().filter(|name| !patterns.iter().any(|pattern| pattern.matches(name)));
         named.map(Self::Topic).chain(patterns.iter().cloned().map(Self::Pattern)).collect()
     }
@@ -64,11 +64,11 @@ impl LogSelector {
 /// Lock order: the broker's map of topic logs, this log, then a subscription's ready list (its queue of logs with new
 /// frames). Methods return wakers instead of waking.
 pub(super) struct TopicLog {
-    subject: LogSelector,
+    selector: LogSelector,
     format: Encoding,
     shared: Arc<BrokerShared>,
     state: Mutex<State>,
-    /// The write group (one task that writes for several subscribers) that takes new members.
+    /// The write group (one task that writes for several subscribers) that further subscribers can join.
     joinable_group: JoinableGroup,
 }
 
@@ -87,7 +87,7 @@ struct State {
     last_flush_at: Option<Instant>,
     /// How long the next flush is being delayed to collect a larger batch, or `None` if it isn't being delayed.
     coalescing_delay: Option<Duration>,
-    /// The position of the last message that closed a topic, if any.
+    /// The position of the last message that ended a topic, if any.
     final_message_position: Option<Position>,
 }
 
@@ -101,7 +101,7 @@ pub(super) enum LogPollResult<T> {
     Behind,
 }
 
-/// The result of registering a multi-topic subscription as a waiter on one of its logs.
+/// The result of registering a subscription to several logs as a waiter on one of them.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ParkResult {
     /// The subscription has caught up. At the next event, the log adds itself to the subscription's queue of logs to
@@ -114,12 +114,12 @@ pub(super) enum ParkResult {
 }
 
 impl TopicLog {
-    pub(super) fn new(subject: LogSelector, format: Encoding, shared: Arc<BrokerShared>) -> Self {
-        Self { subject, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
+    pub(super) fn new(selector: LogSelector, format: Encoding, shared: Arc<BrokerShared>) -> Self {
+        Self { selector, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
     }
 
-    pub(super) fn subject(&self) -> &LogSelector {
-        &self.subject
+    pub(super) fn selector(&self) -> &LogSelector {
+        &self.selector
     }
 
     pub(super) fn format(&self) -> Encoding {
@@ -134,9 +134,9 @@ impl TopicLog {
             return;
         }
 
-        let topic = match &self.subject {
+        let topic = match &self.selector {
             LogSelector::Topic(name) => Some(name),
-            LogSelector::Pattern(_) | LogSelector::Substitute(_) => {
+            LogSelector::Pattern(_) | LogSelector::FallbackPattern(_) => {
                 if let Some(name) = topic {
                     state.topic_hash_bitmap |= 1 << (lookup_hash(name) % 64);
                 }
@@ -185,27 +185,27 @@ impl TopicLog {
         });
     }
 
-    pub(super) fn add_single_topic_subscriber(&self) -> SubscriberId {
-        self.lock().subscribers.add_single_topic_subscriber()
+    pub(super) fn add_single_log_subscriber(&self) -> SubscriberId {
+        self.lock().subscribers.add_single_log_subscriber()
     }
 
     /// Adds a subscription that reads several logs. It polls this log once it has read its history.
-    pub(super) fn add_multi_topic_subscriber(&self, ready_list: Arc<ReadyList>) -> SubscriberId {
-        self.lock().subscribers.add_multi_topic_subscriber(ready_list)
+    pub(super) fn add_multi_log_subscriber(&self, ready_list: Arc<ReadyList>) -> SubscriberId {
+        self.lock().subscribers.add_multi_log_subscriber(ready_list)
     }
 
-    /// Records the position of a message that closes its topic. It must be called before that message is appended.
+    /// Records the position of a message that ends its topic. It must be called before that message is appended.
     pub(super) fn set_final_message(&self, position: Position) {
         self.lock().final_message_position = Some(position);
     }
 
-    /// Whether a batch whose last frame is at `position` may include a message that closes its topic.
+    /// Whether a batch whose last frame is at `position` may include a message that ends its topic.
     pub(super) fn may_include_final_message(&self, position: Position) -> bool {
         self.lock().final_message_position >= Some(position)
     }
 
-    pub(super) fn single_topic_subscriber_count(&self) -> usize {
-        self.lock().subscribers.single_topic_subscriber_count()
+    pub(super) fn single_log_subscriber_count(&self) -> usize {
+        self.lock().subscribers.single_log_subscriber_count()
     }
 
     pub(super) fn joinable_group(&self) -> &JoinableGroup {
@@ -231,8 +231,9 @@ impl TopicLog {
         self.update_state(|state, shared| state.remove(id, shared, wakers));
     }
 
-    /// The next batch after `after`, for a single-log subscription. If there is none, registers `waker`.
-    pub(super) fn take(
+    /// Returns the next batch after the serial number `after`, for a subscription that reads only this log. If there is
+    /// none, registers `waker`.
+    pub(super) fn poll_frames(
         self: &Arc<Self>,
         id: SubscriberId,
         after: Serial,
@@ -251,7 +252,7 @@ impl TopicLog {
     }
 
     /// The serial number of the last frame that was flushed to subscribers, if it is greater than `after`.
-    pub(super) fn peek(&self, after: Serial) -> LogPollResult<Serial> {
+    pub(super) fn last_flushed_serial_after(&self, after: Serial) -> LogPollResult<Serial> {
         let state = self.lock();
         if state.ring.last_evicted_serial() > after {
             return LogPollResult::Behind;
@@ -279,7 +280,7 @@ impl TopicLog {
     ///
     /// Returns `Continue` with the serial number of this log's next frame, if any. Returns `Break` if the merge must
     /// stop, because no frame fitted into `out`, or because the log has evicted frames that `out` still needs.
-    pub(super) fn copy(
+    pub(super) fn copy_frames(
         &self,
         until: Serial,
         bytes_max: usize,
@@ -291,13 +292,13 @@ impl TopicLog {
             return ControlFlow::Break(());
         }
 
-        match ring.copy(until, bytes_max, out).or_else(|| ring.first_serial_after(out.serial())) {
+        match ring.copy_frames(until, bytes_max, out).or_else(|| ring.first_serial_after(out.serial())) {
             Some(next) if next <= until && out.serial() == after => ControlFlow::Break(()),
             next => ControlFlow::Continue(next),
         }
     }
 
-    /// Whether a frame was appended after `after`, even if it has been dropped.
+    /// Whether a frame was appended after the serial number `after`, even if it has been dropped.
     pub(super) fn has_frame_after(&self, after: Serial) -> bool {
         self.lock().ring.last_appended_serial() > after
     }
@@ -349,7 +350,7 @@ impl TopicLog {
     }
 
     /// Runs `update` under the lock, and updates the broker's memory counter. Schedules a flush if `update` has started
-    /// a coalescing delay.
+    /// a delay to collect a larger batch.
     fn update_state<R>(self: &Arc<Self>, update: impl FnOnce(&mut State, &BrokerShared) -> R) -> R {
         let mut state = self.lock();
         let buffered_bytes = state.ring.buffered_bytes();
@@ -359,12 +360,12 @@ impl TopicLog {
         self.shared.counters.update_buffered_bytes(buffered_bytes, state.ring.buffered_bytes());
 
         if !was_delayed
-            && let Some(within) = state.coalescing_delay
+            && let Some(delay) = state.coalescing_delay
             && let Some(jobs) = self.shared.jobs.upgrade()
         {
             // Sending fails only if the `FlushTimer` was dropped.
             let _ =
-                jobs.send(FlushTimerJob::FlushAfter { log: Arc::clone(self), flush_round: state.flush_round, within });
+                jobs.send(FlushTimerJob::FlushAfter { log: Arc::clone(self), flush_round: state.flush_round, delay });
         }
         result
     }
@@ -376,7 +377,10 @@ impl TopicLog {
 
 impl fmt::Debug for TopicLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicLog").field("subject", &self.subject).field("format", &self.format).finish_non_exhaustive()
+        f.debug_struct("TopicLog")
+            .field("subject", &self.selector)
+            .field("format", &self.format)
+            .finish_non_exhaustive()
     }
 }
 

@@ -5,11 +5,12 @@
 //! topic's log, and the group reads for all its members and writes to their [`Sink`]s. A member reads for itself again
 //! as soon as its sink refuses a batch, or its task has something else to do.
 //!
-//! Groups are for topics whose subscribers keep up. The scheduler gives a group as many turns as a single subscriber, so on a
-//! saturated node groups would starve the others. A group therefore dissolves when batches grow, or pile up.
+//! Groups are for topics whose subscribers keep up. The scheduler gives a group as many turns as a single subscriber,
+//! so on a saturated node groups would starve the others. A group therefore dissolves when batches grow, or pile up.
 //!
-//! The in-memory log keeps a batch until all active subscribers have taken it. A subscriber in a group is suspended and
-//! resumed under the group's lock, while the group's subscriber is not ahead of it. So no batch is dropped in between.
+//! The in-memory log keeps a batch until all active subscribers have taken it. The group is itself a subscriber of the
+//! log. Its members are suspended and resumed under the group's lock, at a point when the group has not read further
+//! than they have, so the handover loses no batch.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -63,16 +64,16 @@ pub(super) struct SentBatch {
 /// A subscription to whose connection the group's task writes.
 pub(super) struct GroupedSubscriber {
     pub(super) subscriber: SubscriberId,
-    /// The serial number of the last frame that the member took before it joined. The group may not have reached that
-    /// frame yet.
+    /// The serial number of the last frame that the subscriber read before it joined. The group may not have reached
+    /// that frame yet.
     pub(super) joined_after_serial: Serial,
-    pub(super) sent: Option<SentBatch>,
-    /// The member's connection, or `None` once the member reads the log for itself again.
+    pub(super) last_sent: Option<SentBatch>,
+    /// The subscriber's connection, or `None` once the subscriber reads the log for itself again.
     pub(super) sink: Option<Box<dyn Sink>>,
-    pub(super) task: Waker,
+    pub(super) waker: Waker,
 }
 
-/// The newest group of a log, which takes new members until it is full.
+/// The newest group of a log, which subscribers can join until it is full.
 #[derive(Default)]
 pub(super) struct JoinableGroup(Mutex<Weak<WriteGroup>>);
 
@@ -84,8 +85,8 @@ struct WriteGroup {
 }
 
 struct State {
-    /// The serial number up to which all frames were offered to the members.
-    serial: Serial,
+    /// The serial number up to which all frames were offered to the connections of the group's subscribers.
+    last_offered_serial: Serial,
     members: Slab<GroupedSubscriber>,
     /// The group's task, or `None` once the group is closed.
     task: Option<AbortHandle>,
@@ -110,11 +111,12 @@ impl GroupMembership {
             }
         }
 
-        let state = Mutex::new(State { serial: member.joined_after_serial, members: Slab::new(), task: None });
+        let state =
+            Mutex::new(State { last_offered_serial: member.joined_after_serial, members: Slab::new(), task: None });
         let group = Arc::new(WriteGroup {
             log: Arc::clone(log),
             shared: Arc::clone(shared),
-            subscriber: log.add_single_topic_subscriber(),
+            subscriber: log.add_single_log_subscriber(),
             state,
         });
         *joinable = Arc::downgrade(&group);
@@ -124,12 +126,12 @@ impl GroupMembership {
         group.admit(&mut state, member)
     }
 
-    /// Returns `Ready` once the group no longer writes for this member.
-    pub(super) fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
+    /// Returns `Ready` once the group no longer writes for this subscriber.
+    pub(super) fn poll_released(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.group.lock();
         match state.members.get_mut(self.key).filter(|member| member.sink.is_some()) {
             Some(member) => {
-                member.task.clone_from(cx.waker());
+                member.waker.clone_from(cx.waker());
                 Poll::Pending
             }
             None => Poll::Ready(()),
@@ -145,7 +147,7 @@ impl GroupMembership {
         if state.members.is_empty() {
             self.group.close(&mut state);
         }
-        member.sent
+        member.last_sent
     }
 }
 
@@ -175,7 +177,7 @@ impl WriteGroup {
         }
 
         let mut wakers = Vec::new();
-        let polled = self.log.take(self.subscriber, state.serial, cx.waker(), &mut wakers);
+        let polled = self.log.poll_frames(self.subscriber, state.last_offered_serial, cx.waker(), &mut wakers);
         // Wake the other subscribers first, so that they write in parallel with this group.
         wake_all(wakers.drain(..));
 
@@ -194,7 +196,7 @@ impl WriteGroup {
     /// message, since each subscriber has to end its own stream.
     fn may_write(&self, batch: &BatchSlice) -> bool {
         is_single_small_frame(batch)
-            && matches!(self.log.peek(batch.serial), LogPollResult::Pending)
+            && matches!(self.log.last_flushed_serial_after(batch.serial), LogPollResult::Pending)
             && !self.log.may_include_final_message(batch.position)
     }
 
@@ -209,20 +211,20 @@ impl WriteGroup {
             }
 
             if sink.try_send(&batch.chunk, sent.position, sent.at) {
-                member.sent = Some(sent);
+                member.last_sent = Some(sent);
                 accepted += 1;
             } else {
                 member.resume(&self.log);
-                wakers.push(member.task.clone());
+                wakers.push(member.waker.clone());
             }
         }
 
-        state.serial = sent.serial;
+        state.last_offered_serial = sent.serial;
         self.shared.counters.record_delivery(batch, accepted);
     }
 
-    /// Dissolves the group, so that its members read the topic log themselves again. The group's own subscriber is
-    /// removed last, so that the log drops no batch in between.
+    /// Dissolves the group, so that its members read the topic log themselves again. The group unsubscribes from the
+    /// log last, so that the log keeps the batches that the members haven't read.
     fn close(&self, state: &mut State) {
         let Some(task) = state.task.take() else { return };
         task.abort();
@@ -230,7 +232,7 @@ impl WriteGroup {
         let mut wakers = Vec::new();
         for (_, member) in &mut state.members {
             member.resume(&self.log);
-            wakers.push(member.task.clone());
+            wakers.push(member.waker.clone());
         }
 
         self.log.remove(self.subscriber, &mut wakers);

@@ -20,7 +20,8 @@ fn is_selected(selection: &Selection, position: u64) -> bool {
     selection.contains(&name(TOPICS[usize::try_from(position % 4).expect("small")]))
 }
 
-/// Reads until the last message, with a new subscription after every `reads_max` reads. Drops `unread` at its first message.
+/// Reads until the last message, with a new subscription after every `reads_max` reads. Drops `unread` at its first
+/// message.
 async fn read(
     broker: Broker,
     selection: Selection,

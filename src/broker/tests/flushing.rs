@@ -8,15 +8,15 @@ fn an_idle_topic_flushes_at_once() {
     let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
     let mut single = fixture.subscribe("a");
-    let mut multi_topic = fixture.subscribe("a b");
-    for subscription in [&mut single, &mut multi_topic] {
+    let mut multi_log = fixture.subscribe("a b");
+    for subscription in [&mut single, &mut multi_log] {
         wakes.wait(subscription);
     }
     fixture.publish(&["a"]);
     fixture.poll_timer();
     assert_eq!(wakes.count(), 2);
     assert_eq!(drain(&mut single), ["1"]);
-    assert_eq!(drain(&mut multi_topic), ["1"]);
+    assert_eq!(drain(&mut multi_log), ["1"]);
 }
 
 #[test]
@@ -43,8 +43,8 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
     let mut fixture = Fixture::new();
     let mut quick = fixture.subscribe("a");
     let mut slow = fixture.subscribe("a");
-    let mut multi_topic = fixture.subscribe("a b");
-    drain_all([&mut quick, &mut slow, &mut multi_topic]);
+    let mut multi_log = fixture.subscribe("a b");
+    drain_all([&mut quick, &mut slow, &mut multi_log]);
     fixture.publish(&["a"]);
     assert_eq!(drain(&mut quick), ["1"]);
     for _ in 0..3 {
@@ -52,12 +52,12 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
         assert_eq!(drain(&mut quick), Vec::<String>::new());
     }
     assert!(poll(&mut slow).is_ready());
-    assert!(poll(&mut multi_topic).is_ready(), "taken, but not yet passed on");
+    assert!(poll(&mut multi_log).is_ready(), "taken, but not yet passed on");
     assert_eq!(drain(&mut quick), Vec::<String>::new());
     assert_eq!(poll(&mut slow), Poll::Pending);
     assert_eq!(drain(&mut quick), Vec::<String>::new());
     // Once the last one is ready, all of them get the next batch.
-    assert_eq!(drain(&mut multi_topic), ["2", "3", "4"]);
+    assert_eq!(drain(&mut multi_log), ["2", "3", "4"]);
     assert_eq!(drain(&mut quick), ["2", "3", "4"]);
     assert_eq!(drain(&mut slow), ["2", "3", "4"]);
     assert_eq!(fixture.broker.stats().batches, 2);
@@ -113,7 +113,8 @@ fn in_a_round(options: BrokerOptions, slow_topics: &str) -> (Fixture, Subscripti
     (fixture, quick, slow)
 }
 
-/// The same at the end of a round of 2 ms: `count` more messages were published, and the second subscriber took the first.
+/// The same at the end of a round of 2 ms: `count` more messages were published, and the second subscriber took the
+/// first.
 async fn after_a_round_of_2_ms(count: usize, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
     let (mut fixture, quick, mut slow) = in_a_round(with_coalescing_delay(2), slow_topics);
     tokio::time::advance(Duration::from_millis(2)).await;

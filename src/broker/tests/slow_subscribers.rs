@@ -77,15 +77,15 @@ fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
 async fn frames_that_were_all_read_while_pending_are_not_kept() {
     let mut fixture = Fixture::new();
     fixture.run_timer();
-    let mut multi_topic = fixture.subscribe("a b");
+    let mut multi_log = fixture.subscribe("a b");
     let mut leaves = fixture.subscribe("a");
-    assert_eq!(drain(&mut multi_topic), Vec::<String>::new());
+    assert_eq!(drain(&mut multi_log), Vec::<String>::new());
     assert_eq!(drain(&mut leaves), Vec::<String>::new());
     fixture.publish(&["a"]);
-    assert_eq!(drain(&mut multi_topic), ["1"]);
+    assert_eq!(drain(&mut multi_log), ["1"]);
     fixture.publish(&["a"]);
     fixture.publish(&["b"]);
-    assert_eq!(drain(&mut multi_topic), ["2", "3"], "2 is still pending, but must be delivered before 3");
+    assert_eq!(drain(&mut multi_log), ["2", "3"], "2 is still pending, but must be delivered before 3");
     drop(leaves);
     tokio::time::sleep(flush_timeout() * 2).await;
     let stats = fixture.broker.stats();

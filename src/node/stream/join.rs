@@ -72,7 +72,7 @@ impl Stream {
     /// Splits a chunk after the last part of an event, and begins to reassemble that event. The rest of the chunk is
     /// queued until the event is sent.
     pub(super) fn split_at_multipart_event(&mut self, chunk: Chunk) -> Chunk {
-        let Some((last_part, end)) = frame::last_part_in(chunk.as_ref()) else { return chunk };
+        let Some((last_part, end)) = frame::find_last_part_marker(chunk.as_ref()) else { return chunk };
         let (before, rest) = chunk.as_ref().split_at(end);
         if !rest.is_empty() {
             self.output_queue.push(rest.into());
