@@ -87,8 +87,8 @@ impl<K: Eq + Hash> TokenBuckets<K> {
         self.add(key, 1.0);
     }
 
-    /// Returns `unused` of the tokens that were `taken` at once, as far as they have become a debt.
-    pub(crate) fn forgive(&self, key: &K, taken: usize, unused: usize) {
+    /// Refunds `unused` of the tokens that were `taken` at once, up to the amount by which `taken` exceeded the burst.
+    pub(crate) fn refund_overdraft(&self, key: &K, taken: usize, unused: usize) {
         self.add(key, (as_tokens(taken) - self.burst).clamp(0.0, as_tokens(unused)));
     }
 
@@ -144,7 +144,7 @@ mod tests {
         assert!(!buckets.take("a", 1_000));
         advance(Duration::from_secs(1)).await;
         assert!(buckets.take("a", 1_000));
-        buckets.forgive(&"a", 1_000, 1_000);
+        buckets.refund_overdraft(&"a", 1_000, 1_000);
         assert_eq!(buckets.wait(&"a", 10), Duration::from_secs(5), "the bucket stays empty");
     }
 

@@ -36,7 +36,7 @@ impl DailyQuota {
         if let Some(buckets) = &self.0 {
             // The bucket refunds only the part of a charge that exceeds its burst size. Overstating the charge by the
             // burst size makes it refund all of `amount`.
-            buckets.forgive(user, buckets.burst() + amount, amount);
+            buckets.refund_overdraft(user, buckets.burst() + amount, amount);
         }
     }
 }

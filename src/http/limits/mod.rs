@@ -89,7 +89,7 @@ impl RateLimiter {
     /// into debt.
     pub(super) fn refund_unused_tokens(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
         if let Some((buckets, key)) = self.buckets.as_ref().zip(key) {
-            buckets.forgive(&key, taken, unused);
+            buckets.refund_overdraft(&key, taken, unused);
         }
     }
 
